@@ -1,4 +1,4 @@
-// The shell itself: steps, effects, peers.
+// Steps the Raft core, carries out its effects, and handles the events of peers.
 #include "control/node/node.h"
 
 #include <utility>
@@ -14,7 +14,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr unsigned kRoundsATurn = 16;  // bounds cascading end-of-turn work
+// Work at the end of a turn may cause more work. After this many passes, the rest waits for the next turn.
+constexpr unsigned kTurnEndPassesMax = 16;
 
 store::Limits limits_of(const config::ControlSettings& settings) {
     store::Limits limits;
@@ -37,24 +38,28 @@ Node::Node(NodeLoop& loop, std::unique_ptr<NodePeers> peers, std::unique_ptr<Nod
       hub_(options.watches),
       history_clock_(settings_.history, settings_.max_store.value),
       peers_(std::move(peers)),
-      next_context_(mix64(options.seed + 2)),
+      next_read_context_(mix64(options.seed + 2)),
       storage_(std::move(storage)) {
     LogReplay::State& state = storage_->found().state;
-    const raft::ConfigurationRef known = [&] {
+    const raft::ConfigurationRef newest_members = [&] {
         for (auto it = state.entries.rbegin(); it != state.entries.rend(); ++it) {
             if (it->configuration != nullptr) return raft::ConfigurationRef(it->configuration);
         }
         return raft::ConfigurationRef(state.snapshot.configuration);
     }();
-    member_ = state.snapshot.configuration->find(identity_.node) != nullptr;
+    is_member_ = state.snapshot.configuration->find(identity_.node) != nullptr;
     if (needs_bootstrap(identity_, state)) bootstrap_.emplace(*identity_.founders, identity_.node);
-    // A sole voter need not wait, so its first tick finds the election due.
-    const bool alone = known->voters() == 1 && known->voter(identity_.node);
+
+    // A sole voter need not wait for a leader. Its core starts in the past, so the election is due at once.
+    const bool alone = newest_members->voters() == 1 && newest_members->voter(identity_.node);
     const Instant begin = alone ? loop_.now() - 4 * settings_.election_timeout : loop_.now();
-    core_ =
-        std::make_unique<raft::Core>(raft::Start{identity_.node, mix64(options.seed + 3), options.consensus,
-                                                 state.hard_state, state.snapshot, std::move(state.entries)},
-                                     begin);
+    core_ = std::make_unique<raft::Core>(raft::Start{.id = identity_.node,
+                                                     .seed = mix64(options.seed + 3),
+                                                     .options = options.consensus,
+                                                     .hard_state = state.hard_state,
+                                                     .snapshot = state.snapshot,
+                                                     .entries = std::move(state.entries)},
+                                         begin);
 }
 
 Node::~Node() = default;
@@ -66,7 +71,7 @@ Result<void> Node::start() {
     peers_->follow(members());
     loop_.schedule(housekeeping_timer_, settings_.heartbeat);
     loop_.schedule(watch_progress_timer_, kProgressInterval);
-    arm();
+    schedule_timers();
     return {};
 }
 
@@ -86,7 +91,8 @@ void Node::close(std::function<void()> done) {
 }
 
 void Node::fail(const std::string& reason, End end) {
-    if (std::exchange(failed_, true)) return;
+    if (failed_) return;
+    failed_ = true;
     fatal_(end, reason);
 }
 
@@ -101,13 +107,15 @@ void Node::step(raft::Event event) {
 void Node::carry_out(raft::Effects effects) {
     if (effects.hard_state) hard_state_write_ = *effects.write;
     storage_->write(effects);
+
     for (raft::Message& message : effects.send) {
         if (hard_state_write_ <= durable_) {
-            post(std::move(message));
+            send_raft_message(std::move(message));
         } else {
-            held_.push_back({std::move(message), hard_state_write_});
+            deferred_messages_.push_back({std::move(message), hard_state_write_});
         }
     }
+
     if (effects.role) on_role(*effects.role);
     if (effects.configuration) peers_->follow(**effects.configuration);
     if (!effects.apply.empty()) apply(effects.apply);
@@ -117,7 +125,8 @@ void Node::carry_out(raft::Effects effects) {
         on_readable(read.context, read.index);
 }
 
-void Node::post(raft::Message message) {
+// Sends a Raft message, or drops it if the peer is not connected or the chunk's snapshot is gone.
+void Node::send_raft_message(raft::Message message) {
     if (!peers_->connected(message.to)) return;
     if (auto* chunk = std::get_if<raft::SnapshotChunk>(&message.body)) {
         if (!storage_->read_chunk(*chunk)) return;
@@ -141,12 +150,13 @@ void Node::on_role(const raft::RoleChange& change) {
              name_of(change.leader));
 
     if (change.role != raft::Role::kLeader) {
-        lease_leading_ = false;
+        lease_clock_running_ = false;
         session_clock_.step_down();
         lease_clock_.step_down();
         loop_.cancel(lease_expiry_timer_);
-        if (handed_over_) loop_.post(std::exchange(handed_over_, nullptr));
+        if (on_handed_over_) loop_.post(std::exchange(on_handed_over_, nullptr));
     }
+
     // ReadIndex requests to the previous leader may never get a response.
     retry_reads(Duration(0));
     if (change.leader != raft::kNoNode) unpark();
@@ -155,20 +165,21 @@ void Node::on_role(const raft::RoleChange& change) {
 void Node::on_durable(raft::WriteId last) {
     if (failed_ || closed_) return;
     durable_ = last;
-    while (!held_.empty() && held_.front().after <= durable_) {
-        post(std::move(held_.front().message));
-        held_.pop_front();
+    while (!deferred_messages_.empty() && deferred_messages_.front().after <= durable_) {
+        send_raft_message(std::move(deferred_messages_.front().message));
+        deferred_messages_.pop_front();
     }
     step(raft::Persisted{last});
 }
 
-void Node::arm() {
+void Node::schedule_timers() {
     if (closed_) return;
     if (const auto deadline = core_->next_deadline(); deadline && !bootstrap_) {
         loop_.schedule(raft_timer_, std::max(*deadline - loop_.now(), Duration(0)));
     } else {
         loop_.cancel(raft_timer_);
     }
+
     if (const auto deadline = lease_clock_.next_deadline()) {
         loop_.schedule(lease_expiry_timer_, std::max(*deadline - loop_.now(), Duration(0)));
     } else {
@@ -178,7 +189,7 @@ void Node::arm() {
 
 void Node::schedule_turn() {
     if (in_turn_end_) {
-        again_ = true;
+        needs_another_pass_ = true;
     } else {
         loop_.end_turn_with(*this);
     }
@@ -187,21 +198,22 @@ void Node::schedule_turn() {
 // Batches the turn's work: one proposal, one round of reads, and one write to each peer.
 void Node::on_turn_end() {
     in_turn_end_ = true;
-    for (unsigned round = 0; round < kRoundsATurn; ++round) {
-        again_ = false;
+    for (unsigned round = 0; round < kTurnEndPassesMax; ++round) {
+        needs_another_pass_ = false;
         if (!closed_ && !failed_) {
             dispatch_all();
             begin_proposals();
             begin_reads();
-            pump_watches();
+            deliver_watch_events();
         }
         peers_->flush();
-        if (!again_) break;
+        if (!needs_another_pass_) break;
     }
     in_turn_end_ = false;
-    if (!closed_ && !failed_ && walk_on()) again_ = true;
-    arm();
-    if (again_) loop_.post([this] { schedule_turn(); });
+
+    if (!closed_ && !failed_ && advance_walks()) needs_another_pass_ = true;
+    schedule_timers();
+    if (needs_another_pass_) loop_.post([this] { schedule_turn(); });
 }
 
 // ---- peers ------------------------------------------------------------------------------------------------
@@ -260,6 +272,7 @@ void Node::on_peer_connected(raft::NodeId) {
 void Node::on_peer_lost(raft::NodeId peer, bool replaced) {
     contact_tracker_.on_peer_lost(peer);
     if (closed_ || peer != core_->leader()) return;
+
     if (!replaced) step(raft::LeaderGone{peer});
     retry_reads(Duration(0));
     for (const std::uint64_t sequence : requests_.of_kind(RequestTable::Kind::kLease)) {
@@ -290,8 +303,8 @@ void Node::maybe_finish_bootstrap() {
     schedule_turn();
 }
 
-// Most likely the cluster was restored from a backup, or its member list has changed, since this node was
-// configured. The node then did not get its data from its configuration file, and has lost that data.
+// Stops a node without data that meets an established cluster with another id. That cluster was most likely
+// restored from a backup or founded with other members, and this node has lost its data.
 void Node::on_other_cluster(raft::NodeId peer, const std::string& reason) {
     // A restored node has data, and may meet a node of the cluster that the restore has replaced.
     if (!bootstrap_ || store_->applied_index() != 0) return;
@@ -311,17 +324,19 @@ void Node::save_known_logs(const KnownLogs& logs, std::function<void()> done) {
 // twice and retract acknowledgements. A learner that was seen with data is refused too, because its
 // acknowledgements may count after a promotion.
 void Node::on_join_ask(const proto::JoinAsk& ask, proto::JoinTell& tell) {
-    const raft::ConfigurationRef settled = core_->log().configuration_at(core_->commit_index());
+    const raft::ConfigurationRef committed = core_->log().configuration_at(core_->commit_index());
     tell.set_cluster_id(identity_.cluster_id);
     tell.set_cluster(identity_.cluster);
-    to_proto(*settled, *tell.mutable_members());
-    for (const raft::Member& member : settled->members) {
+    to_proto(*committed, *tell.mutable_members());
+
+    for (const raft::Member& member : committed->members) {
         if (parse_member_address(member.address).peer != ask.address()) continue;
-        const bool met = peers_->knows_log_of(member.id);
-        if (!member.voter && !met) {
+        const bool had_data = peers_->knows_log_of(member.id);
+        if (!member.voter && !had_data) {
             tell.set_node_id(member.id.value);
             continue;
         }
+
         tell.set_lost(true);
         log_warning(
             "refused a node without data at {}: the member with this address {}. If its data is lost, remove "

@@ -1,6 +1,8 @@
-// One quorum node: the shell around the Raft core (control/raft) and the key space (control/store). It
-// persists, sends, applies and responds on one loop. The log and the snapshots have their own threads
-// (storage.h).
+// One node of the quorum. It connects the pure Raft core (control/raft) and key space (control/store) to a
+// disk, to peers and to clients. Everything runs on one event loop; only the storage has threads of its own.
+//
+// A "turn" is one iteration of that loop. The node collects work during a turn, and batches it at the turn's
+// end. A "parked" request waits until a leader is reachable, or until the next periodic housekeeping.
 //
 // All dependencies are injected (environment.h), including time and randomness. So the simulator runs the
 // same class as production.
@@ -54,24 +56,31 @@
 namespace outrider::node {
 
 inline constexpr Duration kRequestTimeout = std::chrono::seconds(5);
+
+// An idle watch with progress_notify gets a notification at this interval.
 inline constexpr Duration kProgressInterval = std::chrono::minutes(10);
-// A snapshot leaves 1/kTailShare of snapshot_entries in the log for lagging followers, up to kTailBytes.
-inline constexpr std::uint64_t kTailShare = 20;
+
+// These bound the log that remains after a snapshot for followers that lag: the setting snapshot_entries
+// divided by kTailDivisor, and at most kTailBytes.
+inline constexpr std::uint64_t kTailDivisor = 20;
 inline constexpr std::uint64_t kTailBytes = std::uint64_t{32} << 20;
+
 // A snapshot is also taken after this many bytes of log, or the store's size if that is larger.
 inline constexpr std::uint64_t kSnapshotBytes = std::uint64_t{64} << 20;
 
 // The API implements this to learn which watches are ready.
 class WatchSink {
   public:
-    // Returns false if the watch's client is blocked. The sink then calls WatchHub::wake() later.
+    // Polls a ready watch and sends its batch. Returns false if the watch's client is not reading. The sink
+    // then calls WatchHub::wake() later.
     virtual bool on_watch(store::WatchId id) = 0;
 
   protected:
     ~WatchSink() = default;
 };
 
-// Metrics of the loop's thread.
+// The metrics that the node updates on the loop's thread. Each may be null, and must otherwise
+// outlive the node.
 struct NodeMetrics {
     Histogram* apply_seconds = nullptr;
     Counter* proposals = nullptr;
@@ -81,9 +90,10 @@ struct NodeMetrics {
 
 class Node final : private PeersHandler, private StorageHandler, private TurnHandler {
   public:
-    // With kPermanent, a restart on the same data directory would fail again.
+    // Says how the node failed. With kPermanent, a restart on the same data directory would fail again.
     enum class End { kFailed, kPermanent };
-    // Called once, when the node cannot continue.
+
+    // The node calls this once, when it cannot continue. `reason` is a sentence for the operator.
     using Fatal = std::function<void(End end, const std::string& reason)>;
 
     struct Options {
@@ -94,54 +104,89 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
         NodeMetrics metrics;
     };
 
+    // Takes its state from storage->found(), which must have an identity. `loop` must outlive the node.
     Node(NodeLoop& loop, std::unique_ptr<NodePeers> peers, std::unique_ptr<NodeStorage> storage,
          Options options, Fatal fatal);
+
     ~Node();
 
-    // Listens for peers and starts taking part in consensus.
+    // Listens for peers and starts taking part in consensus. Fails if the peer port cannot be opened.
     Result<void> start();
-    // Stops serving requests. Calls `done` once the loop has released every peer connection.
+
+    // Refuses all waiting requests with api::kStopped. Calls `done` once the loop has released
+    // every peer connection.
     void close(std::function<void()> done);
 
     // ---- for the API ----
+
+    // Replicates a command, which must have passed Store::admit(), and then calls request.on_applied().
+    //
+    // This function and the next three fail through request.on_refused(), possibly before they return. The
+    // request must stay alive until its callback, or until forget().
     void propose(Request& request, store::Command command);
+
+    // Calls request.on_readable() once a read of store() is linearizable.
     void read(Request& request);
+
+    // Asks the leader for the lease's remaining time, and then calls request.on_lease(). With `renew`, the
+    // leader first restarts the lease's TTL.
     void ask_lease(Request& request, store::LeaseId lease, bool renew);
+
+    // Asks the leader to change one member, and then calls request.on_members().
     void change_members(Request& request, raft::ChangeMembership change);
-    // Drops a request whose client has gone.
+
+    // Cancels the callback of a request, if it is waiting. Its command may still take effect.
     void forget(Request& request) { requests_.forget(request); }
-    // Transfers leadership. Calls `done` on success, or after an election timeout.
+
+    // Transfers leadership to the connected voter with the longest log. Calls `done` when this node no
+    // longer leads, or after an election timeout. Calls `done` at once if this node does not lead or has
+    // no such voter.
     void hand_over(std::function<void()> done);
+
     // Asks this voter to lead. core().leader() shows later whether it does.
     void transfer_to(raft::NodeId voter) { step(raft::TransferLeadership{voter}); }
 
     // Asks the connected voters which members they hear. contacts() shows their responses later.
     void ask_who_is_heard();
+
     Contacts contacts() const { return contact_tracker_.contacts(members(), core_->leader()); }
 
-    // Writes the current state, once collected, to an unlinked file (Storage::save_backup). Returns false
-    // while another snapshot is being written.
+    // Writes the store to an unlinked file, and passes the file or a failure to `done`. Returns false, and
+    // never calls `done`, if a snapshot or backup is in progress or the node has stopped.
     bool backup(NodeStorage::OnBackup done);
+
     // Hashes the whole store over several turns. `done` gets nothing if the node stops first.
     void hash(StateHasher::Done done);
 
+    // These return the applied state. Do not keep the reference: a leader's snapshot replaces the store.
     const store::Store& store() const { return *store_; }
     store::Store& store() { return *store_; }
+
     store::WatchHub& watches() { return hub_; }
+
+    // Sets the receiver of ready watches, which is not owned. With null, no watch events are delivered.
     void set_watch_sink(WatchSink* sink) { sink_ = sink; }
+
     // Schedules end-of-turn work, such as delivering watch events.
     void schedule_turn();
 
     const Identity& identity() const { return identity_; }
     const raft::Core& core() const { return *core_; }
+
+    // Returns the newest configuration in the log, which may be uncommitted.
     const raft::Configuration& members() const { return *core_->log().configuration(); }
-    // True once this node was removed. members() may still list it, because it receives no later
-    // configuration.
+
+    // True once this node was removed. members() may still list it, because it receives
+    // no later configuration.
     bool retired() const { return retired_; }
+
     const store::Limits& limits() const { return limits_; }
     const NodePeers& peers() const { return *peers_; }
     const NodeStorage& storage() const { return *storage_; }
+
+    // Returns the number of requests that wait for their callback.
     std::size_t waiting() const { return requests_.size(); }
+
     bool has_leader() const { return core_->leader() != raft::kNoNode; }
     bool leads() const { return core_->role() == raft::Role::kLeader; }
     std::size_t lease_count() const { return store_->leases().all().size(); }
@@ -149,21 +194,26 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
   private:
     using Kind = RequestTable::Kind;
     using ReadItem = ReadRounds::Item;
-    struct Held {
+
+    // A message that may be sent only once the write `after` is durable.
+    struct DeferredMessage {
         raft::Message message;
         raft::WriteId after;
     };
+
     struct Proposal {
         raft::Command command;
-        raft::NodeId from;  // kNoNode: of this node
+
+        // The follower that forwarded the command, or kNoNode if it comes from this node.
+        raft::NodeId from;
     };
 
-    // node.cc: the shell
+    // node.cc: the Raft core's steps and effects, and events of peers
     void step(raft::Event event);
     void carry_out(raft::Effects effects);
-    void post(raft::Message message);
+    void send_raft_message(raft::Message message);
     void on_role(const raft::RoleChange& change);
-    void arm();
+    void schedule_timers();
     void tick() { step(raft::Tick{}); }
     std::string name_of(raft::NodeId node) const;
     void on_turn_end() override;
@@ -185,14 +235,14 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void apply(std::vector<raft::Entry>& entries);
     void apply_command(raft::Entry& entry);
     void apply_configuration(const raft::Entry& entry);
-    void follow_leases(const store::Command& command, const store::Response& response);
+    void update_lease_clock(const store::Command& command, const store::Response& response);
     void refuse_sent_before(raft::Term term);
     void consider_snapshot();
     raft::LogIndex first_kept(raft::LogIndex snapshot) const;
     raft::SnapshotMeta applied_meta() const;
     void on_installed(const raft::SnapshotMeta& meta, std::unique_ptr<store::Store> store) override;
     void on_saved(const std::optional<raft::SnapshotMeta>& meta) override;
-    void pump_watches();
+    void deliver_watch_events();
     void notify_watch_progress();
     Instant lease_time();
     void expire_leases();
@@ -202,16 +252,18 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void propose_own(const Request& request);
 
     // node_walks.cc: scans of the whole state
-    bool walk_on();
-    void restart_walks();
+    bool advance_walks();
+    void interrupt_walks();
     void end_walks();
 
     // node_requests.cc: waiting requests
     void add(Request& request, Kind kind, RequestTable::Entry entry);
     void dispatch_all();
     void dispatch(std::uint64_t sequence, RequestTable::Entry& entry);
+
     // True if nothing was appended and the cause is temporary, so a retry is worthwhile.
     static bool is_transient(raft::Refusal refusal);
+
     void park(std::uint64_t sequence, RequestTable::Entry& entry);
     void unpark();
     void begin_proposals();
@@ -222,7 +274,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void on_read_refused(std::uint64_t context);
     void complete_reads();
     void complete_read(const ReadItem& item);
-    void tell_lease(const ReadItem& item, std::optional<std::int64_t> seconds);
+    void send_lease_response(const ReadItem& item, std::optional<std::int64_t> seconds);
     void on_forward(raft::NodeId from, proto::Forward& forward);
     void park_or_refuse(std::uint64_t sequence, raft::Refusal refusal);
     void on_lease_ask(raft::NodeId from, const proto::LeaseAsk& ask);
@@ -231,15 +283,15 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void on_housekeeping();
 
     // node_members.cc: changes of members
-    raft::Outcome make_change(raft::ChangeMembership change);
+    raft::Outcome append_member_change(raft::ChangeMembership change);
     void begin_change(std::uint64_t sequence, RequestTable::Entry& entry);
     void on_change_outcome(std::uint64_t sequence, const raft::Outcome& outcome);
     void on_member_ask(raft::NodeId from, const proto::MemberAsk& ask);
     void on_member_tell(const proto::MemberTell& tell);
     void complete_member_changes();
     void tell_if_removed(raft::NodeId from);
-    void leave();
-    void promote_ready();
+    void on_removed();
+    void promote_caught_up_learner();
     void on_hand_over_deadline();
     void stop_after_removal();
 
@@ -261,32 +313,54 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     std::unique_ptr<raft::Core> core_;
     std::unique_ptr<NodePeers> peers_;
     ContactTracker contact_tracker_{identity_.node, *peers_};
-    std::optional<Bootstrap> bootstrap_;  // until it may join consensus
+
+    // Has a value while a new node must not take part in consensus yet.
+    std::optional<Bootstrap> bootstrap_;
+
+    // This frame is reused for each message to a peer.
     proto::Frame outgoing_;
 
     raft::WriteId hard_state_write_;  // latest write with hard state
     raft::WriteId durable_;
-    std::deque<Held> held_;
+    std::deque<DeferredMessage> deferred_messages_;
     std::uint64_t bytes_since_snapshot_ = 0;
     Instant no_snapshot_before_{};  // backoff after a failed snapshot
-    bool leader_known_ = false;     // at least once since startup
-    bool lease_leading_ = false;
-    bool member_ = false;   // in the last applied configuration
+
+    // True if this node has known a leader at any time since its start.
+    bool leader_known_ = false;
+
+    // True while this node leads and has applied an entry of its own term.
+    bool lease_clock_running_ = false;
+
+    // True if the last applied configuration lists this node.
+    bool is_member_ = false;
+
     bool retired_ = false;  // removed, and about to stop
     bool failed_ = false;
     bool closed_ = false;
     bool in_turn_end_ = false;
-    bool again_ = false;
+
+    // True if the work at the end of this turn has caused more such work.
+    bool needs_another_pass_ = false;
 
     RequestTable requests_;
-    std::vector<std::uint64_t> queue_;   // dispatched when this turn ends
+
+    // The sequence numbers of the requests to dispatch at the end of this turn.
+    std::vector<std::uint64_t> queue_;
+
     std::vector<std::uint64_t> parked_;  // waiting for a leader
     std::vector<Proposal> proposals_;
     ReadRounds reads_;
-    std::uint64_t next_context_;
-    std::map<raft::LogIndex, std::vector<ReadItem>> readable_;  // by awaited applied index
-    std::map<std::uint64_t, std::int64_t> lease_results_;       // by sequence, until readable
-    std::function<void()> handed_over_;
+    std::uint64_t next_read_context_;
+
+    // The confirmed reads, by the index that this node must apply before it serves them.
+    std::map<raft::LogIndex, std::vector<ReadItem>> confirmed_reads_;
+
+    // Maps a lease request's sequence number to the leader's result in seconds, while the request
+    // waits in confirmed_reads_.
+    std::map<std::uint64_t, std::int64_t> lease_results_;
+
+    std::function<void()> on_handed_over_;
 
     MemberTimer<&Node::tick> raft_timer_{*this};
     MemberTimer<&Node::expire_leases> lease_expiry_timer_{*this};
@@ -294,7 +368,9 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     MemberTimer<&Node::notify_watch_progress> watch_progress_timer_{*this};
     MemberTimer<&Node::on_hand_over_deadline> hand_over_deadline_{*this};
     MemberTimer<&Node::stop_after_removal> removal_timer_{*this};
-    // Declared last, so that its threads stop before the members that they report to are destroyed.
+
+    // The storage is declared last, so that its threads stop before the members that they report
+    // to are destroyed.
     std::unique_ptr<NodeStorage> storage_;
 };
 

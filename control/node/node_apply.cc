@@ -11,8 +11,9 @@ namespace outrider::node {
 namespace {
 
 constexpr std::size_t kExpiredAtOnce = 1000;
-constexpr Duration kStandstill = std::chrono::seconds(1);
-constexpr Duration kSnapshotAgainAfter = std::chrono::seconds(30);
+// The process counts as stalled if its housekeeping is late by more than this.
+constexpr Duration kStallThreshold = std::chrono::seconds(1);
+constexpr Duration kSnapshotRetryDelay = std::chrono::seconds(30);
 
 }  // namespace
 
@@ -21,8 +22,8 @@ void Node::apply(std::vector<raft::Entry>& entries) {
     for (raft::Entry& entry : entries) {
         if (failed_) return;
         bytes_since_snapshot_ += entry.bytes();
-        if (leads() && !lease_leading_ && entry.term == core_->term()) {
-            lease_leading_ = true;
+        if (leads() && !lease_clock_running_ && entry.term == core_->term()) {
+            lease_clock_running_ = true;
             lease_clock_.lead(loop_.now(), store_->leases(), settings_.election_timeout);
             session_clock_.lead(loop_.now());
         }
@@ -40,6 +41,7 @@ void Node::apply(std::vector<raft::Entry>& entries) {
                 break;
         }
     }
+
     if (metrics_.apply_seconds != nullptr) metrics_.apply_seconds->observe(loop_.read_clock() - begun);
     if (metrics_.applied != nullptr) metrics_.applied->add(entries.size());
     complete_reads();
@@ -48,10 +50,12 @@ void Node::apply(std::vector<raft::Entry>& entries) {
     consider_snapshot();
 }
 
+// Applies one command, and completes its request if that waits at this node.
 void Node::apply_command(raft::Entry& entry) {
     std::optional<RequestTable::Entry> waiting;
     if (entry.command.client == client_id_ && entry.command.sequence != 0)
         waiting = requests_.take(entry.command.sequence);
+
     store::Command decoded;
     if (!waiting) {
         auto command = api::decode_command(*entry.command.data);
@@ -63,16 +67,17 @@ void Node::apply_command(raft::Entry& entry) {
         decoded = std::move(*command);
     }
     const store::Command& command = waiting ? waiting->command : decoded;
+
     // Serve slightly lagging watchers before their history is compacted.
-    if (std::holds_alternative<store::CompactRequest>(command.request)) pump_watches();
+    if (std::holds_alternative<store::CompactRequest>(command.request)) deliver_watch_events();
     const store::Store::Applied applied = store_->apply(entry.index.value, command);
     hub_.applied(applied.events);
     // A replayed response is stale: its granted lease may be gone, or its revoked lease granted again.
-    if (lease_leading_ && !applied.replayed) follow_leases(command, applied.response);
+    if (lease_clock_running_ && !applied.replayed) update_lease_clock(command, applied.response);
     if (waiting) waiting->request->on_applied(applied.response);
 }
 
-void Node::follow_leases(const store::Command& command, const store::Response& response) {
+void Node::update_lease_clock(const store::Command& command, const store::Response& response) {
     if (response.status != store::Status::kOk) return;
     if (const auto* revoke = std::get_if<store::LeaseRevokeRequest>(&command.request)) {
         // The store ignores a stale expiry of an id that was granted again. The new lease keeps its deadline.
@@ -82,8 +87,8 @@ void Node::follow_leases(const store::Command& command, const store::Response& r
     }
 }
 
-// A new leader has started. A request sent to an earlier leader and not applied by now was lost, or is too
-// late to wait for.
+// Ends the requests that were sent to a leader of a term before `term`, and are still not applied. Their
+// outcome is unknown. Lease requests are retried instead.
 void Node::refuse_sent_before(raft::Term term) {
     for (const std::uint64_t sequence : requests_.sent_before(term)) {
         RequestTable::Entry* entry = requests_.find(sequence);
@@ -98,16 +103,18 @@ void Node::refuse_sent_before(raft::Term term) {
 }
 
 void Node::apply_configuration(const raft::Entry& entry) {
-    complete_member_changes();  // before a no-op refuses them
+    // A new leader's no-op may follow in this batch, and would refuse the request for this change.
+    complete_member_changes();
+
     const bool member = entry.configuration->find(identity_.node) != nullptr;
-    if (member_ && !member) leave();
-    member_ = member;
+    if (is_member_ && !member) on_removed();
+    is_member_ = member;
     if (entry.index >= core_->log().configuration_index()) peers_->forget_others(*entry.configuration);
 }
 
 // ---- watches and leases -----------------------------------------------------------------------------------
 
-void Node::pump_watches() {
+void Node::deliver_watch_events() {
     if (sink_ == nullptr) return;
     // A lagging watcher requeues itself, so the bound lets other watchers and the loop run in between.
     for (std::size_t left = hub_.size() + 1; left > 0; --left) {
@@ -127,14 +134,16 @@ void Node::notify_watch_progress() {
 // Returns the time for the lease clock, after compensating for any stall of this process. Otherwise a frozen
 // machine would end every registration and every leadership at once.
 Instant Node::lease_time() {
-    const Duration given = lease_clock_.compensate_stall(loop_.now(), kStandstill + settings_.heartbeat);
-    if (given > Duration(0))
-        log_warning("this node stood still for {:.1f} s; all leases get that time back", seconds_of(given));
+    const Duration extension =
+        lease_clock_.compensate_stall(loop_.now(), kStallThreshold + settings_.heartbeat);
+    if (extension > Duration(0))
+        log_warning("this node stood still for {:.1f} s; all leases get that time back",
+                    seconds_of(extension));
     return loop_.now();
 }
 
 void Node::expire_leases() {
-    if (!lease_leading_) return;
+    if (!lease_clock_running_) return;
     for (const store::LeaseId id : lease_clock_.expired(lease_time(), kExpiredAtOnce))
         propose_own(store_->expiry(id));
 }
@@ -159,7 +168,8 @@ void Node::propose_own(const Request& request) {
     store::Command command;
     command.request = request;
     proposals_.push_back(
-        {{0, 0, std::make_shared<const std::string>(api::encode_command(command))}, raft::kNoNode});
+        {.command = {.data = std::make_shared<const std::string>(api::encode_command(command))},
+         .from = raft::kNoNode});
     schedule_turn();
 }
 
@@ -168,10 +178,11 @@ void Node::propose_own(const Request& request) {
 void Node::consider_snapshot() {
     const raft::LogIndex applied{store_->applied_index()};
     const std::uint64_t entries = applied.value - core_->log().snapshot().index.value;
-    const bool many = entries >= settings_.snapshot_entries;
-    const bool large = bytes_since_snapshot_ >= std::max(kSnapshotBytes, store_->bytes());
-    if ((!many && !large) || storage_->saving() || entries == 0) return;
-    if (store_->collecting() || loop_.now() < no_snapshot_before_) return;  // walk_on() asks again
+    const bool enough_entries = entries >= settings_.snapshot_entries;
+    const bool enough_bytes = bytes_since_snapshot_ >= std::max(kSnapshotBytes, store_->bytes());
+    if ((!enough_entries && !enough_bytes) || storage_->saving() || entries == 0) return;
+    if (store_->collecting() || loop_.now() < no_snapshot_before_) return;  // advance_walks() retries
+
     bytes_since_snapshot_ = 0;
     storage_->save(*store_, applied_meta());
 }
@@ -184,16 +195,18 @@ raft::SnapshotMeta Node::applied_meta() const {
 
 void Node::on_saved(const std::optional<raft::SnapshotMeta>& meta) {
     schedule_turn();  // resumes waiting walks
-    if (!meta) no_snapshot_before_ = loop_.now() + kSnapshotAgainAfter;
+    if (!meta) no_snapshot_before_ = loop_.now() + kSnapshotRetryDelay;
     if (!meta || failed_ || closed_) return;
     if (meta->index <= core_->log().snapshot().index) return;
+
     const raft::LogIndex kept = first_kept(meta->index);
     log_info("saved a snapshot at entry {}; the log now begins at entry {}", meta->index.value, kept.value);
     storage_->compact(*meta, kept);
     step(raft::Compact{meta->index, kept});
 }
 
-// Returns the slowest follower's next entry, within a limit. A follower that needs more gets the snapshot.
+// Returns the first entry to keep after a snapshot. A short tail always stays, and a longer one if a slow
+// follower needs it. A follower that needs still more gets the snapshot.
 raft::LogIndex Node::first_kept(raft::LogIndex snapshot) const {
     const raft::Log& log = core_->log();
     const raft::LogIndex wanted = std::min(core_->low_water_mark(), snapshot) + 1;
@@ -202,10 +215,11 @@ raft::LogIndex Node::first_kept(raft::LogIndex snapshot) const {
     std::uint64_t bytes = 0;
     while (kept > log.first_index()) {
         const std::uint64_t next = log.at(kept - 1).bytes();
-        const bool tail = entries < settings_.snapshot_entries / kTailShare && bytes + next <= kTailBytes;
-        const bool slow =
+        const bool within_tail =
+            entries < settings_.snapshot_entries / kTailDivisor && bytes + next <= kTailBytes;
+        const bool needed_by_follower =
             kept > wanted && entries < settings_.snapshot_entries && bytes + next <= kSnapshotBytes;
-        if (!tail && !slow) break;
+        if (!within_tail && !needed_by_follower) break;
         ++entries;
         bytes += next;
         kept = kept - 1;
@@ -216,13 +230,16 @@ raft::LogIndex Node::first_kept(raft::LogIndex snapshot) const {
 void Node::on_installed(const raft::SnapshotMeta& meta, std::unique_ptr<store::Store> store) {
     if (failed_ || closed_) return;
     log_info("installed the leader's snapshot of entry {}", meta.index.value);
-    restart_walks();
-    const store::Revision seen = store_->revision();
+
+    interrupt_walks();
+    const store::Revision previous_revision = store_->revision();
     store_ = std::move(store);
     bytes_since_snapshot_ = 0;
-    hub_.restored(seen, *store_);
-    member_ = meta.configuration->find(identity_.node) != nullptr;
+    hub_.restored(previous_revision, *store_);
+
+    is_member_ = meta.configuration->find(identity_.node) != nullptr;
     if (meta.index >= core_->log().configuration_index()) peers_->forget_others(*meta.configuration);
+
     // The snapshot may or may not contain the requests in flight. An index proves nothing, because its entry
     // may be another leader's.
     refuse_sent_before(raft::Term{core_->term().value + 1});

@@ -1,4 +1,4 @@
-// Changes the members, hands the leadership over, and finds out which members hear each other.
+// Implements membership changes, the removal of this node, and the transfer of leadership.
 #include <utility>
 
 #include "base/log.h"
@@ -6,26 +6,28 @@
 #include "control/node/node.h"
 
 namespace outrider::node {
+
 void Node::change_members(Request& request, raft::ChangeMembership change) {
     RequestTable::Entry entry;
     entry.change = std::move(change);
     add(request, Kind::kMembers, std::move(entry));
 }
 
-// Runs only on the leader, which knows which members are connected. A voter is not removed if the remaining
-// connected voters would lack a majority.
-raft::Outcome Node::make_change(raft::ChangeMembership change) {
+// Appends a membership change, if this node leads. A voter is not removed if the remaining connected voters
+// would lack a majority.
+raft::Outcome Node::append_member_change(raft::ChangeMembership change) {
     if (!leads()) return {.refusal = raft::Refusal::kNotLeader};
     if (change.kind == raft::ChangeMembership::Kind::kRemove && members().voter(change.node)) {
         std::size_t voters = 0;
-        std::size_t there = 0;
+        std::size_t connected = 0;
         for (const raft::Member& member : members().members) {
             if (!member.voter || member.id == change.node) continue;
             ++voters;
-            if (member.id == identity_.node || peers_->connected(member.id)) ++there;
+            if (member.id == identity_.node || peers_->connected(member.id)) ++connected;
         }
-        if (there < voters / 2 + 1) return {.refusal = raft::Refusal::kLastVoter};
+        if (connected < voters / 2 + 1) return {.refusal = raft::Refusal::kLastVoter};
     }
+
     raft::Effects effects = core_->step(loop_.now(), std::move(change));
     const raft::Outcome outcome = *effects.outcome;
     carry_out(std::move(effects));
@@ -35,9 +37,10 @@ raft::Outcome Node::make_change(raft::ChangeMembership change) {
 
 void Node::begin_change(std::uint64_t sequence, RequestTable::Entry& entry) {
     if (leads()) {
-        on_change_outcome(sequence, make_change(entry.change));
+        on_change_outcome(sequence, append_member_change(entry.change));
         return;
     }
+
     outgoing_.Clear();
     proto::MemberAsk& ask = *outgoing_.mutable_member_ask();
     ask.set_sequence(sequence);
@@ -66,9 +69,11 @@ void Node::on_member_ask(raft::NodeId from, const proto::MemberAsk& ask) {
     change.kind = static_cast<raft::ChangeMembership::Kind>(ask.kind());
     change.node = {ask.node()};
     change.address = ask.address();
-    const bool known = ask.kind() <= static_cast<std::uint32_t>(raft::ChangeMembership::Kind::kUpdate);
-    const raft::Outcome outcome =
-        known ? make_change(std::move(change)) : raft::Outcome{.refusal = raft::Refusal::kTooManyMembers};
+    const bool is_known_kind =
+        ask.kind() <= static_cast<std::uint32_t>(raft::ChangeMembership::Kind::kUpdate);
+    const raft::Outcome outcome = is_known_kind ? append_member_change(std::move(change))
+                                                : raft::Outcome{.refusal = raft::Refusal::kTooManyMembers};
+
     outgoing_.Clear();
     proto::MemberTell& tell = *outgoing_.mutable_member_tell();
     tell.set_sequence(ask.sequence());
@@ -79,11 +84,13 @@ void Node::on_member_ask(raft::NodeId from, const proto::MemberAsk& ask) {
     schedule_turn();
 }
 
-// A removed node receives no more entries, not even its removal. So the leader notifies it when it requests
-// votes. The term keeps a stale leader from evicting a node that was added later.
+// A removed node receives no more entries, not even its removal. So the leader answers any Raft message
+// from a non-member with a MemberTell of sequence 0. The term keeps a stale leader from evicting a node
+// that was added later.
 void Node::tell_if_removed(raft::NodeId from) {
-    const bool settled = core_->log().configuration_index() <= core_->commit_index();
-    if (!leads() || !settled || members().find(from) != nullptr) return;
+    const bool is_committed = core_->log().configuration_index() <= core_->commit_index();
+    if (!leads() || !is_committed || members().find(from) != nullptr) return;
+
     outgoing_.Clear();
     proto::MemberTell& tell = *outgoing_.mutable_member_tell();
     tell.set_refusal(static_cast<std::uint32_t>(raft::Refusal::kNotMember));
@@ -92,17 +99,19 @@ void Node::tell_if_removed(raft::NodeId from) {
     schedule_turn();
 }
 
-void Node::leave() {
+void Node::on_removed() {
     if (retired_) return;
     log_warning("this node was removed from the cluster");
     retired_ = true;
-    // A removed node receives no further entries, so these requests would wait for ever.
+
+    // This node may never apply its own removal, so requests for that removal complete now.
     for (const std::uint64_t sequence : requests_.of_kind(Kind::kMembers)) {
         const RequestTable::Entry* entry = requests_.find(sequence);
         if (entry == nullptr || entry->change.kind != raft::ChangeMembership::Kind::kRemove) continue;
         if (entry->change.node != identity_.node) continue;
         requests_.take(sequence)->request->on_members(raft::Refusal::kNone);
     }
+
     // A leader that removed itself must still notify its peers and respond to its clients.
     loop_.schedule(removal_timer_, settings_.election_timeout);
 }
@@ -119,10 +128,11 @@ void Node::on_member_tell(const proto::MemberTell& tell) {
                          tell.refusal() == static_cast<std::uint32_t>(raft::Refusal::kNotMember) &&
                          tell.term() >= core_->term().value;
     if (removed) {
-        if (member_ || members().find(identity_.node) != nullptr) leave();
-        member_ = false;
+        if (is_member_ || members().find(identity_.node) != nullptr) on_removed();
+        is_member_ = false;
         return;
     }
+
     const RequestTable::Entry* entry = requests_.find(tell.sequence());
     if (entry == nullptr || entry->kind != Kind::kMembers) return;
     raft::Outcome outcome;
@@ -144,7 +154,7 @@ void Node::complete_member_changes() {
 }
 
 // Promotes learners that were added as voters and have caught up.
-void Node::promote_ready() {
+void Node::promote_caught_up_learner() {
     if (!leads()) return;
     for (const raft::Member& member : members().members) {
         if (member.voter || !parse_member_address(member.address).promote) continue;
@@ -164,14 +174,15 @@ void Node::hand_over(std::function<void()> done) {
         done();
         return;
     }
-    handed_over_ = std::move(done);
+
+    on_handed_over_ = std::move(done);
     log_info("handing the leadership to {}", peers_->status(best->id()).name);
     loop_.schedule(hand_over_deadline_, settings_.election_timeout);
     step(raft::TransferLeadership{best->id()});
 }
 
 void Node::on_hand_over_deadline() {
-    const auto done = std::exchange(handed_over_, nullptr);
+    const auto done = std::exchange(on_handed_over_, nullptr);
     if (done) done();
 }
 

@@ -31,6 +31,7 @@ void Node::add(Request& request, Kind kind, RequestTable::Entry entry) {
         request.on_refused(api::kTooManyRequests);
         return;
     }
+
     entry.request = &request;
     entry.kind = kind;
     queue_.push_back(requests_.add(std::move(entry), loop_.now() + kRequestTimeout));
@@ -58,13 +59,14 @@ void Node::ask_lease(Request& request, store::LeaseId lease, bool renew) {
 // ---- dispatch ----
 
 void Node::dispatch_all() {
-    std::vector<std::uint64_t> now;
-    now.swap(queue_);
-    for (const std::uint64_t sequence : now) {
+    std::vector<std::uint64_t> due;
+    due.swap(queue_);
+    for (const std::uint64_t sequence : due) {
         if (RequestTable::Entry* entry = requests_.find(sequence)) dispatch(sequence, *entry);
     }
 }
 
+// Sends a request on its way: into this node's next batch, or to the leader.
 void Node::dispatch(std::uint64_t sequence, RequestTable::Entry& entry) {
     if (entry.kind == Kind::kRead) {
         reads_.add({.sequence = sequence});
@@ -75,15 +77,18 @@ void Node::dispatch(std::uint64_t sequence, RequestTable::Entry& entry) {
         return;
     }
     if (!requests_.enter_window(entry)) {
-        queue_.push_back(sequence);  // each applied command brings a turn
+        // The request is tried again in the next turn, which each applied command schedules.
+        queue_.push_back(sequence);
         return;
     }
+
     entry.sent = true;
     entry.term = core_->term();
     if (entry.kind == Kind::kMembers) {
         begin_change(sequence, entry);
         return;
     }
+
     if (leads()) {
         if (entry.kind == Kind::kCommand) {
             proposals_.push_back({{client_id_, sequence, entry.data}, raft::kNoNode});
@@ -94,6 +99,7 @@ void Node::dispatch(std::uint64_t sequence, RequestTable::Entry& entry) {
         }
         return;
     }
+
     outgoing_.Clear();
     if (entry.kind == Kind::kCommand) {
         proto::Forward& forward = *outgoing_.mutable_forward();
@@ -127,6 +133,7 @@ void Node::unpark() {
     schedule_turn();
 }
 
+// Proposes all commands of this turn in one step of the core.
 void Node::begin_proposals() {
     if (proposals_.empty()) return;
     std::vector<Proposal> batch;
@@ -136,6 +143,7 @@ void Node::begin_proposals() {
             refuse_proposal(proposal, raft::Refusal::kNotLeader);
         return;
     }
+
     raft::Propose propose;
     propose.commands.reserve(batch.size());
     for (const Proposal& proposal : batch)
@@ -144,9 +152,11 @@ void Node::begin_proposals() {
     const raft::Outcome outcome = *effects.outcome;
     carry_out(std::move(effects));
     if (metrics_.proposals != nullptr) metrics_.proposals->add(outcome.accepted);
+
     for (std::size_t i = outcome.accepted; i < batch.size(); ++i) {
-        const bool only_this = outcome.refusal == raft::Refusal::kTooLarge;
-        if (only_this && i > outcome.accepted) {
+        // One oversized command is no reason to refuse the commands behind it.
+        const bool too_large = outcome.refusal == raft::Refusal::kTooLarge;
+        if (too_large && i > outcome.accepted) {
             proposals_.push_back(std::move(batch[i]));
             schedule_turn();
         } else {
@@ -196,22 +206,23 @@ void Node::refuse(std::uint64_t sequence, const api::Problem& problem) {
 
 // ---- reads ------------------------------------------------------------------------------------------------
 
+// Starts one ReadIndex request for all waiting reads, if a leader is reachable.
 void Node::begin_reads() {
     if (!reads_.waiting() || !has_leader()) return;
     if (!leads() && !peers_->connected(core_->leader())) return;
-    const std::uint64_t context = next_context_++;
+    const std::uint64_t context = next_read_context_++;
     reads_.ask(context, loop_.now());
     step(raft::BeginRead{context});
 }
 
 // Retries the reads whose last request is at least `age` old, at the end of a turn that has a leader.
 void Node::retry_reads(Duration age) {
-    const auto good = [this](const ReadItem& item) {
+    const auto is_plain_read = [this](const ReadItem& item) {
         const RequestTable::Entry* entry =
             item.from == raft::kNoNode ? requests_.find(item.sequence) : nullptr;
         return entry != nullptr && entry->kind == Kind::kRead;
     };
-    for (const ReadItem& item : reads_.retry_overdue(loop_.now(), age, good)) {
+    for (const ReadItem& item : reads_.retry_overdue(loop_.now(), age, is_plain_read)) {
         if (item.from == raft::kNoNode) {
             queue_.push_back(item.sequence);  // the leader may have changed
         } else {
@@ -224,7 +235,7 @@ void Node::retry_reads(Duration age) {
 void Node::on_readable(std::uint64_t context, raft::LogIndex index) {
     const ReadRounds::Items items = reads_.confirmed(context);
     if (items.empty()) return;  // another response came first
-    auto& waiting = readable_[index];
+    auto& waiting = confirmed_reads_[index];
     waiting.insert(waiting.end(), items.begin(), items.end());
     complete_reads();
 }
@@ -236,30 +247,34 @@ void Node::on_read_refused(std::uint64_t context) {
             parked_.push_back(item.sequence);
         } else {
             // This node may lead, but its lease clock is only valid after a round has confirmed that.
-            tell_lease(item, std::nullopt);
+            send_lease_response(item, std::nullopt);
         }
     }
 }
 
 void Node::complete_reads() {
-    while (!readable_.empty() && readable_.begin()->first.value <= store_->applied_index()) {
-        const std::vector<ReadItem> items = std::move(readable_.begin()->second);
-        readable_.erase(readable_.begin());
+    while (!confirmed_reads_.empty() && confirmed_reads_.begin()->first.value <= store_->applied_index()) {
+        const std::vector<ReadItem> items = std::move(confirmed_reads_.begin()->second);
+        confirmed_reads_.erase(confirmed_reads_.begin());
         for (const ReadItem& item : items)
             complete_read(item);
     }
 }
 
+// Serves a read or a lease request whose read index this node has applied.
 void Node::complete_read(const ReadItem& item) {
-    const bool has_clock = leads() && lease_leading_;
+    const bool has_clock = leads() && lease_clock_running_;
     const auto ask_clock = [&](store::LeaseId lease, bool renew) {
         return renew ? lease_clock_.keep_alive(lease_time(), lease).value_or(-1)
                      : lease_clock_.seconds_left(lease_time(), lease);
     };
+
     if (item.from != raft::kNoNode) {
-        tell_lease(item, has_clock ? std::optional(ask_clock(item.lease, item.renew)) : std::nullopt);
+        send_lease_response(item,
+                            has_clock ? std::optional(ask_clock(item.lease, item.renew)) : std::nullopt);
         return;
     }
+
     RequestTable::Entry* entry = requests_.find(item.sequence);
     if (entry == nullptr) {
         lease_results_.erase(item.sequence);
@@ -269,10 +284,11 @@ void Node::complete_read(const ReadItem& item) {
         requests_.take(item.sequence)->request->on_readable();
         return;
     }
+
     std::int64_t seconds = 0;
-    if (const auto told = lease_results_.find(item.sequence); told != lease_results_.end()) {
-        seconds = told->second;
-        lease_results_.erase(told);
+    if (const auto from_leader = lease_results_.find(item.sequence); from_leader != lease_results_.end()) {
+        seconds = from_leader->second;
+        lease_results_.erase(from_leader);
     } else if (has_clock) {
         seconds = ask_clock(entry->lease, entry->renew);
     } else {
@@ -283,7 +299,7 @@ void Node::complete_read(const ReadItem& item) {
 }
 
 // Responds to a follower's lease request. Without `seconds` the follower must retry.
-void Node::tell_lease(const ReadItem& item, std::optional<std::int64_t> seconds) {
+void Node::send_lease_response(const ReadItem& item, std::optional<std::int64_t> seconds) {
     outgoing_.Clear();
     proto::LeaseTell& tell = *outgoing_.mutable_lease_tell();
     tell.set_sequence(item.sequence);
@@ -312,14 +328,16 @@ void Node::on_lease_tell(const proto::LeaseTell& tell) {
         return;
     }
     lease_results_[tell.sequence()] = tell.seconds();
-    readable_[raft::LogIndex{tell.read_index()}].push_back({.sequence = tell.sequence()});
+    confirmed_reads_[raft::LogIndex{tell.read_index()}].push_back({.sequence = tell.sequence()});
     complete_reads();
 }
 
 // ---- time -------------------------------------------------------------------------------------------------
 
+// Runs once per heartbeat interval. It times out and retries requests, and does the leader's periodic work.
 void Node::on_housekeeping() {
-    lease_time();
+    lease_time();  // detects a stall
+
     const Instant now = loop_.now();
     for (const std::uint64_t sequence : requests_.overdue(now)) {
         const RequestTable::Entry* entry = requests_.find(sequence);
@@ -328,9 +346,10 @@ void Node::on_housekeeping() {
         refuse(sequence, never_began ? api::kNoLeader : api::kTimeout);
     }
     requests_.next_deadline();  // drops finished requests' deadlines
+
     // A message to or from the leader may have been lost.
     if (!leads()) retry_reads(settings_.election_timeout);
-    promote_ready();
+    promote_caught_up_learner();
     age_sessions();
     compact_history();
     if (!parked_.empty()) unpark();

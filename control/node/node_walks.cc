@@ -1,4 +1,5 @@
-// Scans the whole state incrementally, one piece per turn, so that no request or heartbeat waits for a scan.
+// Drives garbage collection and the "walks", which scan the whole store for a hash, a backup or a snapshot.
+// Each advances in small steps, so that no request or heartbeat waits for long.
 //
 // A walk pauses garbage collection, and a snapshot needs a collected state. So no new walk starts while there
 // is garbage to collect.
@@ -9,9 +10,9 @@
 namespace outrider::node {
 namespace {
 
-// Each takes about a millisecond.
-constexpr std::size_t kHashedATurn = 2000;
-constexpr std::size_t kCollectedATurn = 2000;
+// Hashing or collecting this many records takes about a millisecond.
+constexpr std::size_t kRecordsHashedPerTurn = 2000;
+constexpr std::size_t kRecordsCollectedPerTurn = 2000;
 
 }  // namespace
 
@@ -28,7 +29,7 @@ bool Node::backup(NodeStorage::OnBackup done) {
     // A node that has just started does not know which entries of its log are committed: it may have applied
     // none yet.
     if (!leader_known_ && core_->log().last_index() > core_->applied_index()) {
-        done(nullptr, 0,
+        done(/*file=*/nullptr, /*bytes=*/0,
              "this node has not heard from a leader since its start, so it cannot know how much of its log "
              "is committed: start a majority, or stop this node and run `outrider ctl snapshot save FILE "
              "--data DIR`");
@@ -40,9 +41,10 @@ bool Node::backup(NodeStorage::OnBackup done) {
     return true;
 }
 
-// Returns whether more work is ready now.
-bool Node::walk_on() {
-    if (store_->collecting()) store_->collect(kCollectedATurn);
+// Does one step of garbage collection and of hashing, and starts waiting walks. Returns whether more work
+// is ready now.
+bool Node::advance_walks() {
+    if (store_->collecting()) store_->collect(kRecordsCollectedPerTurn);
     if (!store_->collecting()) {
         // A backup goes first, because under heavy writes the node's own snapshot is always due.
         if (backup_waiting_ && !storage_->saving())
@@ -50,20 +52,20 @@ bool Node::walk_on() {
         consider_snapshot();
         hasher_.maybe_start(*store_);
     }
-    hasher_.step(kHashedATurn);
+    hasher_.step(kRecordsHashedPerTurn);
 
-    // Walks that wait for a snapshot go on when the snapshot is saved.
+    // While a snapshot pins the store, the remaining work waits for a later turn.
     return hasher_.running() || (!store_->pinned() && (store_->collecting() || hasher_.has_waiting()));
 }
 
-// Call this before the store is replaced.
-void Node::restart_walks() {
+// Stops all walks, which must happen before the store is replaced. A hash starts again later.
+void Node::interrupt_walks() {
     storage_->cancel_save();
     hasher_.interrupt();
 }
 
 void Node::end_walks() {
-    restart_walks();
+    interrupt_walks();
     const auto backup_done = std::exchange(backup_waiting_, nullptr);
     if (backup_done) backup_done(/*file=*/nullptr, /*bytes=*/0, /*problem=*/{});
     hasher_.cancel();

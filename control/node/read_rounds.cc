@@ -6,22 +6,22 @@
 namespace outrider::node {
 
 bool ReadRounds::waiting() {
-    std::erase_if(again_, [](const auto& batch) { return batch->items.empty(); });
-    return !fresh_.empty() || !again_.empty();
+    std::erase_if(queued_batches_, [](const auto& batch) { return batch->items.empty(); });
+    return !new_items_.empty() || !queued_batches_.empty();
 }
 
 void ReadRounds::ask(std::uint64_t context, Instant now) {
     if (!waiting()) return;
-    if (!fresh_.empty()) {
-        again_.push_back(std::make_shared<Batch>());
-        again_.back()->items = std::exchange(fresh_, {});
+    if (!new_items_.empty()) {
+        queued_batches_.push_back(std::make_shared<Batch>());
+        queued_batches_.back()->items = std::exchange(new_items_, {});
     }
-    for (const auto& batch : again_) {
-        batch->asked = now;
-        batch->waits = false;
+    for (const auto& batch : queued_batches_) {
+        batch->last_sent_at = now;
+        batch->queued = false;
         ++batch->in_flight;
     }
-    requests_.emplace(context, std::exchange(again_, {}));
+    requests_.emplace(context, std::exchange(queued_batches_, {}));
 }
 
 ReadRounds::Items ReadRounds::confirmed(std::uint64_t context) {
@@ -41,7 +41,8 @@ ReadRounds::Items ReadRounds::refused(std::uint64_t context) {
     const auto at = requests_.find(context);
     if (at == requests_.end()) return out;
     for (const auto& batch : at->second) {
-        if (--batch->in_flight > 0 || batch->waits) continue;
+        --batch->in_flight;
+        if (batch->in_flight > 0 || batch->queued) continue;
         out.insert(out.end(), batch->items.begin(), batch->items.end());
         batch->items.clear();
     }
@@ -50,22 +51,23 @@ ReadRounds::Items ReadRounds::refused(std::uint64_t context) {
 }
 
 ReadRounds::Items ReadRounds::retry_overdue(Instant now, Duration age,
-                                            const std::function<bool(const Item&)>& good) {
+                                            const std::function<bool(const Item&)>& may_retry) {
     Items out;
     for (auto at = requests_.begin(); at != requests_.end();) {
-        bool open = false;
+        bool has_items = false;
         for (const auto& batch : at->second) {
-            const bool due = !batch->items.empty() && !batch->waits && now - batch->asked >= age;
+            const bool due = !batch->items.empty() && !batch->queued && now - batch->last_sent_at >= age;
             if (due) {
-                const auto bad = std::stable_partition(batch->items.begin(), batch->items.end(), good);
-                out.insert(out.end(), bad, batch->items.end());
-                batch->items.erase(bad, batch->items.end());
-                batch->waits = !batch->items.empty();
-                if (batch->waits) again_.push_back(batch);
+                const auto first_removed =
+                    std::stable_partition(batch->items.begin(), batch->items.end(), may_retry);
+                out.insert(out.end(), first_removed, batch->items.end());
+                batch->items.erase(first_removed, batch->items.end());
+                batch->queued = !batch->items.empty();
+                if (batch->queued) queued_batches_.push_back(batch);
             }
-            open = open || !batch->items.empty();
+            has_items = has_items || !batch->items.empty();
         }
-        at = open ? std::next(at) : requests_.erase(at);
+        at = has_items ? std::next(at) : requests_.erase(at);
     }
     return out;
 }

@@ -1,5 +1,8 @@
 // Tracks linearizable reads from their arrival to the leader's ReadIndex response. Pure.
 //
+// An "item" is one read. A "request" is one ReadIndex request (raft::BeginRead), which covers many items and
+// is identified by its `context`.
+//
 // A request or its response may be lost, so reads are retried. The earlier request stays valid: its index was
 // committed, in whatever term, by a node that led after the reads arrived. So the first response counts,
 // however late it is. Otherwise reads would starve at a follower whose leader responds more slowly than the
@@ -7,8 +10,8 @@
 //
 // Invariants
 //   * Each item is returned once: by confirmed(), refused() or retry_overdue().
-//   * A request is kept until it is confirmed or refused, or until retry_overdue() finds all its items
-//     returned.
+//   * A request is kept until it is confirmed or refused, or until retry_overdue() finds all
+//     its items returned.
 #pragma once
 
 #include <cstdint>
@@ -25,40 +28,52 @@ namespace outrider::node {
 
 class ReadRounds {
   public:
-    // A request of this node, or a lease that a follower asks about.
+    // A read or a lease request that waits for the leadership to be confirmed.
     struct Item {
+        // The key in the RequestTable of the node at which the client waits.
         std::uint64_t sequence = 0;
-        raft::NodeId from{};  // kNoNode: of this node
+
+        // The follower that forwarded a lease request, or kNoNode if the client waits at this node.
+        raft::NodeId from{};
+
         store::LeaseId lease{};
         bool renew = false;
     };
+
     using Items = std::vector<Item>;
 
     // Queues the item for the next ReadIndex request.
-    void add(Item item) { fresh_.push_back(item); }
+    void add(Item item) { new_items_.push_back(item); }
+
     // Returns whether any item waits for the next request.
     bool waiting();
-    // Covers all waiting items with one request. `context` is never reused.
+
+    // Records that a request for all waiting items was sent at `now`. `context` must never be reused.
     void ask(std::uint64_t context, Instant now);
 
-    // Returns the items that the response confirms, except those already returned.
+    // Ends the request with success. Returns its items, except those that were returned before.
     Items confirmed(std::uint64_t context);
-    // Returns the items that no other request covers.
+
+    // Ends the request with a refusal. Returns its items, except those with another request queued
+    // or in flight.
     Items refused(std::uint64_t context);
-    // Requeues items whose last request is at least `age` old. Returns those among them that are not `good`.
-    Items retry_overdue(Instant now, Duration age, const std::function<bool(const Item&)>& good);
+
+    // Finds the items whose last request is at least `age` old. Those for which `may_retry` is true wait for
+    // the next request. The others are removed and returned.
+    Items retry_overdue(Instant now, Duration age, const std::function<bool(const Item&)>& may_retry);
 
   private:
     struct Batch {    // items of one turn
         Items items;  // empty once returned
-        Instant asked;
+        Instant last_sent_at;
         std::uint32_t in_flight = 0;  // requests in flight
-        bool waits = false;           // queued for another request
+        bool queued = false;          // queued for another request
     };
+
     using Batches = std::vector<std::shared_ptr<Batch>>;
 
-    Items fresh_;
-    Batches again_;  // queued for another request
+    Items new_items_;
+    Batches queued_batches_;
     std::unordered_map<std::uint64_t, Batches> requests_;
 };
 

@@ -4,6 +4,8 @@
 
 #include <fmt/format.h>
 
+#include "base/contains.h"
+
 namespace outrider::node {
 
 void Readiness::on_caught_up(const Contacts& contacts) {
@@ -19,6 +21,7 @@ std::string Readiness::obstacle(Instant now, const Contacts& contacts) const {
                               now < contacts.leader_lost_at.value_or(now) + leaderless_max_;
         return electing && !starting_ ? "" : "no leader is known";
     }
+
     if (!starting_) return "";
     const std::string missing = caught_up_ ? missing_contact(contacts) : "";
     return missing.empty() ? "catching up with the leader" : missing;
@@ -29,15 +32,18 @@ std::string Readiness::missing_contact(const Contacts& contacts) const {
     for (const Contacts::Voter& voter : contacts.voters) {
         if (voter.two_way) continue;
         if (voter.id == contacts.leader) return "waiting for a connection with the leader " + voter.name;
+
+        // The voter is required only if a witness hears it. A follower's witness is the leader, and a
+        // leader's witnesses are its connected followers.
         for (const Contacts::Voter& witness : contacts.voters) {
-            const bool asked = leads ? witness.two_way : witness.id == contacts.leader;
-            if (!asked || witness.id == contacts.self) continue;
+            const bool is_witness = leads ? witness.two_way : witness.id == contacts.leader;
+            if (!is_witness || witness.id == contacts.self) continue;
             if (!witness.hears) {
                 return fmt::format(
                     "waiting for a connection with {}; {} has not told whether it hears that node",
                     voter.name, witness.name);
             }
-            if (std::count(witness.hears->begin(), witness.hears->end(), voter.id) == 0) continue;
+            if (!contains(*witness.hears, voter.id)) continue;
             return fmt::format(
                 "waiting for a connection with {}, which {} hears; DNS may still have an old address. "
                 "If this lasts, check control.peers and the network",

@@ -1,4 +1,5 @@
-// Decides what a node's /ready says. Pure: time is an argument.
+// Decides what a node's /ready says. Pure: time is an argument. A node "hears" another node if their
+// connection has carried the handshake in both directions.
 //
 // A rolling restart stops the next node as soon as this one is ready. So the nodes that remain must be able
 // to elect a leader among themselves. A connection to the leader does not prove that: while DNS repeats old
@@ -6,8 +7,8 @@
 //
 //   * A node first becomes ready when it has caught up, and talks both ways with every voter that the leader
 //     hears. A dead voter therefore delays no node, and neither does a learner.
-//   * A node that leads before it is ready cannot vouch for itself. It needs every voter that its followers
-//     hear.
+//   * A node that leads before it is ready cannot vouch for itself. It needs every voter that
+//     its followers hear.
 //   * From then on the loss of a minority changes nothing, even if it includes the leader. The node is
 //     unready while it knows no leader and reaches no majority, or after kElectionsMax election timeouts
 //     without a leader.
@@ -27,30 +28,42 @@ struct Contacts {
     struct Voter {
         raft::NodeId id{};
         std::string name{};
-        bool two_way = false;  // true for the node itself
+
+        // True if this node hears the voter, or is the voter.
+        bool two_way = false;
+
+        // The members that the voter says it hears. There is no value until the voter has responded.
         std::optional<std::vector<raft::NodeId>> hears{};
     };
+
     raft::NodeId self{};
     raft::NodeId leader{};
-    std::optional<Instant> leader_lost_at{};  // set while no leader is known
+
+    // The time since which no leader is known. There is no value while a leader is known.
+    std::optional<Instant> leader_lost_at{};
+
     std::vector<Voter> voters{};
 };
 
 class Readiness {
   public:
-    // Counts election timeouts. An election with several split votes is over by then.
+    // A node stays ready for this many election timeouts without a leader, which allows several split votes.
     static constexpr int kElectionsMax = 10;
 
     explicit Readiness(Duration election_timeout) : leaderless_max_(kElectionsMax * election_timeout) {}
 
     // True until the node first becomes ready.
     bool starting() const { return starting_; }
-    // The starting node has just applied everything that the leader had committed.
+
+    // Reports that the node has applied everything that the leader had committed. The node becomes ready,
+    // unless a required connection is missing. Call this repeatedly while starting() is true.
     void on_caught_up(const Contacts& contacts);
+
     // Returns why the node is not ready, or "" if it is ready.
     std::string obstacle(Instant now, const Contacts& contacts) const;
 
   private:
+    // Describes the first required connection that is missing, or returns "".
     std::string missing_contact(const Contacts& contacts) const;
 
     const Duration leaderless_max_;

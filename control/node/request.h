@@ -20,16 +20,21 @@ class Request {
 
     // Completes Node::propose(): this node has applied the command.
     virtual void on_applied(const store::Response&) { unexpected(); }
+
     // Completes Node::read(): the store shows every write acknowledged before the request began.
     virtual void on_readable() { unexpected(); }
-    // Completes Node::ask_lease() with LeaseClock's result; -1 means unknown or expired. The store is
-    // readable too.
+
+    // Completes Node::ask_lease() with the lease's remaining seconds, or -1 if it is unknown or has expired.
+    // The store is as current as in on_readable().
     virtual void on_lease(std::int64_t /*seconds*/) { unexpected(); }
-    // Completes Node::change_members(): the change is applied on this node, or consensus refused it.
+
+    // Completes Node::change_members(). kNone means that this node has applied the change.
     virtual void on_members(raft::Refusal) { unexpected(); }
-    // Fails any of the above. A command may still take effect.
+
+    // Fails any of the operations above, for example after a timeout. A command may still take effect.
     virtual void on_refused(const api::Problem& problem) = 0;
 
+    // Returns true from the start of an operation until its callback or Node::forget().
     bool waiting() const { return sequence_ != 0; }
 
   private:

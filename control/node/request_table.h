@@ -30,22 +30,37 @@ class RequestTable {
     struct Limits {
         std::size_t requests_max = 100'000;
         std::uint64_t bytes_max = std::uint64_t{256} << 20;
-        // The last command to enter may exceed the window.
+
+        // The "window" bounds the bytes of the commands in flight. The last command to enter may exceed it.
         std::uint64_t window_bytes = std::uint64_t{8} << 20;
     };
+
     enum class Kind : std::uint8_t { kCommand, kRead, kLease, kMembers };
     struct Entry {
         Request* request = nullptr;
         Kind kind = Kind::kRead;
-        bool sent = false;  // may have reached a log
+
+        // True once the request was passed to a leader, whose log may then contain it.
+        bool sent = false;
+
         bool in_window = false;
-        raft::Term term;                          // in which it was sent
-        raft::LogIndex index;                     // kMembers: log index, once known
-        store::Command command;                   // kCommand: saves decoding at apply
-        std::shared_ptr<const std::string> data;  // kCommand, encoded
-        store::LeaseId lease;                     // kLease
+
+        // The term in which the request was sent.
+        raft::Term term;
+
+        // The log index of a kMembers change, or 0 until the leader has appended it.
+        raft::LogIndex index;
+
+        // These hold a kCommand and its encoding. Keeping both saves decoding the entry when it is applied.
+        store::Command command;
+        std::shared_ptr<const std::string> data;
+
+        // These two describe a kLease request.
+        store::LeaseId lease;
         bool renew = false;
-        raft::ChangeMembership change;  // kMembers
+
+        // The change that a kMembers request asks for.
+        raft::ChangeMembership change;
     };
 
     RequestTable() : RequestTable(Limits()) {}
@@ -55,8 +70,10 @@ class RequestTable {
     std::size_t size() const { return entries_.size(); }
     std::uint64_t bytes() const { return bytes_; }
 
+    // Adds a request and returns its sequence number, which is never 0. The caller checks full() first.
+    // entry.request is not owned, and must stay alive until take() or forget().
     std::uint64_t add(Entry entry, Instant deadline) {
-        const std::uint64_t sequence = ++last_;
+        const std::uint64_t sequence = ++last_sequence_;
         entry.request->sequence_ = sequence;
         if (entry.data != nullptr) bytes_ += entry.data->size();
         ++kind_counts_[static_cast<std::size_t>(entry.kind)];
@@ -64,10 +81,13 @@ class RequestTable {
         deadlines_.emplace_back(deadline, sequence);
         return sequence;
     }
+
+    // Returns the entry, or null if the request has ended. The pointer is valid until the entry is removed.
     Entry* find(std::uint64_t sequence) {
         const auto it = entries_.find(sequence);
         return it == entries_.end() ? nullptr : &it->second;
     }
+
     // Returns whether the request may be sent. A command then stays in the window until it leaves the table.
     bool enter_window(Entry& entry) {
         if (entry.data == nullptr || entry.in_window) return true;
@@ -76,7 +96,8 @@ class RequestTable {
         entry.in_window = true;
         return true;
     }
-    // Removes the request from the table.
+
+    // Removes and returns the entry, or returns nothing if the request has already ended.
     std::optional<Entry> take(std::uint64_t sequence) {
         const auto it = entries_.find(sequence);
         if (it == entries_.end()) return std::nullopt;
@@ -88,18 +109,22 @@ class RequestTable {
         entry.request->sequence_ = 0;
         return entry;
     }
+
+    // Removes the request's entry, if it has one.
     void forget(Request& request) {
         if (request.sequence_ != 0) take(request.sequence_);
     }
 
-    // Returns the next deadline, and drops those of finished requests.
+    // Returns the earliest deadline, or nothing for an empty table. Call this regularly, because it also
+    // frees the deadlines of finished requests.
     std::optional<Instant> next_deadline() {
         while (!deadlines_.empty() && !entries_.contains(deadlines_.front().second))
             deadlines_.pop_front();
         if (deadlines_.empty()) return std::nullopt;
         return deadlines_.front().first;
     }
-    // Returns the overdue requests in order, without removing them.
+
+    // Returns the sequence numbers of the overdue requests, oldest first, without removing them.
     std::vector<std::uint64_t> overdue(Instant now) const {
         std::vector<std::uint64_t> out;
         for (const auto& [deadline, sequence] : deadlines_) {
@@ -108,7 +133,9 @@ class RequestTable {
         }
         return out;
     }
-    // Returns the requests that were sent to a leader of an earlier term.
+
+    // These three return sequence numbers in no particular order: of the requests that were sent in a term
+    // before `term`, of those of one kind, and of all.
     std::vector<std::uint64_t> sent_before(raft::Term term) const {
         std::vector<std::uint64_t> out;
         for (const auto& [sequence, entry] : entries_) {
@@ -133,7 +160,7 @@ class RequestTable {
 
   private:
     const Limits limits_;
-    std::uint64_t last_ = 0;
+    std::uint64_t last_sequence_ = 0;
     std::uint64_t bytes_ = 0;
     std::uint64_t window_bytes_ = 0;
     std::array<std::size_t, 4> kind_counts_{};

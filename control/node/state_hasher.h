@@ -20,6 +20,7 @@ class StateHasher {
     struct Hash {
         // The store's revision when the scan started.
         store::Revision revision;
+
         std::uint32_t digest = 0;
     };
 

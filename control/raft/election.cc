@@ -118,7 +118,7 @@ void Core::on_body(const Message& message, const VoteResponse& response) {
 }
 
 void Core::on_body(const Message& message, const TimeoutNow&) {
-    if (message.from != leader_) return;  // check_term() has checked the term
+    if (message.from != leader_) return;  // the term is already checked
     campaign(/*transfer=*/true);
 }
 

@@ -106,8 +106,8 @@ struct RangeRequest {
     // The revision at which to read. 0 or less means the newest.
     Revision revision;
 
-    // These say how to sort the result. With kNone, only the first `limit` + 1 keys are sorted by `target`,
-    // as in etcd.
+    // These say how to sort the result. With kNone, `limit` may cut the keys before they are sorted by
+    // `target`, as in etcd.
     Order order = Order::kNone;
     Target target = Target::kKey;
 

@@ -31,9 +31,12 @@ class BackupCall final : public BufferedCall {
     void on_response_drained() override {
         if (file_ != nullptr) send_pieces();
     }
-    // A truncated backup must not look complete, and only gRPC has a status at the end.
+    // A truncated backup must not look complete. gRPC can end with an error status, but JSON must abort.
     void stop() override {
-        if (is_grpc()) return ApiCall::stop();
+        if (is_grpc()) {
+            ApiCall::stop();
+            return;
+        }
         abort();
     }
     void release() override { file_.reset(); }
@@ -49,7 +52,10 @@ class BackupCall final : public BufferedCall {
 };
 
 void BackupCall::run() {
-    if (client_.request().value_of(kStaleBackupField) == "true") return on_readable();
+    if (client_.request().value_of(kStaleBackupField) == "true") {
+        on_readable();
+        return;
+    }
     node().read(*this);
 }
 
@@ -59,9 +65,14 @@ void BackupCall::on_readable() {
                                                            std::uint64_t bytes, const std::string& problem) {
             if (!*still_active) return;
             const uv::Loop::Event event(server_.loop());
-            if (file == nullptr && problem.empty()) return refuse(api::kLeaderChanged);
-            if (file == nullptr)
-                return respond(api::refuse(api::Code::kFailedPrecondition, "backup failed: " + problem));
+            if (file == nullptr && problem.empty()) {
+                refuse(api::kLeaderChanged);
+                return;
+            }
+            if (file == nullptr) {
+                respond(api::refuse(api::Code::kFailedPrecondition, "backup failed: " + problem));
+                return;
+            }
             file_ = std::move(file);
             file_bytes_ = bytes;
             begin_sending();
@@ -71,7 +82,8 @@ void BackupCall::on_readable() {
 
 void BackupCall::begin_sending() {
     server_.add_stream(*this);
-    // etcdctl takes only whole sectors in front of the SHA-256. read_backup() skips these zeros.
+    // etcdctl requires a multiple of 512 bytes before the SHA-256. So the backup begins with zeros as
+    // padding, which read_backup() skips.
     if (is_grpc()) send_piece(std::string(kSectorBytes - file_bytes_ % kSectorBytes, '\0'));
     send_pieces();
 }
@@ -83,11 +95,15 @@ void BackupCall::send_pieces() {
         if (sent_bytes_ == file_bytes_) {
             const Sha256::Digest digest = digest_.finish();
             write(responder().snapshot_chunk(std::string(digest.begin(), digest.end()), 0));
-            return end_stream();
+            end_stream();
+            return;
         }
         piece.resize(std::min(kPieceBytes, file_bytes_ - sent_bytes_));
         const wal::File::Count count = file_->read_at(sent_bytes_, piece);
-        if (count.error || count.bytes != piece.size()) return abort();
+        if (count.error || count.bytes != piece.size()) {
+            abort();
+            return;
+        }
         sent_bytes_ += piece.size();
         send_piece(piece);
         server_.loop().flush();

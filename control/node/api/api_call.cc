@@ -30,10 +30,11 @@ ApiCall::ApiCall(CallSetup setup)
 
 bool ApiCall::check_token() {
     if (server_.settings().secrets.empty() || api::is_open(call_)) return true;
-    // etcd takes the first field over gRPC, and the second one at its gateway.
+    // etcd reads the field `token` over gRPC, and `authorization` at its gateway.
     std::string_view tokens = client_.request().value_of("token");
     if (tokens.empty()) tokens = client_.request().value_of("authorization");
     if (server_.accepts(tokens)) return true;
+
     server_.count_anonymous();
     if (server_.settings().allow_anonymous) return true;
     respond(api::refuse_token(tokens.empty()));
@@ -46,6 +47,7 @@ bool ApiCall::accept_head() {
         refuse(api::kTooManyRequests);
         return false;
     }
+
     std::vector<std::string_view> sessions;
     std::vector<std::string_view> sequences;
     const http::RequestHead& head = client_.request();
@@ -59,8 +61,9 @@ bool ApiCall::accept_head() {
         return false;
     }
     session_ = std::get<api::SessionUse>(use);
-    // A watch reconnects just when its node stops and hands over leadership. etcd's clients abandon a refused
-    // watch.
+
+    // A watch is not refused here, because etcd's clients would abandon it. Watches often reconnect during a
+    // short time without a leader, when their previous node stops and hands over.
     if (requires_leader() && call_ != api::Call::kWatch && !node().has_leader()) {
         refuse(api::kNoLeader);
         return false;
@@ -77,14 +80,20 @@ void ApiCall::check_leader() {
     if (!active()) return;
     const uv::Loop::Event event(server_.loop());
     leaderless_polls_ = node().has_leader() ? 0 : leaderless_polls_ + 1;
-    if (leaderless_polls_ == kLeaderlessPollsMax) return on_refused(api::kNoLeader);
+    if (leaderless_polls_ == kLeaderlessPollsMax) {
+        on_refused(api::kNoLeader);
+        return;
+    }
     poll_leader();
 }
 
 bool ApiCall::reserve(std::size_t bytes) {
-    // An open call needs no large body, and its caller may be a stranger.
+    // Anyone can make the calls that need no token, and none of them needs a large body.
     if (api::is_open(call_) && bytes > kOpenCallBytesMax) return false;
-    return server_.reserve(std::exchange(reserved_bytes_, bytes), bytes);
+
+    const std::uint64_t before = reserved_bytes_;
+    reserved_bytes_ = bytes;
+    return server_.reserve(before, bytes);
 }
 
 bool ApiCall::is_operator() const {
@@ -97,12 +106,14 @@ bool ApiCall::restricted() const {
 
 bool ApiCall::allowed(const api::Request& request) const {
     if (!restricted()) return true;
-    // Another caller's command in an operator's session would make the operator's next write look like a
-    // retry.
+
+    // Another caller's command in an operator's session would make the operator's next write look
+    // like a retry.
     const auto* const close = std::get_if<api::SessionClose>(&request);
     const store::SessionId session = close != nullptr
                                          ? api::session_from_name(close->name, node().identity().cluster_id)
                                          : session_.session;
+
     const auto& services = server_.settings().services;
     const api::BelongsTo belongs_to = [&](const std::string& name) {
         const auto found = services.find(name);
@@ -119,6 +130,7 @@ store::Status ApiCall::admit(store::Command& command) {
     if (!is_service() || (status != Status::kOk && status != Status::kNoSpace)) return status;
     if (auto* grant = std::get_if<store::LeaseGrantRequest>(&command.request))
         return admit_lease(*grant) ? Status::kOk : Status::kNoSpace;
+
     api::Shares::Charges charges = server_.shares().charges_of(command);
     if (charges.empty()) return status;
     if (!server_.shares().reserve(charges, node().store())) return Status::kNoSpace;
@@ -126,6 +138,7 @@ store::Status ApiCall::admit(store::Command& command) {
     return Status::kOk;
 }
 
+// Counts the lease against the first of the caller's services that has room. Returns false if none has.
 bool ApiCall::admit_lease(store::LeaseGrantRequest& grant) {
     // The id must be known now, because the caller may leave before the response.
     if (grant.id.value == 0) grant.id.value = static_cast<std::int64_t>(uv::random_seed() >> 1) | 1;
@@ -133,13 +146,14 @@ bool ApiCall::admit_lease(store::LeaseGrantRequest& grant) {
         return server_.shares().add_lease(server_.loop().now(), service, grant.id, node().store(),
                                           node().members().members.size());
     };
+
     bool listed = false;
     for (const auto& [service, callers] : server_.settings().services) {
         if (!tls::is_listed(callers, client_.transport().caller())) continue;
         if (add_to(service)) return true;
         listed = true;
     }
-    // The callers of no service have one share together.
+    // All callers that belong to no service use one common share.
     return !listed && add_to("");
 }
 
@@ -176,12 +190,17 @@ void ApiCall::stop() {
 }
 
 void ApiCall::on_bad_request(int status, const char* reason) {
-    if (client_.response_started()) return abort();
+    if (client_.response_started()) {
+        abort();
+        return;
+    }
     respond({status, kPlainText, std::string(reason) + "\n", grpc::code_for(status), reason});
 }
 
 bool ApiCall::deactivate() {
-    if (!std::exchange(*active_, false)) return false;
+    if (!*active_) return false;
+    *active_ = false;
+
     node().forget(*this);
     server_.remove_stream(*this);
     release();
@@ -191,10 +210,11 @@ bool ApiCall::deactivate() {
 void ApiCall::on_closed() {
     deactivate();
     reserve(0);
-    // A write whose caller has left may still be applied.
+    // A write whose client has left may still be applied, so its room stays reserved for a while.
     if (!charges_.empty())
         server_.loop().after(kRequestTimeout,
                              [&shares = server_.shares(), charges = charges_] { shares.release(charges); });
+
     server_.call_ended();
     server_.count(transport_->status());
     delete this;
@@ -203,16 +223,20 @@ void ApiCall::on_closed() {
 // ---- calls with one request message ----
 
 void BufferedCall::on_request() {
-    if (client_.request().content_length > api::kBodyBytesMax)
-        return refuse(api::problem_of(store::Status::kRequestTooLarge));
+    if (client_.request().content_length > api::kBodyBytesMax) {
+        refuse(api::problem_of(store::Status::kRequestTooLarge));
+        return;
+    }
     if (accept_head() && client_.request_complete()) on_request_end({});
 }
 
 void BufferedCall::on_request_body(std::span<const std::string_view> slices) {
     if (!active()) return;
     for (const std::string_view slice : slices) {
-        if (body_.size() + slice.size() > api::kBodyBytesMax)
-            return refuse(api::problem_of(store::Status::kRequestTooLarge));
+        if (body_.size() + slice.size() > api::kBodyBytesMax) {
+            refuse(api::problem_of(store::Status::kRequestTooLarge));
+            return;
+        }
         body_.append(slice);
     }
     if (!reserve(body_.size())) refuse(api::kTooManyRequests);
@@ -222,9 +246,16 @@ void BufferedCall::on_request_end(std::span<const http::Field>) {
     if (!active()) return;
     auto parsed = api::parse_request(call_, body_, transport_->encoding());
     std::string().swap(body_);
-    if (const auto* refusal = std::get_if<api::HttpResponse>(&parsed)) return respond(*refusal);
+    if (const auto* refusal = std::get_if<api::HttpResponse>(&parsed)) {
+        respond(*refusal);
+        return;
+    }
+
     request_ = std::move(std::get<api::Request>(parsed));
-    if (!allowed(*request_)) return refuse(api::kPermissionDenied);
+    if (!allowed(*request_)) {
+        refuse(api::kPermissionDenied);
+        return;
+    }
     run();
 }
 

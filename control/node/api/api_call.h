@@ -31,6 +31,7 @@ namespace outrider::node {
 
 inline constexpr std::string_view kPlainText = "text/plain; charset=utf-8";
 
+// Holds what the router passes to a new handler. `server` and `client` outlive the handler.
 struct CallSetup {
     ApiServer& server;
     http::ServerStream& client;
@@ -46,10 +47,12 @@ class ApiCall : public http::RequestHandler, public Request {
     virtual void stop();
 
   protected:
-    // Outlives the call, and becomes false when the call ends.
+    // A flag that becomes false when the call ends, and that can still be read after the call is destroyed.
     using ActiveFlag = std::shared_ptr<const bool>;
+
     ActiveFlag active_flag() const { return active_; }
     bool active() const { return *active_; }
+
     // Drops what the handler holds at the node, such as watches.
     virtual void release() {}
 
@@ -57,33 +60,53 @@ class ApiCall : public http::RequestHandler, public Request {
     api::Responder responder() const { return server_.responder(transport_->encoding()); }
     bool is_grpc() const { return transport_->encoding() == api::Encoding::kGrpc; }
 
-    // Checks the token, session and leader headers, and asks for the body. Returns false after a refusal.
+    // Checks the token, the limit on calls, and the session and leader headers. Returns false if it has
+    // refused the call. Otherwise it sends 100 Continue to a client that expects it.
     bool accept_head();
-    // etcd's clients send `hasleader` so that they do not wait at a node that is cut off. JSON clients
-    // use the name that etcd's gateway expects.
+
+    // Returns true if the client prefers an error to waiting at a node without a leader. etcd's gRPC clients
+    // and its gateway use different header names for this.
     bool requires_leader() const {
         return client_.request().value_of("hasleader") == "true" ||
                client_.request().value_of("Grpc-Metadata-Hasleader") == "true";
     }
-    // Ends a stream that requires a leader once the node has lost its leader.
+
+    // Starts a periodic check if requires_leader(). The check refuses the call once the node stays
+    // without a leader.
     void poll_leader();
-    // Records that the request now holds `bytes`. Returns false if the server has no room for them.
+
+    // Sets this call's memory use to `bytes`. Returns false if that is too much; the caller must then
+    // end the call.
     bool reserve(std::size_t bytes);
 
-    // These three apply the quorum's `operators` setting (control/api/operators.h).
+    // Returns true if the quorum's `operators` list the client's certificate.
     bool is_operator() const;
+
+    // Returns true if the quorum has operators, and the client is not one of them.
     bool restricted() const;
+
+    // Returns whether this client may make the request (control/api/operators.h).
     bool allowed(const api::Request& request) const;
-    // Returns kOk if the command is valid and the store has room for it. It may choose a lease's id.
+
+    // Returns kOk if the command is valid and the store has room for it. For a service, it also reserves part
+    // of that service's share, and chooses the id of a new lease.
     store::Status admit(store::Command& command);
 
+    // These two end the call with a complete response. They send nothing if the call has already ended.
     void respond(const api::HttpResponse& response);
     void refuse(const api::Problem& problem);
+
+    // Sends one encoded message of a streaming response, unless the call has ended.
     void write(std::string_view message);
-    // `last` is a refusal, or empty.
+
+    // Ends a streaming response. `last` is an error response, or the default for success.
     void end_stream(const api::HttpResponse& last = {});
+
+    // Ends the call so that the client sees a broken response.
     void abort();
-    // The functions above begin with this. Returns false if the call had ended before.
+
+    // Marks the call as ended and runs release(), but sends nothing. Returns false if the call
+    // had ended before.
     bool deactivate();
 
     void on_refused(const api::Problem& problem) override { refuse(problem); }
@@ -98,20 +121,29 @@ class ApiCall : public http::RequestHandler, public Request {
     void on_bad_request(int status, const char* reason) final;
     void on_aborted(http::AbortReason) final { deactivate(); }
     void on_closed() final;
-    // A call that has neither its whole request nor any response may be ended by a full port.
+
+    // A port at its connection limit may evict a call whose request is incomplete and whose response
+    // has not begun.
     std::optional<Instant> stalled_since() const final {
         const bool waits = !client_.request_complete() && !client_.response_started();
         return waits ? std::optional(client_.began()) : std::nullopt;
     }
+
     void check_leader();
     bool check_token();
     bool is_service() const { return restricted() && !server_.settings().services.empty(); }
     bool admit_lease(store::LeaseGrantRequest& grant);
 
     const std::shared_ptr<bool> active_ = std::make_shared<bool>(true);
-    const bool admitted_;  // within the bound on calls
+
+    // False if the server already had too many calls when this one began.
+    const bool admitted_;
+
     std::uint64_t reserved_bytes_ = 0;
+
+    // The room that this call's write has reserved in the shares of services.
     api::Shares::Charges charges_;
+
     MemberTimer<&ApiCall::check_leader> leader_poll_{*this};
     unsigned leaderless_polls_ = 0;
 };
@@ -122,6 +154,7 @@ class BufferedCall : public ApiCall {
     using ApiCall::ApiCall;
 
   protected:
+    // Starts to serve request_, which is parsed and permitted. The subclass must eventually end the call.
     virtual void run() = 0;
 
     std::optional<api::Request> request_;  // set before run()

@@ -25,9 +25,10 @@ class Candidacy final : private Request {
         server_.candidacy_began();
     }
 
-    // Ends with the call's on_applied() or on_refused().
-    void enter() { server_.node().propose(*this, {{}, 0, api::enter(candidate_)}); }
-    // Ends the call's use of this object.
+    // Proposes the candidate's key. The result goes to the call's on_applied() or on_refused().
+    void enter() { server_.node().propose(*this, {.session = {}, .request = api::enter(candidate_)}); }
+
+    // Detaches the call, which must not use this object again. Unless `elected`, the key is withdrawn.
     void end(bool elected) {
         call_ = nullptr;
         if (elected) entered_.reset();
@@ -41,29 +42,43 @@ class Candidacy final : private Request {
         const bool entering = !entered_;
         entered_.reset();
         if (entering && response.status == store::Status::kOk) entered_ = api::entered_at(response);
-        if (call_ != nullptr) return call_->on_applied(response);
+        if (call_ != nullptr) {
+            call_->on_applied(response);
+            return;
+        }
         withdraw();
     }
+
     void on_refused(const api::Problem& problem) override {
         if (call_ != nullptr) {
-            if (problem.kind == api::Problem::Kind::kNewLeader) return enter();
-            return call_->on_refused(problem);
+            if (problem.kind == api::Problem::Kind::kNewLeader) {
+                enter();
+            } else {
+                call_->on_refused(problem);
+            }
+            return;
         }
         if (!awaits_leader(problem)) entered_.reset();
         withdraw();
     }
+
+    // Proposes the deletion of the key, or deletes this object if no key is left to delete.
     void withdraw() {
-        if (!entered_) return delete this;
-        server_.node().propose(*this, {{}, 0, api::withdraw(candidate_, *entered_)});
+        if (!entered_) {
+            delete this;
+            return;
+        }
+        server_.node().propose(*this, {.session = {}, .request = api::withdraw(candidate_, *entered_)});
     }
 
     ApiServer& server_;
     Request* call_;
     const api::Candidate candidate_;
-    std::optional<api::Entered> entered_;  // while the key must be deleted
+    // Has a value while a key exists that this object may have to delete.
+    std::optional<api::Entered> entered_;
 };
 
-// Waits on watches, for as long as the client stays.
+// The base of the calls that wait for changes of an election's keys, without a time limit.
 class ElectionCall : public BufferedCall, private WatchSet::Listener {
   public:
     using BufferedCall::BufferedCall;
@@ -89,14 +104,14 @@ class CampaignCall final : public ElectionCall {
   private:
     void run() override;
     void on_applied(const store::Response& response) override;
-    void on_batch(std::int64_t, const store::WatchBatch&) override { check_turn(false); }
-    void on_readable() override { check_turn(true); }
+    void on_batch(std::int64_t, const store::WatchBatch&) override { check_turn(/*store_is_current=*/false); }
+    void on_readable() override { check_turn(/*store_is_current=*/true); }
     void on_refused(const api::Problem& problem) override;
     void stop() override { refuse(api::kStopped); }
     void release() override;
 
     api::Candidate& candidate() { return std::get<api::Candidate>(*request_); }
-    void check_turn(bool current);
+    void check_turn(bool store_is_current);
     bool await_deletion(std::int64_t watch_id, std::string key);
 
     Candidacy* candidacy_ = nullptr;
@@ -107,49 +122,78 @@ class CampaignCall final : public ElectionCall {
 void CampaignCall::run() {
     server_.add_stream(*this);
     const bool has_lease = candidate().lease.value != 0;
-    store::Command command{{}, 0, store::LeaseGrantRequest{{}, api::kCandidateTtlSeconds}};
+    store::Command command{.session = {}, .request = store::LeaseGrantRequest{{}, api::kCandidateTtlSeconds}};
     if (has_lease) command.request = api::enter(candidate());
-    if (const store::Status status = admit(command); status != store::Status::kOk)
-        return refuse(api::problem_of(status));
-    if (!has_lease) return node().propose(*this, std::move(command));
+    if (const store::Status status = admit(command); status != store::Status::kOk) {
+        refuse(api::problem_of(status));
+        return;
+    }
+    if (!has_lease) {
+        node().propose(*this, std::move(command));
+        return;
+    }
+
     candidacy_ = new Candidacy(server_, *this, candidate());
     candidacy_->enter();
 }
 
 void CampaignCall::on_applied(const store::Response& response) {
-    if (response.status != store::Status::kOk) return refuse(api::problem_of(response.status));
+    if (response.status != store::Status::kOk) {
+        refuse(api::problem_of(response.status));
+        return;
+    }
     if (const auto* granted = std::get_if<store::LeaseGrantResponse>(&response.body)) {
         candidate().lease = granted->id;
-        return run();
+        run();
+        return;
     }
     entered_ = api::entered_at(response).created;
-    check_turn(true);
+    check_turn(/*store_is_current=*/true);
 }
 
 // A candidate keeps its place while the quorum elects a leader.
 void CampaignCall::on_refused(const api::Problem& problem) {
-    if (entered_ && awaits_leader(problem) && !requires_leader()) return node().read(*this);
+    if (entered_ && awaits_leader(problem) && !requires_leader()) {
+        node().read(*this);
+        return;
+    }
     refuse(problem);
 }
 
-// Without `current` the node may lag, and the candidate's lease may have expired meanwhile. A deleted key
-// never regains its place, so only the success needs a linearizable read.
-void CampaignCall::check_turn(bool current) {
+// Responds if the candidate is first in line, and otherwise watches its predecessor and its own key.
+//
+// Unless `store_is_current`, this node may lag, and may have missed the expiry of the candidate's
+// lease. So a success first needs a linearizable read. A failure needs none, because a deleted key
+// never regains its place.
+void CampaignCall::check_turn(bool store_is_current) {
     watches_.clear();
     store::RangeRequest own;
     own.range.key = candidate().key();
     own.keys_only = true;
     const auto found = node().store().range(own, node().limits());
-    if (found.response.kvs.empty() || found.response.kvs.front().create_revision != *entered_)
-        return refuse(api::problem_of(store::Status::kLeaseNotFound));
+    if (found.response.kvs.empty() || found.response.kvs.front().create_revision != *entered_) {
+        refuse(api::problem_of(store::Status::kLeaseNotFound));
+        return;
+    }
+
     const auto before = node().store().range(api::before(candidate(), *entered_), node().limits());
-    if (before.status != store::Status::kOk) return refuse(api::problem_of(before.status));
+    if (before.status != store::Status::kOk) {
+        refuse(api::problem_of(before.status));
+        return;
+    }
     if (!before.response.kvs.empty()) {
-        if (!await_deletion(0, before.response.kvs.front().key) || !await_deletion(1, own.range.key))
+        constexpr std::int64_t kPredecessorWatch = 0;
+        constexpr std::int64_t kOwnKeyWatch = 1;
+        if (!await_deletion(kPredecessorWatch, before.response.kvs.front().key) ||
+            !await_deletion(kOwnKeyWatch, own.range.key))
             refuse(api::kTooManyRequests);
         return;
     }
-    if (!current) return node().read(*this);
+
+    if (!store_is_current) {
+        node().read(*this);
+        return;
+    }
     elected_ = true;
     respond(responder().elected(call_, node().store().revision(), candidate(), *entered_));
 }
@@ -166,8 +210,8 @@ void CampaignCall::release() {
     if (candidacy_ != nullptr) candidacy_->end(elected_);
 }
 
-// Sends the leader, or its new proclamation, after each change. Of changes in quick succession only the last
-// one is sent.
+// Serves Observe: sends the leader's key and value whenever either changes. If changes follow each other
+// quickly, only the last one is sent.
 class ObserveCall final : public ElectionCall {
   public:
     using ElectionCall::ElectionCall;
@@ -192,8 +236,12 @@ void ObserveCall::observe() {
     if (watches_.all().empty()) {
         store::WatchRequest watch;
         watch.range = leader.range;
-        if (!watches_.add(0, std::move(watch))) return on_refused(api::kTooManyRequests);
+        if (!watches_.add(/*watch_id=*/0, std::move(watch))) {
+            on_refused(api::kTooManyRequests);
+            return;
+        }
     }
+
     const auto found = node().store().range(leader, node().limits());
     if (found.response.kvs.empty() || found.response.kvs.front().mod_revision == observed_) return;
     observed_ = found.response.kvs.front().mod_revision;

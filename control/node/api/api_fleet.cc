@@ -22,7 +22,8 @@ std::optional<FleetBuilder::Query> fleet_query(const http::RequestHead& head) {
         if (name != "prefix" && name != "service") return true;
         const std::optional<std::string> text = percent_decoded(value.value_or(""));
         valid = valid && text;
-        (name == "prefix" ? out.prefix : out.service) = text.value_or("");
+        std::string& parameter = name == "prefix" ? out.prefix : out.service;
+        parameter = text.value_or("");
         return true;
     });
     return valid ? std::optional(out) : std::nullopt;
@@ -40,10 +41,17 @@ class FleetCall final : public ApiCall {
             fields.emplace_back(head.name(field), head.value(field));
         const std::string_view refusal =
             page::local_client_refusal(client_.peer_ip(), head.authority(), fields);
-        if (!refusal.empty()) return respond({403, kPlainText, std::string(refusal) + "\n"});
+        if (!refusal.empty()) {
+            respond({403, kPlainText, std::string(refusal) + "\n"});
+            return;
+        }
+
         const std::optional<FleetBuilder::Query> query = fleet_query(head);
-        if (!query)
-            return respond({400, kPlainText, "?prefix or ?service is too long, or wrongly encoded\n"});
+        if (!query) {
+            respond({400, kPlainText, "?prefix or ?service is too long, or wrongly encoded\n"});
+            return;
+        }
+
         const auto done = [this, json = query->json](const page::Document& document) {
             send(document, json);
         };
@@ -53,9 +61,15 @@ class FleetCall final : public ApiCall {
     void on_request_end(std::span<const http::Field>) override {}
 
     void send(const page::Document& document, bool json) {
-        if (!reserve(document.html.size())) return refuse(api::kTooManyRequests);
+        if (!reserve(document.html.size())) {
+            refuse(api::kTooManyRequests);
+            return;
+        }
         if (!deactivate()) return;
-        client_.respond(200, document.html, document.content_policy.size() + 256, [&](http::HeadWriter& out) {
+
+        constexpr std::size_t kFixedFieldsBytes = 256;
+        const std::size_t fields_bytes = document.content_policy.size() + kFixedFieldsBytes;
+        client_.respond(200, document.html, fields_bytes, [&](http::HeadWriter& out) {
             out.field("Content-Type", json ? "application/json" : "text/html; charset=utf-8");
             out.field("Content-Security-Policy", document.content_policy);
             out.field("Cache-Control", "no-store");

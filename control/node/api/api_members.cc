@@ -27,7 +27,8 @@ constexpr api::Problem kBadTransferee{api::Code::kFailedPrecondition, "etcdserve
 constexpr Duration kMovePollInterval = std::chrono::milliseconds(20);
 constexpr unsigned kMovePollsMax = 250;
 
-// Reads exactly one URL, "http://host:port"; the scheme may be left out, since control.tls decides.
+// Returns "host:port" if `urls` is exactly one valid URL. The scheme is optional and ignored, because
+// control.tls decides about TLS.
 std::optional<std::string> peer_address(const std::vector<std::string>& urls) {
     if (urls.size() != 1) return std::nullopt;
     std::string_view text = urls.front();
@@ -69,19 +70,27 @@ class MemberCall final : public BufferedCall {
 
 void MemberCall::run() {
     const auto& members = node().members().members;
-    const auto at = [&](const std::string& peer) {
+    const auto find_by_address = [&](const std::string& peer) {
         return std::find_if(members.begin(), members.end(), [&](const raft::Member& member) {
             return parse_member_address(member.address).peer == peer;
         });
     };
+
     raft::ChangeMembership change;
     if (const auto* add = std::get_if<api::MemberAdd>(&*request_)) {
         const auto peer = peer_address(add->peer_urls);
-        if (!peer) return refuse(api::kMemberUrlsInvalid);
-        if (at(*peer) != members.end()) return refuse(kUrlExists);
+        if (!peer) {
+            refuse(api::kMemberUrlsInvalid);
+            return;
+        }
+        if (find_by_address(*peer) != members.end()) {
+            refuse(kUrlExists);
+            return;
+        }
         added_member_ = added_node_id(node().identity().cluster_id, *peer, uv::random_seed()).value;
-        change = {
-            ChangeKind::kAddLearner, {*added_member_}, to_string(MemberAddress{"", *peer, !add->learner})};
+        change = {ChangeKind::kAddLearner,
+                  {*added_member_},
+                  to_string(MemberAddress{.name = "", .peer = *peer, .promote = !add->learner})};
     } else if (const auto* remove = std::get_if<api::MemberRemove>(&*request_)) {
         change = {ChangeKind::kRemove, {remove->id}, {}};
     } else if (const auto* promote = std::get_if<api::MemberPromote>(&*request_)) {
@@ -89,15 +98,25 @@ void MemberCall::run() {
     } else {
         const auto& update = std::get<api::MemberUpdate>(*request_);
         const auto peer = peer_address(update.peer_urls);
-        if (!peer) return refuse(api::kMemberUrlsInvalid);
+        if (!peer) {
+            refuse(api::kMemberUrlsInvalid);
+            return;
+        }
         const raft::Member* member = node().members().find({update.id});
-        if (member == nullptr) return refuse(api::kMemberNotFound);
-        const auto other = at(*peer);
-        if (other != members.end() && other->id != member->id) return refuse(kUrlExists);
+        if (member == nullptr) {
+            refuse(api::kMemberNotFound);
+            return;
+        }
+        const auto other = find_by_address(*peer);
+        if (other != members.end() && other->id != member->id) {
+            refuse(kUrlExists);
+            return;
+        }
         MemberAddress address = parse_member_address(member->address);
         address.peer = *peer;
         change = {ChangeKind::kUpdate, {update.id}, to_string(address)};
     }
+
     node().change_members(*this, std::move(change));
 }
 
@@ -110,30 +129,49 @@ void MemberCall::on_members(raft::Refusal refusal) {
     const auto added = std::find_if(members.begin(), members.end(),
                                     [&](const api::Member& member) { return member.id == added_member_; });
     // Another client may have removed the new member already.
-    if (added_member_ && added == members.end()) return refuse(api::kMemberNotFound);
+    if (added_member_ && added == members.end()) {
+        refuse(api::kMemberNotFound);
+        return;
+    }
     respond(responder().members(members, added_member_ ? &*added : nullptr));
 }
 
-// Starts a leadership transfer, and polls until the target leads.
+// Starts a leadership transfer, and polls until the target leads. The inherited timer starts the next poll.
 class MoveLeaderCall final : public BufferedCall, private Timer {
   public:
     using BufferedCall::BufferedCall;
 
   private:
     void run() override {
-        if (!node().leads()) return refuse(kNodeDoesNotLead);
-        if (!node().members().voter(target())) return refuse(kBadTransferee);
+        if (!node().leads()) {
+            refuse(kNodeDoesNotLead);
+            return;
+        }
+        if (!node().members().voter(target())) {
+            refuse(kBadTransferee);
+            return;
+        }
         if (target() != node().identity().node) node().transfer_to(target());
         poll();
     }
+
     void on_timeout(Instant) override {
         if (active()) poll();
     }
+
     void poll() {
-        if (node().core().leader() == target()) return respond(responder().empty());
-        if (++polls_ == kMovePollsMax) return refuse(api::kTimeout);
+        if (node().core().leader() == target()) {
+            respond(responder().empty());
+            return;
+        }
+        ++polls_;
+        if (polls_ == kMovePollsMax) {
+            refuse(api::kTimeout);
+            return;
+        }
         server_.loop().schedule(*this, kMovePollInterval);
     }
+
     raft::NodeId target() const { return {std::get<api::MoveLeader>(*request_).id}; }
 
     unsigned polls_ = 0;

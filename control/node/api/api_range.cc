@@ -10,9 +10,11 @@
 namespace outrider::node {
 namespace {
 
-// A compaction may overtake a reply while its client is not reading.
+// A reply's memory is counted again at this interval. It grows if the store compacts records that the reply
+// still holds for a slow client.
 constexpr Duration kRecountInterval = std::chrono::seconds(1);
 
+// The inherited timer repeats count_memory().
 class RangeCall final : public BufferedCall, private Timer {
   public:
     using BufferedCall::BufferedCall;
@@ -38,10 +40,17 @@ class RangeCall final : public BufferedCall, private Timer {
 void RangeCall::run() {
     auto& range = std::get<store::RangeRequest>(*request_);
     const store::Status status = store::Store::check(range, node().limits());
-    if (status != store::Status::kOk) return refuse(api::problem_of(status));
+    if (status != store::Status::kOk) {
+        refuse(api::problem_of(status));
+        return;
+    }
+
     const bool serializable = range.serializable;
     reply_.emplace(std::move(range), transport_->encoding());
-    if (serializable) return step();
+    if (serializable) {
+        step();
+        return;
+    }
     node().read(*this);
 }
 
@@ -50,12 +59,20 @@ void RangeCall::step() {
         if (count_memory()) step_later();
         return;
     }
-    if (reply_->status() != store::Status::kOk) return refuse(api::problem_of(reply_->status()));
+    if (reply_->status() != store::Status::kOk) {
+        refuse(api::problem_of(reply_->status()));
+        return;
+    }
     if (sending_ && client_.blocked()) return;
+
     std::string piece = reply_->next(server_.identity());
     const bool last = reply_->done();
-    if (last && !sending_) return respond({200, "application/json", std::move(piece)});
+    if (last && !sending_) {
+        respond({200, "application/json", std::move(piece)});
+        return;
+    }
     if (!count_memory()) return;
+
     sending_ = true;
     const ActiveFlag still_active = active_flag();
     write(piece);
@@ -69,7 +86,8 @@ void RangeCall::step() {
 }
 
 void RangeCall::step_later() {
-    if (std::exchange(step_queued_, true)) return;
+    if (step_queued_) return;
+    step_queued_ = true;
     server_.run_later([this, still_active = active_flag()] {
         if (!*still_active) return;
         step_queued_ = false;
@@ -77,7 +95,7 @@ void RangeCall::step_later() {
     });
 }
 
-// Returns false if it ended the call, because the server has no room for the reply.
+// Reserves the reply's current memory. If the server has no room, it ends the call and returns false.
 bool RangeCall::count_memory() {
     if (reserve(reply_->memory_bytes(node().store()))) {
         server_.loop().schedule(*this, kRecountInterval);

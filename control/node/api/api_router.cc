@@ -78,6 +78,7 @@ class ImmediateCall final : public ApiCall {
     api::HttpResponse refusal_;
 };
 
+// Returns true if the host is an IP address, localhost or a configured name, which DNS rebinding cannot use.
 bool is_own_name(const config::ControlSettings& settings, std::string_view authority) {
     if (authority.starts_with('[')) return true;  // an IPv6 address
     const std::string_view host = authority.substr(0, authority.find(':'));
@@ -133,29 +134,34 @@ ApiCall* new_call(CallSetup setup) {
 
 ApiCall* route_request(ApiServer& server, http::ServerStream& client, bool pages_only) {
     const http::RequestHead& head = client.request();
-    const auto over = [&](auto make_transport, api::Call call = {}) {
+    const auto setup_with = [&](auto make_transport, api::Call call = {}) {
         return CallSetup{server, client, make_transport(server.loop(), client), call};
     };
-    // The fleet has a stricter check of its own.
-    if (is_fleet_request(head)) return new_fleet_call(over(json_transport));
+
+    // The fleet's page checks its clients more strictly by itself (control/page/local_client.h).
+    if (is_fleet_request(head)) return new_fleet_call(setup_with(json_transport));
+
     const bool is_grpc = grpc::is_content_type(head.value_of("content-type"));
     const auto transport = is_grpc ? grpc_transport : json_transport;
     if (is_for_foreign_page(server.settings(), client)) {
-        return new ImmediateCall(over(transport),
+        return new ImmediateCall(setup_with(transport),
                                  api::refuse(api::Code::kPermissionDenied,
                                              "the quorum refuses web pages of another origin; in a browser, "
                                              "use its IP address or localhost"));
     }
-    if (const Page page = find_page(head)) return new ImmediateCall(over(json_transport), page);
+
+    if (const Page page = find_page(head)) return new ImmediateCall(setup_with(json_transport), page);
     if (pages_only) {
         return new ImmediateCall(
-            over(json_transport),
+            setup_with(json_transport),
             {404, kPlainText, "this port serves only /health /ready /live /version /metrics and /fleet\n"});
     }
-    const auto found = (is_grpc ? api::find_grpc_call : api::find_call)(head.method_text(), head.path());
+
+    const auto find_call = is_grpc ? api::find_grpc_call : api::find_call;
+    const auto found = find_call(head.method_text(), head.path());
     if (const auto* refusal = std::get_if<api::HttpResponse>(&found))
-        return new ImmediateCall(over(transport), *refusal);
-    return new_call(over(transport, std::get<api::Call>(found)));
+        return new ImmediateCall(setup_with(transport), *refusal);
+    return new_call(setup_with(transport, std::get<api::Call>(found)));
 }
 
 }  // namespace outrider::node

@@ -16,7 +16,7 @@ using namespace std::chrono_literals;
 // Kubernetes trusts progress notifications from this version of etcd on (control/store/stream_progress.h).
 constexpr std::string_view kEtcdVersion = "3.5.13";
 
-// Between two rounds of steps the loop serves peers and other clients.
+// The steps of long calls run for kStepsRound at a time. Then the loop serves others for kStepsInterval.
 constexpr Duration kStepsRound = 5ms;
 constexpr Duration kStepsInterval = 1ms;
 
@@ -30,6 +30,7 @@ constexpr std::size_t kCallsPerConnection = 100;
 
 http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls, std::size_t watchers_max) {
     if (pages_only) return http2::page_limits();
+
     http::ServerLimits limits;
     limits.tls = api_tls;
     // etcd's clients use one connection, often with a stream for each watch. At the limit on streams all
@@ -42,7 +43,8 @@ http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls, std
     limits.body_idle_timeout = kSlowReader;
     // A watch may be idle. Only output that is stalled for kSlowReader closes the connection.
     limits.read_rate_min = 0;
-    limits.pipelined_max = limits.pipelined_first = 64;
+    limits.pipelined_max = 64;
+    limits.pipelined_first = limits.pipelined_max;
     limits.parser.body_bytes_max = 0;  // calls enforce their own limits
     return limits;
 }
@@ -52,11 +54,12 @@ http2::Capacity port_capacity(bool pages_only, std::uint64_t clients_max, const 
     if (pages_only)
         return {.connections_max = std::min<std::uint64_t>(http2::kPageConnectionsMax, spared / 2),
                 .files = files};
-    const std::uint64_t fits = files.shared - spared;
-    if (fits < clients_max)
-        log_info("the limit of {} open files allows {} client connections", files.all, fits);
-    // A watch or a lock is worth more than a new client.
-    return {.connections_max = std::min(clients_max, fits), .evicts_busy = false};
+
+    const std::uint64_t available = files.shared - spared;
+    if (available < clients_max)
+        log_info("the limit of {} open files allows {} client connections", files.all, available);
+    // A new client never evicts a busy connection, which may carry a watch or wait for a lock.
+    return {.connections_max = std::min(clients_max, available), .evicts_busy = false};
 }
 
 }  // namespace
@@ -86,6 +89,7 @@ class ApiServer::Port final : public http2::Server {
         if (plain_requests_ != nullptr && !stream.transport().secured()) plain_requests_->add();
         return *route_request(server_, stream, pages_only_);
     }
+
     void count_tls(tls::FailureKind kind) override {
         server_.metrics_
             .counter("tls_handshakes_total", "TLS handshakes of clients, by outcome.",
@@ -109,7 +113,10 @@ ApiServer::ApiServer(uv::Loop& loop, Node& node, Registry& metrics, const config
           metrics.counter("control_anonymous_requests_total", "Calls without the right secret").at({}, 0)),
       settings_(settings),
       tokens_(proofs_of(settings.secrets, api::kTokenText)),
-      shares_({settings.prefixes, settings.services.size(), settings.max_store.value, kRequestTimeout}),
+      shares_({.prefixes = settings.prefixes,
+               .services = settings.services.size(),
+               .store_bytes_max = settings.max_store.value,
+               .request_timeout = kRequestTimeout}),
       certificates_(certificates),
       open_files_(uv::raise_open_files(kDescriptorsReserved)),
       readiness_(loop, node, settings) {
@@ -158,16 +165,21 @@ void ApiServer::kill() {
 }
 
 void ApiServer::port_drained() {
-    if (connections() == 0 && candidacies_ == 0 && drained_) std::exchange(drained_, nullptr)();
+    if (connections() == 0 && candidacies_ == 0 && drained_) {
+        const auto done = std::exchange(drained_, nullptr);
+        done();
+    }
 }
 
 void ApiServer::candidacy_ended() {
-    // The end of the drain closes the node, which may be applying entries now.
-    if (--candidacies_ == 0 && draining_) loop_.post([this] { port_drained(); });
+    --candidacies_;
+    // The check is posted, because the end of the drain closes the node, which may be applying entries now.
+    if (candidacies_ == 0 && draining_) loop_.post([this] { port_drained(); });
 }
 
 bool ApiServer::call_began() {
-    return ++calls_ <= settings_.max_watchers + kCallsPerConnection * settings_.max_connections;
+    ++calls_;
+    return calls_ <= settings_.max_watchers + kCallsPerConnection * settings_.max_connections;
 }
 
 std::string ApiServer::obstacle() const {
@@ -177,7 +189,8 @@ std::string ApiServer::obstacle() const {
 }
 
 void ApiServer::note_credentials() {
-    if (std::exchange(credentials_noted_, true)) return;
+    if (credentials_noted_) return;
+    credentials_noted_ = true;
     log_warning(
         "a client sent a user name and a password, which protect nothing: this node serves clients without "
         "them. To restrict access, set control.secret without allow_anonymous, and use it as the password");
@@ -215,6 +228,7 @@ api::Status ApiServer::status() const {
     out.raft_index = node_.core().commit_index().value;
     out.raft_term = node_.core().term().value;
     out.raft_applied_index = node_.store().applied_index();
+
     if (!node_.has_leader()) out.errors.emplace_back(api::kNoLeader.text);
     for (const api::Member& member : members()) {
         const raft::NodeId id{member.id};
@@ -226,25 +240,29 @@ api::Status ApiServer::status() const {
 }
 
 std::vector<api::Member> ApiServer::members() const {
-    // Clients find the other members by these URLs. While this node is "optional", another one may be without
-    // TLS.
+    // Clients find the other members by these URLs. While this node is "optional", another one may
+    // be without TLS.
     const bool plain = settings_.tls == tls::Mode::kOff || settings_.tls == tls::Mode::kOptional;
     const std::string scheme = plain ? "http://" : "https://";
+
     std::vector<api::Member> out;
     for (const raft::Member& member : node_.members().members) {
         const MemberAddress address = parse_member_address(member.address);
-        const bool own = member.id == node_.identity().node;
+        const bool is_self = member.id == node_.identity().node;
         // A removed node receives no later configuration, so it may still list itself.
-        if (own && node_.retired()) continue;
+        if (is_self && node_.retired()) continue;
+
         const NodePeers::Status known = node_.peers().status(member.id);
-        api::Member one;
-        one.id = member.id.value;
-        one.name = own ? node_.identity().name : known.api_address.empty() ? address.name : known.name;
-        one.peer_urls.push_back(scheme + address.peer);
+        api::Member entry;
+        entry.id = member.id.value;
+        const bool has_met = !known.api_address.empty();
+        const std::string& peer_name = has_met ? known.name : address.name;
+        entry.name = is_self ? node_.identity().name : peer_name;
+        entry.peer_urls.push_back(scheme + address.peer);
         const std::string& client = known.api_address;
-        if (!client.empty()) one.client_urls.push_back(scheme + client);
-        one.learner = !member.voter;
-        out.push_back(std::move(one));
+        if (!client.empty()) entry.client_urls.push_back(scheme + client);
+        entry.learner = !member.voter;
+        out.push_back(std::move(entry));
     }
     return out;
 }
@@ -277,10 +295,12 @@ const std::string& ApiServer::batch_text(std::int64_t watch_id, const store::Wat
             [](const auto& a, const auto& b) { return a.record == b.record && a.prev == b.prev; });
     };
     const std::uint64_t applied = node_.store().applied_index();
-    const bool same = batch_applied_ == applied && batch_watch_id_ == watch_id && batch_.kind == batch.kind &&
-                      batch.kind == store::WatchBatch::Kind::kEvents && batch_.revision == batch.revision &&
-                      batch_.fragment == batch.fragment && batch_encoding_ == encoding && same_events();
-    if (!same) {
+    const bool is_cached = batch_applied_ == applied && batch_watch_id_ == watch_id &&
+                           batch_.kind == batch.kind && batch.kind == store::WatchBatch::Kind::kEvents &&
+                           batch_.revision == batch.revision && batch_.fragment == batch.fragment &&
+                           batch_encoding_ == encoding && same_events();
+
+    if (!is_cached) {
         batch_text_ = responder(encoding).watch_batch(watch_id, batch);
         batch_encoding_ = encoding;
         batch_watch_id_ = watch_id;

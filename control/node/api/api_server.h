@@ -2,8 +2,8 @@
 // /version /metrics /fleet.
 //
 // Each connection gets its responses in request order. Node does the waiting (see Request). Streams (watch,
-// lease keepalive) are ordinary requests with an open-ended response: one JSON object per line, or gRPC
-// messages.
+// lease keepalive) are ordinary requests with an open-ended response: one JSON object per line,
+// or gRPC messages.
 //
 // Connections (http2::Capacity), calls (429), bodies (control/api/requests.h), waiting requests
 // (RequestTable) and watchers (WatchHub) are bounded. A watch whose client does not read costs one batch and
@@ -43,71 +43,108 @@ class WatchSet;
 // Bounds the bytes of all requests that are arriving or waiting, and of large ranges that are being sent. A
 // slow client or a leaderless cluster must not exhaust the node's memory.
 inline constexpr std::uint64_t kReservedBytesMax = std::uint64_t{256} << 20;
-// A request below this size is never refused for the bytes of others: keepalives and most writes.
+
+// A call of at most this size is admitted even above kReservedBytesMax. That covers keepalives
+// and most writes.
 inline constexpr std::uint64_t kReservedBytesFree = std::uint64_t{64} << 10;
 
 class ApiServer final : private WatchSink {
   public:
+    // All arguments must outlive the server. It accepts no clients before listen().
     ApiServer(uv::Loop& loop, Node& node, Registry& metrics, const config::ControlSettings& settings,
               const uv::IdentityFiles& certificates);
+
     ~ApiServer();
     ApiServer(const ApiServer&) = delete;
     ApiServer& operator=(const ApiServer&) = delete;
 
-    // With `pages_only` the port serves no API, as [admin] listen requires.
+    // Opens one more port. With `pages_only`, the port serves /health, /metrics and the other pages,
+    // but no API call. If the address cannot be bound, the error begins with `key`, which is the name
+    // of its setting.
     Result<void> listen(const config::HostPort& address, const char* key, bool pages_only);
+
+    // Returns the address of the first port. listen() must have succeeded.
     std::string address_text() const;
 
-    // Stops accepting, finishes requests in flight and ends streams. Calls `done` when all connections are
-    // closed.
+    // Stops accepting, finishes requests in flight and ends streams. Calls `done` when all
+    // connections are closed.
     void drain(std::function<void()> done);
+
     // Closes all connections immediately.
     void kill();
 
-    // ---- for its calls ----
+    // ---- for the handlers of calls ----
+
     uv::Loop& loop() { return loop_; }
     Node& node() { return node_; }
     FleetBuilder& fleet() { return fleet_; }
     api::Identity identity() const;
     api::Responder responder(api::Encoding encoding) const { return api::Responder(identity(), encoding); }
+
     // Queues one step of a long call. All such steps together get a few milliseconds per turn of the loop.
     void run_later(std::function<void()> step);
+
     const uv::IdentityFiles& certificates() const { return certificates_; }
     const config::ControlSettings& settings() const { return settings_; }
     Registry& metrics() { return metrics_; }
+
+    // Counts a finished call under its HTTP status.
     void count(int status) { responses_.add(status); }
-    // Returns nothing if there are too many watches.
+
+    // Registers a watch, which the client knows as `watch_id`. Returns the WatchHub's id, or nothing if the
+    // node has too many watches. `owner` must stay alive until remove_watch().
     std::optional<store::WatchId> add_watch(WatchSet& owner, std::int64_t watch_id,
                                             store::WatchRequest request);
+
     void remove_watch(store::WatchId id);
     bool healthy() const { return node_.has_leader() && !draining_; }
+
     // Returns why the node is not ready, or "" if it is ready.
     std::string obstacle() const;
+
     api::Shares& shares() { return shares_; }
+
+    // Returns true if the client's `tokens` prove one of the quorum's secrets.
     bool accepts(std::string_view tokens) const { return share_a_proof(tokens, tokens_); }
+
+    // Counts a call that lacks the right secret.
     void count_anonymous() { anonymous_.add(); }
+
     // Warns once that the credentials of clients protect nothing.
     void note_credentials();
-    // Counts the calls in progress. call_began() returns false if there are too many.
+
+    // These count the calls in progress. call_began() returns false if there are too many, and needs its
+    // call_ended() even then.
     bool call_began();
     void call_ended() { --calls_; }
-    // Counts the candidates whose keys this node may still have to delete. drain() waits for them.
+
+    // These count the election candidates whose keys this node may still have to delete. drain()
+    // waits for them.
     void candidacy_began() { ++candidacies_; }
     void candidacy_ended();
+
     api::Status status() const;
-    // Registered streams are ended gracefully when the server stops.
+
+    // These register the calls that have no natural end. drain() calls their ApiCall::stop().
     void add_stream(ApiCall& call) { streams_.insert(&call); }
     void remove_stream(ApiCall& call) { streams_.erase(&call); }
-    // Encodes a batch. The last result is cached, because many clients watch the same keys.
+
+    // Returns the encoded batch, which is valid until the next call. The last result is cached, because many
+    // clients watch the same keys.
     const std::string& batch_text(std::int64_t watch_id, const store::WatchBatch& batch,
                                   api::Encoding encoding);
-    // Changes a call's reservation from `before` to `now` bytes. Returns false if the total is over its limit
-    // and this call is large.
-    bool reserve(std::uint64_t before, std::uint64_t now) {
-        reserved_bytes_ += now - before;
-        return reserved_bytes_ <= kReservedBytesMax || now <= kReservedBytesFree;
+
+    // Changes a call's memory from `before` to `after` bytes. Returns false if the total exceeds
+    // kReservedBytesMax and the call exceeds kReservedBytesFree. The change is recorded in either case.
+    bool reserve(std::uint64_t before, std::uint64_t after) {
+        reserved_bytes_ += after - before;
+        return reserved_bytes_ <= kReservedBytesMax || after <= kReservedBytesFree;
     }
+
     std::size_t connections() const;
+
+    // Returns the members as etcd lists them. A member that this node has not met since its start has
+    // no client URL.
     std::vector<api::Member> members() const;
 
   private:
@@ -145,11 +182,14 @@ class ApiServer final : private WatchSink {
     bool draining_ = false;
     std::function<void()> drained_;
 
+    // These cache the result and the arguments of the last batch_text().
     std::string batch_text_;
     api::Encoding batch_encoding_{};
     std::int64_t batch_watch_id_ = 0;
     store::WatchBatch batch_;
-    std::uint64_t batch_applied_ = 0;  // applied index of batch_'s records
+
+    // The applied index at that time. After the next entry, the pointers in batch_ may name other records.
+    std::uint64_t batch_applied_ = 0;
 };
 
 }  // namespace outrider::node

@@ -56,7 +56,10 @@ void StreamCall::on_request_body(std::span<const std::string_view> slices) {
     if (!active()) return;
     for (const std::string_view slice : slices)
         messages_.add(slice);
-    if (!reserve(messages_.pending())) return on_refused(api::kTooManyRequests);
+    if (!reserve(messages_.pending())) {
+        on_refused(api::kTooManyRequests);
+        return;
+    }
     handle_messages();
 }
 
@@ -67,32 +70,50 @@ void StreamCall::on_request_end(std::span<const http::Field>) {
 
 void StreamCall::handle_messages() {
     if (!started_ || !active() || handling_) return;
+
     handling_ = true;
     const ActiveFlag still_active = active_flag();
     while (!busy()) {
         const auto message = messages_.next(transport_->encoding());
-        if (!message) return on_refused({api::Code::kInvalidArgument, message.error().message});
+        if (!message) {
+            on_refused({api::Code::kInvalidArgument, message.error().message});
+            return;
+        }
         if (!*message) break;
         handle(**message);
         if (!*still_active) return;
     }
     handling_ = false;
     reserve(messages_.pending());  // the reservation only shrinks
+
     if (!input_ended_) {
-        if (busy()) return client_.read_disable_request();
-        return client_.read_enable_request();
+        if (busy()) {
+            client_.read_disable_request();
+        } else {
+            client_.read_enable_request();
+        }
+        return;
     }
+
     if (busy()) return;
-    if (is_grpc() && messages_.pending() != 0)
-        return on_refused({api::Code::kInvalidArgument, "the stream ended within a message"});
+    if (is_grpc() && messages_.pending() != 0) {
+        on_refused({api::Code::kInvalidArgument, "the stream ended within a message"});
+        return;
+    }
     on_input_done();
 }
 
 void StreamCall::handle(std::string_view message) {
     const auto parsed = api::parse_request(call_, message, transport_->encoding());
-    if (const auto* refusal = std::get_if<api::HttpResponse>(&parsed)) return end_stream(*refusal);
+    if (const auto* refusal = std::get_if<api::HttpResponse>(&parsed)) {
+        end_stream(*refusal);
+        return;
+    }
     const auto& request = std::get<api::Request>(parsed);
-    if (!allowed(request)) return on_refused(api::kPermissionDenied);
+    if (!allowed(request)) {
+        on_refused(api::kPermissionDenied);
+        return;
+    }
     on_message(request);
 }
 
@@ -105,7 +126,7 @@ class KeepAliveCall final : public StreamCall {
   private:
     void on_message(const api::Request& request) override {
         lease_ = std::get<api::LeaseKeepAlive>(request).id;
-        node().ask_lease(*this, lease_, true);
+        node().ask_lease(*this, lease_, /*renew=*/true);
     }
     void on_lease(std::int64_t seconds) override {
         // etcd's response for an unknown lease has no TTL.
@@ -119,7 +140,8 @@ class KeepAliveCall final : public StreamCall {
 
 // ---- watches ----
 
-// The watches continue after the request's body has ended.
+// Serves a stream on which the client creates and cancels watches. They continue after the request's
+// body has ended.
 class WatchCall final : public StreamCall, private WatchSet::Listener {
   public:
     using StreamCall::StreamCall;
@@ -162,16 +184,29 @@ void WatchCall::create(const api::WatchCreate& watch) {
     const auto reject = [this](std::string_view reason) {
         write(responder().watch_refused(revision(), reason));
     };
-    if (watch.request.empty()) return reject(api::kWatchRangeEmpty);
-    if (watch.watch_id != 0 && watches_.all().contains(watch.watch_id)) return reject(api::kWatchIdDuplicate);
-    if (watches_.all().size() >= kStreamWatchesMax) return reject(api::kWatchesTooMany);
+    if (watch.request.empty()) {
+        reject(api::kWatchRangeEmpty);
+        return;
+    }
+    if (watch.watch_id != 0 && watches_.all().contains(watch.watch_id)) {
+        reject(api::kWatchIdDuplicate);
+        return;
+    }
+    if (watches_.all().size() >= kStreamWatchesMax) {
+        reject(api::kWatchesTooMany);
+        return;
+    }
+
     std::int64_t id = watch.watch_id;
     if (id == 0) {
         while (watches_.all().contains(next_watch_id_))
             ++next_watch_id_;
         id = next_watch_id_++;
     }
-    if (!watches_.add(id, watch.request)) return reject(api::kTooManyRequests.text);
+    if (!watches_.add(id, watch.request)) {
+        reject(api::kTooManyRequests.text);
+        return;
+    }
     write(responder().watch_created(revision(), id));
 }
 
@@ -183,7 +218,10 @@ void WatchCall::cancel(std::int64_t watch_id) {
 
 void WatchCall::on_batch(std::int64_t watch_id, const store::WatchBatch& batch) {
     using Kind = store::WatchBatch::Kind;
-    if (batch.kind == Kind::kProgress && progress_.awaits(watch_id)) return settle_progress(watch_id);
+    if (batch.kind == Kind::kProgress && progress_.awaits(watch_id)) {
+        settle_progress(watch_id);
+        return;
+    }
     write(server_.batch_text(watch_id, batch, transport_->encoding()));
     if (batch.kind == Kind::kCancelled) settle_progress(watch_id);
 }
@@ -192,9 +230,13 @@ void WatchCall::settle_progress(std::int64_t watch_id) {
     notify_progress(progress_.settle(node().watches(), node().store(), watches_.all(), watch_id));
 }
 
-// A notification that is not due yet waits for reports, which the next turn collects.
+// Sends the stream's progress notification if it is `due`. Otherwise the next turn polls the watches
+// for their reports.
 void WatchCall::notify_progress(bool due) {
-    if (due) return write(responder().watch_progress(revision()));
+    if (due) {
+        write(responder().watch_progress(revision()));
+        return;
+    }
     node().schedule_turn();
 }
 

@@ -42,7 +42,7 @@ class UnaryCall final : public BufferedCall {
     void send_leases();
     void send_leader();
     void send_members() { respond(responder().members(server_.members())); }
-    void send_without_space();
+    void respond_while_full();
 
     Step after_read_ = nullptr;
 };
@@ -50,64 +50,95 @@ class UnaryCall final : public BufferedCall {
 void UnaryCall::run() {
     switch (call_) {
         case api::Call::kPut:
-            return propose_request<store::PutRequest>();
+            propose_request<store::PutRequest>();
+            return;
         case api::Call::kDeleteRange:
         case api::Call::kUnlock:
-            return propose_request<store::DeleteRequest>();
+            propose_request<store::DeleteRequest>();
+            return;
         case api::Call::kTxn:
-            return begin_txn();
+            begin_txn();
+            return;
         case api::Call::kProclaim:
         case api::Call::kResign:
-            return propose_request<store::TxnRequest>();
+            propose_request<store::TxnRequest>();
+            return;
         case api::Call::kCompaction:
-            return propose_request<store::CompactRequest>();
+            propose_request<store::CompactRequest>();
+            return;
         case api::Call::kLeaseGrant:
-            return propose_request<store::LeaseGrantRequest>();
+            propose_request<store::LeaseGrantRequest>();
+            return;
         case api::Call::kLeaseRevoke:
             // Access depends on the lease's keys, which a node that lags may not know yet.
-            if (restricted()) return read_then(&UnaryCall::revoke);
-            return revoke();
+            if (restricted()) {
+                read_then(&UnaryCall::revoke);
+            } else {
+                revoke();
+            }
+            return;
         case api::Call::kLeaseTimeToLive:
-            return node().ask_lease(*this, std::get<api::LeaseTimeToLive>(*request_).id, false);
+            node().ask_lease(*this, std::get<api::LeaseTimeToLive>(*request_).id, /*renew=*/false);
+            return;
         case api::Call::kLeaseLeases:
-            return read_then(&UnaryCall::send_leases);
+            read_then(&UnaryCall::send_leases);
+            return;
         case api::Call::kLeader:
-            return read_then(&UnaryCall::send_leader);
+            read_then(&UnaryCall::send_leader);
+            return;
         case api::Call::kSessionOpen:
-            return propose({{}, 0, store::SessionOpenRequest{is_operator()}});
+            propose({.session = {}, .request = store::SessionOpenRequest{.reserved = is_operator()}});
+            return;
         case api::Call::kSessionClose: {
             const std::uint64_t name = std::get<api::SessionClose>(*request_).name;
             const store::SessionCloseRequest close{
                 api::session_from_name(name, node().identity().cluster_id)};
-            return propose({{}, 0, close});
+            propose({.session = {}, .request = close});
+            return;
         }
         case api::Call::kStatus:
-            return respond(responder().status(node().store().revision(), server_.status()));
+            respond(responder().status(node().store().revision(), server_.status()));
+            return;
         case api::Call::kHealth:
-            return respond(responder().health(server_.healthy()));
+            respond(responder().health(server_.healthy()));
+            return;
         case api::Call::kHash:
-            return begin_hash();
+            begin_hash();
+            return;
         case api::Call::kMemberList:
-            if (std::get<api::MemberList>(*request_).linearizable) return read_then(&UnaryCall::send_members);
-            return send_members();
+            if (std::get<api::MemberList>(*request_).linearizable) {
+                read_then(&UnaryCall::send_members);
+            } else {
+                send_members();
+            }
+            return;
         case api::Call::kDefragment:
         case api::Call::kAlarm:
-            return respond(responder().empty());
+            respond(responder().empty());
+            return;
         case api::Call::kAuthStatus:
-            return respond(responder().auth_status(!server_.settings().secrets.empty()));
+            respond(responder().auth_status(!server_.settings().secrets.empty()));
+            return;
         case api::Call::kAuthenticate:
-            return authenticate();
+            authenticate();
+            return;
         default:
-            return respond(api::refuse(api::Code::kUnimplemented, "unknown call"));
+            respond(api::refuse(api::Code::kUnimplemented, "unknown call"));
+            return;
     }
 }
 
 void UnaryCall::authenticate() {
     const std::string token =
         proofs_of({&std::get<api::Authenticate>(*request_).password, 1}, api::kTokenText);
-    if (server_.accepts(token)) return respond(responder().token(node().store().revision(), token));
-    if (!server_.settings().secrets.empty() && !server_.settings().allow_anonymous)
-        return refuse(api::kAuthFailed);
+    if (server_.accepts(token)) {
+        respond(responder().token(node().store().revision(), token));
+        return;
+    }
+    if (!server_.settings().secrets.empty() && !server_.settings().allow_anonymous) {
+        refuse(api::kAuthFailed);
+        return;
+    }
     server_.note_credentials();
     refuse(api::kAuthNotEnabled);
 }
@@ -116,30 +147,42 @@ void UnaryCall::authenticate() {
 
 void UnaryCall::propose(store::Command command) {
     const store::Status status = admit(command);
-    if (status == store::Status::kOk) return node().propose(*this, std::move(command));
-    if (status == store::Status::kNoSpace && session_.sequence != 0)
-        return read_then(&UnaryCall::send_without_space);
+    if (status == store::Status::kOk) {
+        node().propose(*this, std::move(command));
+        return;
+    }
+    if (status == store::Status::kNoSpace && session_.sequence != 0) {
+        read_then(&UnaryCall::respond_while_full);
+        return;
+    }
     refuse(api::problem_of(status));
 }
 
-// The store is full, and reflects all writes before this request. A retry of an applied command gets its
-// stored response, even if that command filled the store.
-void UnaryCall::send_without_space() {
+// Responds to a session's command while the store is full, after a linearizable read. A retry of an applied
+// command gets its stored response, even if that command filled the store.
+void UnaryCall::respond_while_full() {
     const store::SessionTable& sessions = node().store().sessions();
     switch (sessions.check_duplicate(session_.session, session_.sequence)) {
         case store::SessionTable::DedupResult::kDuplicate:
-            return respond(responder().command(call_, sessions.replay(session_.session)));
+            respond(responder().command(call_, sessions.replay(session_.session)));
+            return;
         case store::SessionTable::DedupResult::kStale:
-            return refuse(api::problem_of(store::Status::kSessionStale));
+            refuse(api::problem_of(store::Status::kSessionStale));
+            return;
         case store::SessionTable::DedupResult::kUnknown:
-            return refuse(api::problem_of(store::Status::kSessionUnknown));
+            refuse(api::problem_of(store::Status::kSessionUnknown));
+            return;
         case store::SessionTable::DedupResult::kApply:
-            return refuse(api::problem_of(store::Status::kNoSpace));
+            refuse(api::problem_of(store::Status::kNoSpace));
+            return;
     }
 }
 
 void UnaryCall::revoke() {
-    if (!allowed(*request_)) return refuse(api::kPermissionDenied);
+    if (!allowed(*request_)) {
+        refuse(api::kPermissionDenied);
+        return;
+    }
     propose_request<store::LeaseRevokeRequest>();
 }
 
@@ -147,11 +190,18 @@ void UnaryCall::revoke() {
 
 void UnaryCall::begin_txn() {
     const auto& txn = std::get<store::TxnRequest>(*request_);
-    // A read-only transaction with a session still goes through the log, so that a retry gets the same
-    // response.
-    if (session_.sequence != 0 || !store::Store::read_only(txn)) return propose_request<store::TxnRequest>();
-    const store::Status status = store::Store::check(store::Command{{}, 0, txn}, node().limits());
-    if (status != store::Status::kOk) return refuse(api::problem_of(status));
+    // A read-only transaction with a session still goes through the log, so that a retry gets
+    // the same response.
+    if (session_.sequence != 0 || !store::Store::read_only(txn)) {
+        propose_request<store::TxnRequest>();
+        return;
+    }
+    const store::Status status =
+        store::Store::check(store::Command{.session = {}, .request = txn}, node().limits());
+    if (status != store::Status::kOk) {
+        refuse(api::problem_of(status));
+        return;
+    }
     read_then(&UnaryCall::send_txn);
 }
 
@@ -165,25 +215,35 @@ void UnaryCall::send_leases() {
 
 void UnaryCall::send_leader() {
     const auto found = node().store().range(std::get<store::RangeRequest>(*request_), node().limits());
-    if (found.response.kvs.empty()) return refuse(api::kElectionNoLeader);
+    if (found.response.kvs.empty()) {
+        refuse(api::kElectionNoLeader);
+        return;
+    }
     respond(responder().leader(node().store().revision(), found.response.kvs.front()));
 }
 
 void UnaryCall::on_lease(std::int64_t seconds) {
-    const auto& ask = std::get<api::LeaseTimeToLive>(*request_);
+    const auto& request = std::get<api::LeaseTimeToLive>(*request_);
     const store::Store& store = node().store();
-    const store::LeaseTable::Lease* lease = store.leases().find(ask.id);
-    if (lease == nullptr || seconds < 0)
-        return respond(responder().time_to_live(store.revision(), ask.id, -1, 0, {}));
-    const std::vector<std::string> keys = ask.keys ? store.leases().keys(ask.id) : std::vector<std::string>();
-    respond(responder().time_to_live(store.revision(), ask.id, seconds, lease->ttl_seconds, keys));
+    const store::LeaseTable::Lease* lease = store.leases().find(request.id);
+    if (lease == nullptr || seconds < 0) {
+        respond(responder().time_to_live(store.revision(), request.id, /*ttl_seconds_left=*/-1,
+                                         /*granted_seconds=*/0, /*keys=*/{}));
+        return;
+    }
+    const std::vector<std::string> keys =
+        request.keys ? store.leases().keys(request.id) : std::vector<std::string>();
+    respond(responder().time_to_live(store.revision(), request.id, seconds, lease->ttl_seconds, keys));
 }
 
 void UnaryCall::begin_hash() {
     node().hash([this, still_active = active_flag()](const std::optional<StateHasher::Hash>& hashed) {
         if (!*still_active) return;
         const uv::Loop::Event event(server_.loop());
-        if (!hashed) return refuse(api::kStopped);
+        if (!hashed) {
+            refuse(api::kStopped);
+            return;
+        }
         respond(responder().hash(hashed->revision, hashed->digest));
     });
 }

@@ -13,8 +13,9 @@ namespace {
 constexpr std::size_t kFleetKeysPerStep = 1'000;  // of each folder
 constexpr std::int64_t kFleetKeysMax = 50'000;    // of each folder
 constexpr std::size_t kFleetBytesMax = std::size_t{64} << 20;
-// A key may take this share of the remaining bytes, so huge values cannot displace the ordinary ones.
-constexpr std::size_t kFleetKeyShare = 32;
+// A key that needs more than 1/32 of the remaining bytes is skipped, so huge values cannot
+// displace the others.
+constexpr std::size_t kFleetKeyDivisor = 32;
 
 page::FleetContext fleet_context(ApiServer& server, const FleetBuilder::Query& query) {
     const api::Status status = server.status();
@@ -46,21 +47,22 @@ struct FleetBuilder::Build {
     // Runs on the builder's thread.
     void render() {
         rollout::TxnResult keys;
-        std::size_t room = kFleetBytesMax;
+        std::size_t bytes_left = kFleetBytesMax;
         for (const store::RangeRead& read : reads) {
             keys.revision = read.revision();
             context.incomplete |= read.more();
             for (const store::Record* const record : read.records()) {
                 const store::Record::Fields fields = record->fields();
                 const std::size_t bytes = fields.key.size() + fields.value.size();
-                if (bytes > room / kFleetKeyShare) {
+                if (bytes > bytes_left / kFleetKeyDivisor) {
                     context.incomplete = true;
                     continue;
                 }
-                room -= bytes;
+                bytes_left -= bytes;
                 keys.keys.push_back(record->key_value());
             }
         }
+
         rollout::Fleet fleet = page::fleet_of_prefixes(prefixes, keys, query.service);
         for (const std::string& voter : context.silent_voters)
             fleet.add_silent_voter(voter);
@@ -89,6 +91,7 @@ void FleetBuilder::begin() {
     const auto is_served = [&](const Waiter& waiter) { return waiter.query == next.query; };
     std::ranges::copy_if(waiting_, std::back_inserter(next.waiters), is_served);
     std::erase_if(waiting_, is_served);
+
     next.prefixes = next.query.prefix.empty() ? server_.settings().prefixes : std::vector{next.query.prefix};
     for (const std::string& prefix : next.prefixes) {
         for (const std::string& folder : rollout::fleet_folders(prefix)) {
@@ -106,9 +109,14 @@ void FleetBuilder::scan() {
     bool complete = true;
     for (store::RangeRead& read : build_->reads)
         complete &= read.scan(server_.node().store(), kFleetKeysPerStep);
-    if (!complete) return server_.run_later([this] { scan(); });
+    if (!complete) {
+        server_.run_later([this] { scan(); });
+        return;
+    }
+
     build_->context = fleet_context(server_, build_->query);
     build_->nonce = std::to_string(uv::random_seed()) + std::to_string(uv::random_seed());
+
     if (!thread_) thread_.emplace();
     thread_->submit([this, &running = *build_, &loop = server_.loop(), alive = std::weak_ptr(build_)] {
         running.render();

@@ -28,11 +28,17 @@ class FleetBuilder {
 
     struct Query {
         bool json = false;
-        std::string prefix;   // empty: control.prefixes
-        std::string service;  // empty: all
+
+        // The key prefix to read, or "" for all of control.prefixes.
+        std::string prefix;
+
+        // The service to show, or "" for all services.
+        std::string service;
+
         friend bool operator==(const Query&, const Query&) = default;
     };
-    // For JSON, the document's `html` holds the JSON.
+
+    // Receives the result on the loop's thread. With Query::json, the document's `html` holds the JSON.
     using Done = std::function<void(const page::Document&)>;
 
     explicit FleetBuilder(ApiServer& server);
@@ -40,7 +46,8 @@ class FleetBuilder {
     FleetBuilder(const FleetBuilder&) = delete;
     FleetBuilder& operator=(const FleetBuilder&) = delete;
 
-    // Calls `done` later, unless `*active` is false by then. Returns false if too many requests wait.
+    // Queues a request, and calls `done` later unless `*active` is false by then. Returns false, and never
+    // calls `done`, if kWaitingMax requests already wait.
     bool build(Query query, std::shared_ptr<const bool> active, Done done);
 
   private:
@@ -49,6 +56,7 @@ class FleetBuilder {
         std::shared_ptr<const bool> active;
         Done done;
     };
+
     struct Build;
 
     void begin();
@@ -57,7 +65,10 @@ class FleetBuilder {
 
     ApiServer& server_;
     std::deque<Waiter> waiting_;
+
+    // The build in progress, or null.
     std::shared_ptr<Build> build_;
+
     // The thread starts with the first request. It is declared last, so it ends before build_ is destroyed.
     std::optional<TaskThread> thread_;
 };

@@ -5,27 +5,33 @@
 
 namespace outrider::node {
 
-// Chooses the transport and the handler from the request's head (api_router.cc). With `pages_only` it serves
-// no API call.
+// Returns the handler for a request whose head has arrived (api_router.cc). The result is never null: an
+// unknown path gets a handler that refuses it. With `pages_only`, every API call is refused.
 ApiCall* route_request(ApiServer& server, http::ServerStream& client, bool pages_only);
 
-// api_unary.cc
+// Serves writes, transactions, leases, sessions and every other call not named below (api_unary.cc).
 ApiCall* new_unary_call(CallSetup setup);
-// api_range.cc
+
+// Serves a range of any size (api_range.cc).
 ApiCall* new_range_call(CallSetup setup);
-// api_members.cc
+
+// These serve a membership change and a leadership transfer (api_members.cc).
 ApiCall* new_member_call(CallSetup setup);
 ApiCall* new_move_leader_call(CallSetup setup);
-// api_streams.cc
+
+// These serve the streams of watches and of lease keepalives (api_streams.cc).
 ApiCall* new_watch_call(CallSetup setup);
 ApiCall* new_keep_alive_call(CallSetup setup);
-// api_elections.cc
+
+// These serve Lock or Campaign, and Observe (api_elections.cc).
 ApiCall* new_campaign_call(CallSetup setup);
 ApiCall* new_observe_call(CallSetup setup);
-// api_fleet.cc
+
+// These recognize and serve a GET or HEAD of /, /fleet or /fleet.json (api_fleet.cc).
 bool is_fleet_request(const http::RequestHead& head);
 ApiCall* new_fleet_call(CallSetup setup);
-// api_backup.cc
+
+// Streams a backup of the store (api_backup.cc).
 ApiCall* new_backup_call(CallSetup setup);
 
 }  // namespace outrider::node

@@ -12,17 +12,23 @@ ReadinessCheck::ReadinessCheck(uv::Loop& loop, Node& node, const config::Control
 }
 
 void ReadinessCheck::on_timeout(Instant) {
-    if (!node_.has_leader()) return loop_.schedule(*this, interval_);
+    if (!node_.has_leader()) {
+        loop_.schedule(*this, interval_);
+        return;
+    }
     node_.ask_who_is_heard();
     node_.read(*this);
 }
 
 void ReadinessCheck::on_readable() {
     readiness_.on_caught_up(node_.contacts());
-    if (!readiness_.starting()) return log_info("the node is ready");
-    if (std::string now = obstacle(); now != logged_) {
-        log_info("the node is not ready: {}", now);
-        logged_ = std::move(now);
+    if (!readiness_.starting()) {
+        log_info("the node is ready");
+        return;
+    }
+    if (std::string current = obstacle(); current != logged_) {
+        log_info("the node is not ready: {}", current);
+        logged_ = std::move(current);
     }
     loop_.schedule(*this, interval_);
 }

@@ -10,9 +10,12 @@
 
 namespace outrider::node {
 
+// The inherited timer starts the next round, one heartbeat interval after the last one has ended.
 class ReadinessCheck final : private Request, private Timer {
   public:
+    // Schedules the first round. `loop` and `node` must outlive the check.
     ReadinessCheck(uv::Loop& loop, Node& node, const config::ControlSettings& settings);
+
     ~ReadinessCheck() override { node_.forget(*this); }
 
     // Returns why the node is not ready, or "" if it is ready.
@@ -27,7 +30,9 @@ class ReadinessCheck final : private Request, private Timer {
     Node& node_;
     const Duration interval_;
     Readiness readiness_;
-    std::string logged_;  // the last obstacle in the log
+
+    // The obstacle that was logged last, so that it is not logged again.
+    std::string logged_;
 };
 
 }  // namespace outrider::node

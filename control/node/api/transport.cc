@@ -9,6 +9,10 @@
 namespace outrider::node {
 namespace {
 
+// These reserve room in a response's head for the names and the fixed values of its fields.
+constexpr std::size_t kPlainHeadOverheadBytes = 64;
+constexpr std::size_t kGrpcHeadOverheadBytes = 128;
+
 class JsonTransport final : public Transport {
   public:
     using Transport::Transport;
@@ -22,13 +26,17 @@ class JsonTransport final : public Transport {
     }
 
     void write(std::string_view message) override {
-        if (!client_.response_started()) send_head(200, http::Framing::kChunked, 0, "application/json");
+        if (!client_.response_started())
+            send_head(200, http::Framing::kChunked, /*length=*/0, "application/json");
         send_body(message);
     }
 
     void end(const api::HttpResponse& last) override {
         const bool failed = last.code != api::Code::kOk;
-        if (failed && !client_.response_started()) return respond(last);
+        if (failed && !client_.response_started()) {
+            respond(last);
+            return;
+        }
         if (failed) write(last.body + "\n");
         if (!client_.response_started()) write({});
         client_.finish();
@@ -47,9 +55,13 @@ class GrpcTransport final : public Transport {
         const http::Field trailers[] = {{"grpc-status", grpc::code_text(response.code)},
                                         {"grpc-message", message}};
         status_ = response.status;
-        if (client_.response_started()) return client_.finish(trailers);
-        // Trailers-Only: the head ends the stream.
-        client_.start_response(200, "OK", http::Framing::kNone, 0, message.size() + 128,
+        if (client_.response_started()) {
+            client_.finish(trailers);
+            return;
+        }
+
+        // A response without messages has its status in the head, which gRPC calls Trailers-Only.
+        client_.start_response(200, "OK", http::Framing::kNone, 0, message.size() + kGrpcHeadOverheadBytes,
                                [&](http::HeadWriter& out) {
                                    out.field("Content-Type", grpc::kContentType);
                                    for (const http::Field& field : trailers)
@@ -59,7 +71,8 @@ class GrpcTransport final : public Transport {
     }
 
     void write(std::string_view message) override {
-        if (!client_.response_started()) send_head(200, http::Framing::kChunked, 0, grpc::kContentType);
+        if (!client_.response_started())
+            send_head(200, http::Framing::kChunked, /*length=*/0, grpc::kContentType);
         send_body(message);
     }
 
@@ -77,7 +90,8 @@ class GrpcTransport final : public Transport {
 void Transport::send_head(int status, http::Framing body, std::uint64_t length,
                           std::string_view content_type) {
     client_.start_response(status, http::reason_phrase(status), body, length,
-                           content_type.size() + http::kDateBytes + 64, [&](http::HeadWriter& out) {
+                           content_type.size() + http::kDateBytes + kPlainHeadOverheadBytes,
+                           [&](http::HeadWriter& out) {
                                out.field("Content-Type", content_type);
                                out.field("Date", http::http_date(loop_.wall().unix_seconds()));
                            });

@@ -18,30 +18,37 @@ class WatchSet {
   public:
     class Listener {
       public:
-        // A cancelled watch has already left the set. The listener may destroy the set.
+        // Receives a batch, which is valid only during the call. After kCancelled, the watch has already left
+        // the set. The listener may destroy the set.
         virtual void on_batch(std::int64_t watch_id, const store::WatchBatch& batch) = 0;
 
       protected:
         ~Listener() = default;
     };
 
+    // All three arguments must outlive the set.
     WatchSet(ApiServer& server, const http::ServerStream& client, Listener& listener)
         : server_(server), client_(client), listener_(listener) {}
+
     WatchSet(const WatchSet&) = delete;
     WatchSet& operator=(const WatchSet&) = delete;
 
-    // `watch_id` is the client's name for the watch, and must be unused. Returns false if the node has too
-    // many watches.
+    // Starts a watch. `watch_id` is the client's id for it, and must be unused in this set. Returns false if
+    // the node has too many watches.
     bool add(std::int64_t watch_id, store::WatchRequest request);
-    // Returns false if the watch is unknown.
+
+    // Ends a watch without a call to the listener. Returns false if the id is unknown.
     bool remove(std::int64_t watch_id);
-    // The owner must call this before it destroys the set.
+
+    // Ends all watches. The owner must call this before it destroys the set.
     void clear();
+
     // Maps the client's ids to those of the node's WatchHub.
     const std::map<std::int64_t, store::WatchId>& all() const { return watches_; }
 
     // Passes a ready watch's next batch to the listener. Returns false if it parked the watch instead.
     bool deliver(std::int64_t watch_id);
+
     // Wakes the parked watches, because the client has read its pending output.
     void resume();
 

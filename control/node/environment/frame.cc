@@ -10,7 +10,9 @@
 namespace outrider::node {
 namespace {
 
-std::uint32_t check_of(std::string_view payload) {
+constexpr std::size_t kPeerFrameChecksumOffset = 4;
+
+std::uint32_t frame_checksum(std::string_view payload) {
     return static_cast<std::uint32_t>(XXH3_64bits(payload.data(), payload.size()));
 }
 
@@ -19,9 +21,9 @@ std::uint32_t check_of(std::string_view payload) {
 void seal_frame(std::string& out, std::size_t at) {
     const std::string_view payload = std::string_view(out).substr(at + kPeerFrameHeaderBytes);
     require(!payload.empty() && payload.size() <= kPeerFrameBytesMax, "a frame to send is within its bounds");
-    const std::uint32_t check = check_of(payload);
+    const std::uint32_t checksum = frame_checksum(payload);
     store_little(out.data() + at, static_cast<std::uint32_t>(payload.size()));
-    store_little(out.data() + at + 4, check);
+    store_little(out.data() + at + kPeerFrameChecksumOffset, checksum);
 }
 
 void append_frame(std::string_view payload, std::string& out) {
@@ -44,12 +46,15 @@ Result<std::optional<std::string_view>> FrameReader::next() {
         pending_.erase(0, used_);
         used_ = 0;
     }
+
+    // Moves input to pending_ until that has `want` bytes. Returns false if the input ends first.
     const auto fill = [&](std::size_t want) {
         const std::size_t take = std::min(want - std::min(want, pending_.size()), input_.size());
         pending_.append(input_.substr(0, take));
         input_.remove_prefix(take);
         return pending_.size() >= want;
     };
+
     std::string_view header = input_;
     if (!pending_.empty() || input_.size() < kPeerFrameHeaderBytes) {
         if (!fill(kPeerFrameHeaderBytes)) return Next();
@@ -60,6 +65,8 @@ Result<std::optional<std::string_view>> FrameReader::next() {
         error_ = "not a valid frame: its length is " + std::to_string(size) + " bytes";
         return Error{error_};
     }
+
+    // A frame that lies wholly within the input is returned without a copy.
     std::string_view payload;
     if (pending_.empty()) {
         if (input_.size() < kPeerFrameHeaderBytes + size) {
@@ -74,7 +81,8 @@ Result<std::optional<std::string_view>> FrameReader::next() {
         used_ = kPeerFrameHeaderBytes + size;
         header = pending_;
     }
-    if (load_little<std::uint32_t>(header.data() + 4) != check_of(payload)) {
+
+    if (load_little<std::uint32_t>(header.data() + kPeerFrameChecksumOffset) != frame_checksum(payload)) {
         error_ = "a frame's checksum is wrong: the network damaged its bytes";
         return Error{error_};
     }

@@ -10,7 +10,7 @@
 namespace outrider::node {
 namespace {
 
-constexpr const char* kCorrect =
+constexpr const char* kMovedMemberAdvice =
     ": correct the file, or change the address first (outrider ctl member update)";
 
 std::uint64_t nonzero(std::uint64_t id) {
@@ -24,8 +24,9 @@ std::uint64_t digest(std::string_view text, std::uint64_t seed) {
 raft::ConfigurationRef configuration_of(const config::ControlSettings& settings, std::uint64_t cluster_id) {
     raft::Configuration out;
     for (const auto& [name, address] : settings.initial_members())
-        out.members.push_back(
-            {node_id_of(cluster_id, name), true, to_string(MemberAddress{name, config::to_string(address)})});
+        out.members.push_back({.id = node_id_of(cluster_id, name),
+                               .voter = true,
+                               .address = to_string(MemberAddress{name, config::to_string(address)})});
     std::sort(out.members.begin(), out.members.end(),
               [](const raft::Member& a, const raft::Member& b) { return a.id < b.id; });
     return std::make_shared<const raft::Configuration>(std::move(out));
@@ -83,8 +84,11 @@ raft::NodeId added_node_id(std::uint64_t cluster_id, std::string_view peer, std:
 
 Identity bootstrap_identity(const config::ControlSettings& settings, std::uint64_t origin) {
     const std::uint64_t cluster = cluster_id_of(settings, origin);
-    return {cluster, node_id_of(cluster, settings.name), settings.name, settings.cluster,
-            configuration_of(settings, cluster)};
+    return {.cluster_id = cluster,
+            .node = node_id_of(cluster, settings.name),
+            .name = settings.name,
+            .cluster = settings.cluster,
+            .founders = configuration_of(settings, cluster)};
 }
 
 Result<void> check_identity(const config::ControlSettings& settings, const Identity& identity,
@@ -99,24 +103,29 @@ Result<void> check_identity(const config::ControlSettings& settings, const Ident
             fmt::format("{} holds the data of the cluster \"{}\", but control.cluster is \"{}\": correct "
                         "control.cluster, or use another directory in control.data",
                         settings.data, identity.cluster, settings.cluster)};
+
     const raft::ConfigurationRef founders = configuration_of(settings, identity.cluster_id);
-    if (*founders == *identity.founders) return {};  // the log has later changes
+    // Settings that still list the founders are accepted, whatever has changed in the log since.
+    if (*founders == *identity.founders) return {};
+
     // The file or the log may be outdated: a node that has moved learns its new address only from the leader.
     // So one address that a member has, or had at first, shows that the file and the data belong together.
-    bool known_any = false;
-    std::string moved;
+    bool shares_an_address = false;
+    std::string moved_message;
     for (const auto& [name, address] : settings.initial_members()) {
         const std::string peer = config::to_string(address);
         const auto member = find_member(known, name);
-        known_any = known_any || has_address(known, peer) || has_address(*identity.founders, peer);
+        shares_an_address =
+            shares_an_address || has_address(known, peer) || has_address(*identity.founders, peer);
         if (member && member->peer != peer)
-            moved = fmt::format("control.peers: {} is at {}, but this node's data has it at {}", name, peer,
-                                member->peer);
+            moved_message = fmt::format("control.peers: {} is at {}, but this node's data has it at {}", name,
+                                        peer, member->peer);
     }
-    if (known_any && !moved.empty())
-        log_warning("{}: correct the file if `outrider ctl member list` differs from it", moved);
-    if (known_any || known.members.empty()) return {};
-    if (!moved.empty()) return Error{moved + kCorrect};
+
+    if (shares_an_address && !moved_message.empty())
+        log_warning("{}: correct the file if `outrider ctl member list` differs from it", moved_message);
+    if (shares_an_address || known.members.empty()) return {};
+    if (!moved_message.empty()) return Error{moved_message + kMovedMemberAdvice};
     return Error{
         fmt::format("{} holds the data of another cluster, and no member of that cluster is in "
                     "control.peers. Correct control.peers, or use another directory in control.data",

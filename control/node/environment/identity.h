@@ -19,22 +19,28 @@
 
 namespace outrider::node {
 
+// The parsed form of raft::Member::address.
 struct MemberAddress {
     std::string name;
     std::string peer;  // host:port
     bool promote = false;
 };
+
+// These convert to and from the text described above. Parsing never fails: a text without '=' has no name.
 std::string to_string(const MemberAddress& address);
 MemberAddress parse_member_address(std::string_view text);
 
-// `origin` distinguishes clusters bootstrapped from the same list. It is 0, or derives from the restored
-// backup and its new revision.
+// Derives a cluster's id, which is never 0, from its name and its founders. `origin` is 0 for a new cluster.
+// For a restored cluster, `origin` derives from the backup and its new revision.
 std::uint64_t cluster_id_of(const config::ControlSettings& settings, std::uint64_t origin = 0);
+
+// Returns the id of the founder with this name.
 raft::NodeId node_id_of(std::uint64_t cluster_id, std::string_view name);
+
 // Returns an id for an added member. The random `salt` makes a collision with a present or past id unlikely.
 raft::NodeId added_node_id(std::uint64_t cluster_id, std::string_view peer, std::uint64_t salt);
 
-// The identity of a node that begins with an empty disk.
+// Returns the identity of a founder that begins with an empty disk. `origin` is as in cluster_id_of().
 Identity bootstrap_identity(const config::ControlSettings& settings, std::uint64_t origin = 0);
 
 // Checks that a node with these settings may open data with this identity. `known` is the log's latest

@@ -7,9 +7,9 @@
 namespace outrider::node {
 
 KnownLogs::LogMatch KnownLogs::match(raft::NodeId node, std::uint64_t log) const {
-    const std::uint64_t met = of(node);
-    if (met == 0) return LogMatch::kNew;
-    return met == log ? LogMatch::kKnown : LogMatch::kMismatch;
+    const std::uint64_t remembered = of(node);
+    if (remembered == 0) return LogMatch::kNew;
+    return remembered == log ? LogMatch::kKnown : LogMatch::kMismatch;
 }
 
 std::uint64_t KnownLogs::of(raft::NodeId node) const {
@@ -45,6 +45,7 @@ Result<KnownLogs> parse_known_logs(std::string_view bytes) {
     const auto payload = reader.next();
     if (!payload || !*payload || (*payload)->size() + kPeerFrameHeaderBytes != bytes.size())
         return Error{"its length or its checksum is wrong"};
+
     proto::KnownLogs in;
     if (!in.ParseFromArray((*payload)->data(), static_cast<int>((*payload)->size())))
         return Error{"its bytes are malformed"};
@@ -52,6 +53,7 @@ Result<KnownLogs> parse_known_logs(std::string_view bytes) {
         return Error{"it has format " + std::to_string(in.format()) +
                      ", but this version reads formats up to " + std::to_string(kKnownLogsFormat) +
                      ": start it with the newer outrider that wrote it"};
+
     KnownLogs out;
     for (const proto::KnownLog& known : in.logs()) {
         if (known.log_id() == 0 || out.of({known.node_id()}) != 0)

@@ -8,11 +8,11 @@
 //
 // Two cases go undetected:
 //   * A log was rolled back to an earlier state, by a virtual machine snapshot or a copy.
-//   * No peer that the wiped node reaches has seen its old log (control/node/peers/bootstrap.h makes that
-//     rare).
+//   * No peer that the wiped node reaches has seen its old log (control/node/peers/bootstrap.h
+//     makes that rare).
 //
-// The data directory's file `peers` holds one frame (control/node/environment/frame.h) with a
-// control.node.KnownLogs.
+// The data directory's file `peers` holds one frame (control/node/environment/frame.h)
+// with a control.node.KnownLogs.
 #pragma once
 
 #include <cstddef>
@@ -36,11 +36,16 @@ class KnownLogs {
         kNew,       // none is remembered yet
         kMismatch,  // the remembered log was lost
     };
+
+    // Compares the log id that `node` has presented with the remembered one.
     LogMatch match(raft::NodeId node, std::uint64_t log) const;
+
     // Returns the node's remembered log id, or 0.
     std::uint64_t of(raft::NodeId node) const;
-    // Remembers the log of a node that was not seen before.
+
+    // Remembers a node's log id. match() must have returned kNew.
     void remember(raft::NodeId node, std::uint64_t log);
+
     // Forgets non-members, and returns whether there were any. `members` must be committed. Ids are never
     // reused, so nothing is lost.
     bool forget_others(const raft::Configuration& members);
@@ -52,8 +57,11 @@ class KnownLogs {
     std::map<raft::NodeId, std::uint64_t> logs_;
 };
 
+// Returns the contents of the file `peers`.
 std::string encode(const KnownLogs& logs);
-// The error says what is wrong with the file's bytes.
+
+// Reverses encode(). Fails if the bytes are damaged or have a newer format. The caller adds the file's name
+// to the error.
 Result<KnownLogs> parse_known_logs(std::string_view bytes);
 
 }  // namespace outrider::node

@@ -106,6 +106,7 @@ Result<void> LogReplay::add_entry(std::string_view payload) {
     if (!parse(payload, scratch_)) return malformed("entry");
     auto entry = from_proto(scratch_);
     if (!entry) return entry.error();
+
     while (!entries_.empty() && entries_.back().index >= entry->index)
         entries_.pop_back();
     if (!entries_.empty() && entries_.back().index + 1 != entry->index)
@@ -135,16 +136,19 @@ Result<LogReplay::State> LogReplay::finish() {
             return Error{"the log does not name its node"};
         return out;
     }
+
     out.snapshot = snapshot_ ? *snapshot_ : raft::SnapshotMeta{{}, {}, identity_->founders};
     while (!entries_.empty() && entries_.front().index <= out.snapshot.index)
         entries_.pop_front();
     if (!entries_.empty() && entries_.front().index != out.snapshot.index + 1)
         return Error{"entries " + std::to_string(out.snapshot.index.value + 1) + " to " +
                      std::to_string(entries_.front().index.value - 1) + " are missing from the log"};
+
     out.hard_state = hard_state_;
     const raft::Term last = entries_.empty() ? out.snapshot.term : entries_.back().term;
     // A crash may have interrupted the first write of a term.
     if (out.hard_state.term < last) out.hard_state = {last, {}};
+
     out.entries.assign(std::make_move_iterator(entries_.begin()), std::make_move_iterator(entries_.end()));
     out.identity = std::move(identity_);
     return out;

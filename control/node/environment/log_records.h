@@ -30,38 +30,54 @@ enum class RecordType : std::uint8_t {
     kSnapshot = 5,
 };
 
-// The format of the whole data directory; raised when an older program could not read it any more.
+// Numbers the format of the whole data directory. Raise it when an older program could not read the data.
 inline constexpr std::uint32_t kDataFormat = 1;
 
+// Says to which node and cluster a data directory belongs. It never changes.
 struct Identity {
     std::uint64_t cluster_id = 0;
     raft::NodeId node;
     std::string name;
     std::string cluster;
+
     // The initial members of the cluster. Empty on a node that joined later.
     raft::ConfigurationRef founders = std::make_shared<const raft::Configuration>();
 };
 
+// These return the payload of one record.
 std::string encode(const Identity& identity);
 std::string encode(const raft::HardState& state);
 std::string encode_truncation(raft::LogIndex after);
+
+// `installed` marks a snapshot from the leader or from a backup, which replaces all earlier entries.
 std::string encode(const raft::SnapshotMeta& snapshot, bool installed);
-// Encodes into `out`, reusing its memory.
+
+// Replaces `out` with the entry's payload. Pass the same `scratch` and `out` each time, to
+// reuse their memory.
 void encode(const raft::Entry& entry, proto::Entry& scratch, std::string& out);
 
-// Takes the log's records in order.
+// Rebuilds a node's durable state from the records of its log.
 class LogReplay {
   public:
-    // The error says what is wrong with this record; nothing more may be added then.
+    // Takes the next record, whose `type` is a RecordType. Fails if the record is malformed, out of order or
+    // from a newer version. Nothing may be added after a failure.
     Result<void> add(std::uint8_t type, std::string_view payload);
 
     struct State {
-        std::optional<Identity> identity;  // nothing: the log is empty
+        // There is no identity if the log is empty.
+        std::optional<Identity> identity;
+
         raft::HardState hard_state;
-        raft::SnapshotMeta snapshot;  // index 0: only the founders
+
+        // Without a snapshot, the index is 0 and the configuration lists the founders.
+        raft::SnapshotMeta snapshot;
+
+        // The entries after the snapshot.
         std::vector<raft::Entry> entries;
     };
-    // Call this after the last record.
+
+    // Returns the state after the last record. Fails if the identity or entries after the
+    // snapshot are missing.
     Result<State> finish();
 
   private:

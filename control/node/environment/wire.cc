@@ -75,9 +75,9 @@ Result<Body> append_request(proto::AppendRequest& in) {
     out.commit = {in.commit()};
     out.entries.reserve(static_cast<std::size_t>(in.entries_size()));
     for (proto::Entry& entry : *in.mutable_entries()) {
-        auto one = from_proto(entry);
-        if (!one) return one.error();
-        out.entries.push_back(std::move(*one));
+        auto converted = from_proto(entry);
+        if (!converted) return converted.error();
+        out.entries.push_back(std::move(*converted));
     }
     return Body(std::move(out));
 }
@@ -138,10 +138,10 @@ Result<Body> body_from(proto::RaftMessage& in) {
 
 void to_proto(const Configuration& in, proto::Configuration& out) {
     for (const Member& member : in.members) {
-        proto::Member& one = *out.add_members();
-        one.set_id(member.id.value);
-        one.set_voter(member.voter);
-        one.set_address(member.address);
+        proto::Member& converted = *out.add_members();
+        converted.set_id(member.id.value);
+        converted.set_voter(member.voter);
+        converted.set_address(member.address);
     }
 }
 
@@ -174,8 +174,9 @@ Result<ConfigurationRef> from_proto(const proto::Configuration& in) {
         return Error{"a configuration has too many members"};
     Configuration out;
     for (const proto::Member& member : in.members()) {
-        const bool rises = out.members.empty() || out.members.back().id.value < member.id();
-        if (member.id() == 0 || !rises) return Error{"the members of a configuration are not sorted by id"};
+        const bool is_ascending = out.members.empty() || out.members.back().id.value < member.id();
+        if (member.id() == 0 || !is_ascending)
+            return Error{"the members of a configuration are not sorted by id"};
         out.members.push_back({{member.id()}, member.voter(), member.address()});
     }
     return std::make_shared<const Configuration>(std::move(out));

@@ -11,19 +11,19 @@ bool needs_bootstrap(const Identity& identity, const LogReplay::State& state) {
 }
 
 Bootstrap::Bootstrap(const raft::Configuration& founders, raft::NodeId self)
-    : needed_(founders.voters() / 2) {
+    : acceptances_needed_(founders.voters() / 2) {
     for (const raft::Member& member : founders.members) {
-        if (member.id != self) unasked_.insert(member.id);
+        if (member.id != self) untried_.insert(member.id);
     }
 }
 
 void Bootstrap::accepted_by(raft::NodeId peer) {
-    unasked_.erase(peer);
+    untried_.erase(peer);
     accepted_by_.insert(peer);
 }
 
 void Bootstrap::not_reached(raft::NodeId peer) {
-    unasked_.erase(peer);
+    untried_.erase(peer);
 }
 
 }  // namespace outrider::node

@@ -25,37 +25,45 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr Duration kJoinTimeout = 2s;
-constexpr Duration kBetween = 500ms;
+constexpr Duration kJoinRetryDelay = 500ms;
 
-// Sends one join request to one peer.
+// Sends one join request to one peer. The object calls `done` and deletes itself when its
+// connection has closed.
 class JoinCall final : public uv::TcpStream {
   public:
     using Done = std::function<void(const Result<proto::JoinTell>&)>;
     JoinCall(uv::Loop& loop, const config::ControlSettings& settings, Done done)
         : TcpStream(loop),
           own_address_(config::to_string(settings.peers.at(settings.name))),
-          proof_(settings.secrets, settings.allow_anonymous, true),
+          proof_(settings.secrets, settings.allow_anonymous, /*dials=*/true),
           done_(std::move(done)) {}
 
     void ask(const uv::SocketAddress& peer, const tls::Options& options) {
         loop().schedule(response_deadline_, kJoinTimeout);
-        if (const int error = connect(peer); error != 0) return end(Error{uv::error_text(error)});
+        if (const int error = connect(peer); error != 0) {
+            end(Error{uv::error_text(error)});
+            return;
+        }
         secure(options);
     }
 
   private:
     ~JoinCall() override = default;
+
     void end(Result<proto::JoinTell> result) {
         if (closing()) return;
         loop().cancel(response_deadline_);
         result_ = std::move(result);
         close();
     }
+
     void on_deadline() { end(Error{"no response"}); }
+
     void on_connected() override {
         start_reading();
         send_request();
     }
+
     void send_request() {
         proto::Frame frame;
         frame.mutable_join_ask()->set_protocol(kPeerProtocol);
@@ -65,6 +73,7 @@ class JoinCall final : public uv::TcpStream {
         append_frame(frame.SerializeAsString(), bytes);
         write_copy(bytes);
     }
+
     void on_read(std::string_view data) override {
         reader_.add(data);
         auto payload = reader_.next();
@@ -75,13 +84,23 @@ class JoinCall final : public uv::TcpStream {
             if (!frame.ParseFromArray((**payload).data(), static_cast<int>((**payload).size())))
                 frame.Clear();
             const PeerProof::Step step = proof_.check(frame);
-            if (step == PeerProof::Step::kAnswerNonce) return send_request();
-            // A node rejects this request only for the secret.
-            if (step == PeerProof::Step::kRefuse || frame.has_reject()) return end(Error{kPeerSecretDiffers});
-            if (!frame.has_join_tell()) return end(Error{"the other end is not an outrider node"});
+            if (step == PeerProof::Step::kAnswerNonce) {
+                send_request();
+                return;
+            }
+            // A peer rejects a join request only if the secrets differ.
+            if (step == PeerProof::Step::kRefuse || frame.has_reject()) {
+                end(Error{kPeerSecretDiffers});
+                return;
+            }
+            if (!frame.has_join_tell()) {
+                end(Error{"the other end is not an outrider node"});
+                return;
+            }
             end(frame.join_tell());
         }
     }
+
     void on_eof() override { end(Error{uv::end_text(0)}); }
     void on_error(int error) override {
         end(Error{tls_failure() ? std::string("TLS: ") + tls_failure().reason : uv::end_text(error)});
@@ -99,6 +118,7 @@ class JoinCall final : public uv::TcpStream {
     MemberTimer<&JoinCall::on_deadline> response_deadline_{*this};
 };
 
+// Resolves the peer and runs one JoinCall on a temporary loop. Blocks until the call has ended.
 Result<proto::JoinTell> ask(const config::HostPort& peer, const config::ControlSettings& settings,
                             const tls::Options& options) {
     uv::Loop loop;
@@ -114,6 +134,7 @@ Result<proto::JoinTell> ask(const config::HostPort& peer, const config::ControlS
         const uv::Loop::Event event(loop);
         call->ask(*address, options);
     };
+
     if (config::is_ip_literal(peer.host)) {
         begin(peer.host);
     } else {
@@ -133,7 +154,7 @@ Result<proto::JoinTell> ask(const config::HostPort& peer, const config::ControlS
 
 void back_off() {
     uv::Loop loop;
-    loop.after(kBetween, [&] { loop.stop(); });
+    loop.after(kJoinRetryDelay, [&] { loop.stop(); });
     loop.run();
 }
 
@@ -143,19 +164,23 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
                              const std::optional<tls::Files>& certificates) {
     const std::string own_address = config::to_string(settings.peers.at(settings.name));
     log_info("joining: asking the cluster for the member with the address {}", own_address);
-    for (std::map<std::string, LogThrottle> throttles;; back_off()) {  // by the peer's name
+
+    std::map<std::string, LogThrottle> throttles;  // by the peer's name
+    while (true) {
         // No loop reloads the certificates yet, and joining may outlast a certificate.
         PeerTls peer_tls{settings.tls, nullptr, settings.peers};
         if (const auto identity = uv::read_identity(certificates.value_or(tls::Files{})))
             peer_tls.identity = *identity;
-        // Ask every member, because the one that grants the id may be the only one that never saw this node's
-        // data.
-        std::optional<Identity> given;
-        bool lost = false;
+
+        // Ask every member, because the one that grants the id may be the only one that never saw
+        // this node's data.
+        std::optional<Identity> assigned;
+        bool data_was_lost = false;
         for (const auto& [name, peer] : settings.peers) {
             if (name == settings.name) continue;
             Result<proto::JoinTell> reply = ask(peer, settings, peer_tls.to_dial(peer));
             if (!reply && peer_tls.falls_back()) reply = ask(peer, settings, {});
+
             std::string problem;
             if (!reply) {
                 problem = name + ": " + reply.error().message;
@@ -163,7 +188,7 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
                 return Error{"control.cluster: the cluster of " + name + " is named \"" + reply->cluster() +
                              "\", but control.cluster is \"" + settings.cluster + "\""};
             } else if (reply->lost()) {
-                lost = true;
+                data_was_lost = true;
                 problem = "the member with the address " + own_address +
                           " already had data, but this node's directory is empty: remove the member and add "
                           "it again (outrider ctl member remove, member add)";
@@ -171,16 +196,17 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
                 problem = "no member of the cluster has the address " + own_address +
                           " yet: add it (outrider ctl member add http://" + own_address + ")";
             } else {
-                given.emplace();
-                given->cluster_id = reply->cluster_id();
-                given->node = {reply->node_id()};
-                given->name = settings.name;
-                given->cluster = settings.cluster;
+                assigned.emplace();
+                assigned->cluster_id = reply->cluster_id();
+                assigned->node = {reply->node_id()};
+                assigned->name = settings.name;
+                assigned->cluster = settings.cluster;
                 continue;
             }
             if (throttles[name].allows(uv::read_clock(), problem)) log_warning("joining: {}", problem);
         }
-        if (given && !lost) return std::move(*given);
+        if (assigned && !data_was_lost) return std::move(*assigned);
+        back_off();
     }
 }
 

@@ -1,4 +1,5 @@
-// Asks a cluster's members for the id that member/add assigned to this node, whose disk is empty.
+// Lets a node with an empty disk join a running cluster. The node asks the members for the id that `outrider
+// ctl member add` assigned to its address.
 #pragma once
 
 #include "base/result.h"
@@ -7,8 +8,9 @@
 
 namespace outrider::node {
 
-// Polls the peers in turn until one knows this node's address, which an operator may add later. Blocks, but
-// signals still end the process. Returns an error only if waiting cannot help.
+// Polls settings.peers until one of them knows this node's address, and returns the node's identity. The call
+// blocks without a time limit, because an operator may add the member later. It fails only if the peers'
+// cluster has another name than control.cluster.
 Result<Identity> ask_to_join(const config::ControlSettings& settings,
                              const std::optional<tls::Files>& certificates);
 

@@ -26,7 +26,8 @@ void PeerProof::sign(proto::Frame& frame) const {
     if (secrets_.empty()) return;
     frame.set_nonce(own_nonce_);
     // A stranger that dials gets no proof against which to test guesses.
-    if (dials_ ? !other_nonce_.empty() : proven_) frame.set_proofs(proofs(frame, dials_));
+    const bool proofs_are_due = dials_ ? !other_nonce_.empty() : proven_;
+    if (proofs_are_due) frame.set_proofs(proofs(frame, dials_));
 }
 
 PeerProof::Step PeerProof::check(const proto::Frame& frame) {

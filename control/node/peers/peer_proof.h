@@ -19,12 +19,24 @@ inline constexpr const char* kPeerSecretDiffers =
 
 class PeerProof {
   public:
-    enum class Step : std::uint8_t { kAccept, kAnswerNonce, kRefuse };
+    enum class Step : std::uint8_t {
+        // The frame may be processed.
+        kAccept,
+        // The frame brought the other end's nonce. Send the next frame of the exchange above.
+        kAnswerNonce,
+        // The other end did not prove a common secret.
+        kRefuse,
+    };
 
-    // `secrets` must outlive this object.
+    // `secrets` must outlive this object. With `allow_anonymous`, a peer without a valid proof is accepted
+    // too. `dials` is true at the end that opened the connection.
     PeerProof(const std::vector<std::string>& secrets, bool allow_anonymous, bool dials);
 
+    // Adds this end's nonce to an outgoing handshake frame, and its proofs once they are due.
     void sign(proto::Frame& frame) const;
+
+    // Checks an incoming handshake frame, and returns what to do next. Without secrets, it
+    // accepts every frame.
     Step check(const proto::Frame& frame);
 
   private:

@@ -25,7 +25,7 @@ config::HostPort host_port_of(const std::string& text) {
 Peers::Peers(uv::Loop& loop, config::HostPort at, Self self, KnownLogs known_logs, Duration silence_timeout,
              std::uint64_t seed)
     : loop_(loop),
-      at_(std::move(at)),
+      listen_address_(std::move(at)),
       self_(std::move(self)),
       logs_(std::move(known_logs)),
       durable_logs_(logs_),
@@ -37,9 +37,9 @@ Peers::~Peers() = default;
 
 Result<void> Peers::listen(PeersHandler& handler) {
     handler_ = &handler;
-    const auto at = uv::SocketAddress::to_listen(at_.host, at_.port);
+    const auto at = uv::SocketAddress::to_listen(listen_address_.host, listen_address_.port);
     if (!at) return at.error().with_context("control.peer_listen");
-    const auto fd = uv::open_listening_socket(*at, false);
+    const auto fd = uv::open_listening_socket(*at, /*reuse_port=*/false);
     if (!fd) return fd.error().with_context("control.peer_listen");
     acceptor_ = new uv::Acceptor(loop_, *fd, [this](int accepted) { accept(accepted); });
     return {};
@@ -64,26 +64,31 @@ Peers::Peer& Peers::peer(raft::NodeId id) {
 
 void Peers::follow(const raft::Configuration& members) {
     for (auto& [id, peer] : peers_)
-        peer.listed = peer.listed && members.find(id) != nullptr;
+        peer.is_member = peer.is_member && members.find(id) != nullptr;
+
     for (const raft::Member& member : members.members) {
         if (member.id == self_.id) continue;
         Peer& known = peer(member.id);
         const MemberAddress address = parse_member_address(member.address);
         const config::HostPort where = host_port_of(address.peer);
-        const bool news = known.address != where;
-        if (!std::exchange(known.listed, true)) hold_new_member(known);
+        const bool address_changed = known.address != where;
+        if (!known.is_member) {
+            known.is_member = true;
+            hold_new_member(known);
+        }
         known.address = where;
         if (known.name.empty()) known.name = address.name.empty() ? address.peer : address.name;
-        if (news) known.failures = 0;
-        if (news || !known.dial_timer.scheduled()) dial_later(known, true);
+        if (address_changed) known.failures = 0;
+        if (address_changed || !known.dial_timer.scheduled()) dial_later(known, /*at_once=*/true);
     }
+
     for (auto& [id, peer] : peers_) {
-        if (!peer.listed) loop_.cancel(peer.dial_timer);
+        if (!peer.is_member) loop_.cancel(peer.dial_timer);
     }
 }
 
 void Peers::dial_later(Peer& peer, bool at_once) {
-    if (closing_ || !peer.listed || peer.link != nullptr || peer.dialling != nullptr) return;
+    if (closing_ || !peer.is_member || peer.link != nullptr || peer.dialling != nullptr) return;
     Duration wait = at_once ? Duration(0) : backoff(peer.failures, kReconnectMin, kReconnectMax, random_);
     if (self_.id > peer.id) wait += kHigherIdDialDelay;
     loop_.schedule(peer.dial_timer, wait);
@@ -91,12 +96,13 @@ void Peers::dial_later(Peer& peer, bool at_once) {
 
 void Peers::dial(raft::NodeId id) {
     Peer* peer = find(id);
-    if (closing_ || peer == nullptr || !peer->listed || peer->resolving) return;
+    if (closing_ || peer == nullptr || !peer->is_member || peer->resolving) return;
     if (peer->link != nullptr || peer->dialling != nullptr) return;
     if (config::is_ip_literal(peer->address.host)) {
         connect(*peer, peer->address.host);
         return;
     }
+
     peer->resolving = true;
     resolver_.resolve_addresses(peer->address.host, [this, id](const uv::Resolution& result) {
         Peer* resolved = find(id);
@@ -118,12 +124,19 @@ void Peers::connect(Peer& peer, const std::string& ip) {
         dial_failed(peer.id, address.error().message);
         return;
     }
+
     auto* link = new Link(*this, peer.id);
     links_.push_back(link);
     peer.dialling = link;
     link->start_handshake_deadline();
-    if (const int error = link->connect(*address); error != 0) return link->end(uv::error_text(error));
-    if (!std::exchange(peer.plain_next, false)) link->secure(self_.tls.to_dial(peer.address));
+    if (const int error = link->connect(*address); error != 0) {
+        link->end(uv::error_text(error));
+        return;
+    }
+
+    const bool plain = peer.dial_without_tls;
+    peer.dial_without_tls = false;
+    if (!plain) link->secure(self_.tls.to_dial(peer.address));
 }
 
 void Peers::dial_failed(raft::NodeId id, const std::string& why) {
@@ -131,11 +144,11 @@ void Peers::dial_failed(raft::NodeId id, const std::string& why) {
     if (peer == nullptr) return;
     note_problem(*peer, why);
     ++peer->failures;
-    dial_later(*peer, false);
+    dial_later(*peer, /*at_once=*/false);
     handler_->on_peer_unreachable(id);
 }
 
-// Throttles the log, because dialling is retried forever.
+// Logs a failed connection attempt. The lines are throttled, because dialling is retried forever.
 void Peers::note_problem(Peer& peer, const std::string& why) {
     if (peer.last_problem == why) return;
     peer.last_problem = why;
@@ -143,7 +156,7 @@ void Peers::note_problem(Peer& peer, const std::string& why) {
     log_warning("peer {} ({}): {}", peer.name, config::to_string(peer.address), why);
 }
 
-// Limits the lines, because a stranger may connect again and again.
+// Logs a connection from something that is not a node, at most once per kStrangerLogInterval.
 void Peers::note_stranger(const std::string& address, const std::string& why) {
     const Instant now = loop_.now();
     if (stranger_logged_at_ && now - *stranger_logged_at_ < kStrangerLogInterval) return;
@@ -153,8 +166,8 @@ void Peers::note_stranger(const std::string& address, const std::string& why) {
 }
 
 void Peers::accept(int fd) {
-    const auto strangers = std::count_if(links_.begin(), links_.end(),
-                                         [](const Link* c) { return !c->open() && !c->dialled(); });
+    const auto strangers = std::count_if(
+        links_.begin(), links_.end(), [](const Link* other) { return !other->open() && !other->dialled(); });
     auto* link = new Link(*this);
     links_.push_back(link);
     const uv::Loop::Event event(loop_);
@@ -162,31 +175,35 @@ void Peers::accept(int fd) {
         link->close();
         return;
     }
+
     link->secure(self_.tls.to_accept());
     link->start_reading();
     link->start_handshake_deadline();
 }
 
-// Members that were added later count like those of control.peers.
-bool Peers::is_node(const tls::Session& session) const {
-    const auto shows = [&](const config::HostPort& peer) {
+// Returns true if the peer's certificate has this node's SPIFFE id, or the DNS name of a node in
+// control.peers or in the current configuration.
+bool Peers::has_node_certificate(const tls::Session& session) const {
+    const auto certificate_names = [&](const config::HostPort& peer) {
         return session.peer_has_host(self_.tls.dns_name(peer));
     };
     return session.peer_has_own_spiffe_id() ||
            std::any_of(self_.tls.peers.begin(), self_.tls.peers.end(),
-                       [&](const auto& one) { return shows(one.second); }) ||
-           std::any_of(peers_.begin(), peers_.end(),
-                       [&](const auto& one) { return one.second.listed && shows(one.second.address); });
+                       [&](const auto& entry) { return certificate_names(entry.second); }) ||
+           std::any_of(peers_.begin(), peers_.end(), [&](const auto& entry) {
+               return entry.second.is_member && certificate_names(entry.second.address);
+           });
 }
 
-void Peers::ended(Link& link, const std::string& why) {
+void Peers::on_link_ended(Link& link, const std::string& why) {
     Peer* known = find(link.peer());
     if (known == nullptr) return;
     if (known->dialling == &link) {
         known->dialling = nullptr;
-        // This must not count as "not reached": the peer is there, and may remember this node's log.
-        known->plain_next = self_.tls.falls_back() && link.tls_failure() && known->link == nullptr;
-        if (known->plain_next) {
+        // A failed TLS handshake before a plain attempt does not make the peer unreachable for the bootstrap.
+        // The peer is running, and may remember this node's log.
+        known->dial_without_tls = self_.tls.falls_back() && link.tls_failure() && known->link == nullptr;
+        if (known->dial_without_tls) {
             dial(known->id);
         } else {
             dial_failed(known->id, why);
@@ -194,20 +211,23 @@ void Peers::ended(Link& link, const std::string& why) {
     } else if (known->link == &link) {
         known->link = nullptr;
         if (!closing_) log_info("peer {} disconnected: {}", known->name, why);
-        dial_later(*known, false);
+        dial_later(*known, /*at_once=*/false);
         const raft::NodeId id = known->id;
-        handler_->on_peer_lost(id, false);
+        handler_->on_peer_lost(id, /*replaced=*/false);
         // Forgets a peer that is not a member once its connection has ended.
         known = find(id);
-        if (known != nullptr && !known->listed && known->link == nullptr && !known->resolving)
+        if (known != nullptr && !known->is_member && known->link == nullptr && !known->resolving)
             peers_.erase(id);
     }
 }
 
-void Peers::gone(Link& link) {
+void Peers::on_link_closed(Link& link) {
     std::erase(links_, &link);
     std::erase(unsent_, &link);
-    if (closing_ && links_.empty() && closed_) std::exchange(closed_, nullptr)();
+    if (closing_ && links_.empty() && closed_) {
+        const auto done = std::exchange(closed_, nullptr);
+        done();
+    }
 }
 
 bool Peers::connected(raft::NodeId id) const {
@@ -225,15 +245,15 @@ bool Peers::send(raft::NodeId to, const proto::Frame& frame) {
 void Peers::flush() {
     // Closing one link may queue frames on others.
     while (!unsent_.empty()) {
-        std::vector<Link*> now;
-        now.swap(unsent_);
-        for (Link* link : now)
+        std::vector<Link*> pending;
+        pending.swap(unsent_);
+        for (Link* link : pending)
             link->send_queued();
     }
 }
 
 Peers::Status Peers::status(raft::NodeId id) const {
-    if (id == self_.id) return {self_.name, self_.api_address, true};
+    if (id == self_.id) return {.name = self_.name, .api_address = self_.api_address, .two_way = true};
     const Peer* known = find(id);
     if (known == nullptr) return {};
     return {known->name, known->api_address, known->link != nullptr && known->link->two_way()};
@@ -249,6 +269,7 @@ void Peers::close(std::function<void()> done) {
         done();
         return;
     }
+
     closed_ = std::move(done);
     const uv::Loop::Event event(loop_);
     for (Link* link : std::vector<Link*>(links_)) {

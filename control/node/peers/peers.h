@@ -1,5 +1,5 @@
-// Manages the connections to the other nodes: one TCP connection per pair, with ordered frames in both
-// directions.
+// Manages the connections to the other nodes: one TCP connection per pair, with ordered frames
+// in both directions.
 //
 // The node with the lower id dials. The other node also dials after kHigherIdDialDelay, because a partitioned
 // node may not know that a new member exists. If both dial, the newer connection wins. If the ends disagree
@@ -43,17 +43,25 @@
 namespace outrider::node {
 
 inline constexpr std::uint32_t kPeerProtocol = 1;
+
 // A peer must announce these bits: client sessions (1) and HeardAsk (2).
 inline constexpr std::uint32_t kPeerFeatures = 3;
+
 inline constexpr std::size_t kQueuedBytesMax = std::size_t{64} << 20;
+
+// Bounds the inbound connections that are still in their handshake, and separately those of non-members.
 inline constexpr std::size_t kStrangersMax = 64;
+
 inline constexpr Duration kStrangerLogInterval = std::chrono::seconds(30);
+
 // Bounds the frames up to the Hello, and the Hello itself.
 inline constexpr std::size_t kHandshakeBytesMax = std::size_t{64} << 10;
+
 inline constexpr Duration kHigherIdDialDelay = std::chrono::seconds(1);
 
 class Peers final : public NodePeers {
   public:
+    // Holds what this node presents to its peers in a handshake, and what it requires of them.
     struct Self {
         std::uint64_t cluster_id = 0;
         raft::NodeId id;
@@ -65,15 +73,19 @@ class Peers final : public NodePeers {
         bool allow_anonymous = false;
     };
 
-    // `at` is the listen address. `known_logs` is the persisted table.
+    // listen() will bind the address `at`. `known_logs` is the table that was read from disk. `seed`
+    // randomizes the delays between connection attempts.
     Peers(uv::Loop& loop, config::HostPort at, Self self, KnownLogs known_logs, Duration silence_timeout,
           std::uint64_t seed);
+
     ~Peers() override;
     Peers(const Peers&) = delete;
     Peers& operator=(const Peers&) = delete;
 
+    // Returns the port on which the node listens, or 0 before listen() and after close().
     std::uint16_t port() const;
 
+    // These implement NodePeers, which documents them.
     Result<void> listen(PeersHandler& handler) override;
     void set_participating() override { participating_ = true; }
     void follow(const raft::Configuration& members) override;
@@ -94,14 +106,25 @@ class Peers final : public NodePeers {
 
         Peers& owner;
         const raft::NodeId id;
-        bool listed = false;  // in the configuration
+
+        // True if the current Raft configuration lists this node.
+        bool is_member = false;
+
         config::HostPort address;
         std::string name;
         std::string api_address;
-        Link* link = nullptr;  // open
+
+        // The open connection, or null.
+        Link* link = nullptr;
+
+        // The outbound connection that is not open yet, or null.
         Link* dialling = nullptr;
+
         bool resolving = false;
-        bool plain_next = false;  // PeerTls::falls_back()
+
+        // True if the next attempt uses no TLS (PeerTls::falls_back).
+        bool dial_without_tls = false;
+
         unsigned failures = 0;
         std::string last_problem;  // last connection failure
         LogThrottle problems;
@@ -109,7 +132,9 @@ class Peers final : public NodePeers {
         MemberTimer<&Peer::dial> dial_timer{*this};
     };
 
+    // Returns the peer's entry, which is created if it is missing.
     Peer& peer(raft::NodeId id);
+
     Peer* find(raft::NodeId id);
     const Peer* find(raft::NodeId id) const;
     void dial_later(Peer& peer, bool at_once);
@@ -118,13 +143,13 @@ class Peers final : public NodePeers {
     void dial_failed(raft::NodeId id, const std::string& why);
     void note_problem(Peer& peer, const std::string& why);
     void accept(int fd);
-    bool is_node(const tls::Session& session) const;
+    bool has_node_certificate(const tls::Session& session) const;
 
-    // The steps of a link.
+    // These handle a link from its handshake to its end.
     void send_hello(Link& link);
-    bool on_first_frame(Link& link, proto::Frame& frame);
+    bool on_handshake_frame(Link& link, proto::Frame& frame);
     bool on_hello(Link& link, const proto::Hello& hello);
-    std::size_t unlisted_open() const;
+    std::size_t connected_non_members() const;
     void reject(Link& link, const std::string& why, proto::Reject::Cause cause = proto::Reject::OTHER);
     void on_reject(Link& link, const proto::Reject& reject);
     bool may_stop_this_node(const Link& link) const;
@@ -132,17 +157,20 @@ class Peers final : public NodePeers {
     void admit_held();
     void save_logs();
     void hold_new_member(Peer& peer);
-    void opened(Link& link, const proto::Hello& hello);
-    void ended(Link& link, const std::string& why);
+    void open_link(Link& link, const proto::Hello& hello);
+    void on_link_ended(Link& link, const std::string& why);
     void note_stranger(const std::string& address, const std::string& why);
-    void gone(Link& link);
+    void on_link_closed(Link& link);
     proto::Hello hello(raft::NodeId to) const;
 
     uv::Loop& loop_;
-    const config::HostPort at_;
+    const config::HostPort listen_address_;
     const Self self_;
     KnownLogs logs_;
-    KnownLogs durable_logs_;  // durable; may include forgotten nodes
+
+    // The last version of logs_ that has reached the disk.
+    KnownLogs durable_logs_;
+
     const Duration silence_timeout_;
     Random random_;
     PeersHandler* handler_ = nullptr;  // from listen() on
@@ -151,7 +179,10 @@ class Peers final : public NodePeers {
     std::map<raft::NodeId, Peer> peers_;
     LogThrottle refusals_;  // rejections of inbound peers
     std::vector<Link*> links_;
-    std::vector<Link*> unsent_;  // with frames of this turn
+
+    // The links with queued frames, which flush() sends.
+    std::vector<Link*> unsent_;
+
     proto::Frame incoming_;
     std::optional<Instant> stranger_logged_at_;
     std::function<void()> closed_;

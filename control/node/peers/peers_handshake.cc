@@ -30,16 +30,22 @@ void Peers::send_hello(Link& link) {
     link.send_handshake(std::move(frame));
 }
 
-bool Peers::on_first_frame(Link& link, proto::Frame& frame) {
+// Handles a frame on a link that is not open yet. Returns false if the link has ended.
+bool Peers::on_handshake_frame(Link& link, proto::Frame& frame) {
     const PeerProof::Step step = link.proof().check(frame);
     if (step == PeerProof::Step::kRefuse) {
         reject(link, kPeerSecretDiffers);
         return false;
     }
     if (step == PeerProof::Step::kAnswerNonce) {
-        link.dialled() ? send_hello(link) : link.send_handshake({});
+        if (link.dialled()) {
+            send_hello(link);
+        } else {
+            link.send_handshake({});  // carries only the nonce
+        }
         return true;
     }
+
     if (frame.has_reject()) {
         on_reject(link, frame.reject());
         return false;
@@ -55,12 +61,16 @@ bool Peers::on_first_frame(Link& link, proto::Frame& frame) {
     return false;
 }
 
+// Checks the peer's Hello, and admits or rejects the peer. Returns false if the link has ended.
 bool Peers::on_hello(Link& link, const proto::Hello& hello) {
     std::string why;
     auto cause = proto::Reject::OTHER;
     const raft::NodeId from{hello.node_id()};
     const Peer* known = find(from);
-    const bool listed = known != nullptr && known->listed;
+    const bool is_member = known != nullptr && known->is_member;
+    const bool meant_for_another = hello.to() != 0 && raft::NodeId{hello.to()} != self_.id;
+    const bool reached_wrong_node = link.dialled() ? from != link.peer() : meant_for_another;
+
     if (hello.name().size() > kNameBytesMax || hello.api_address().size() > kNameBytesMax ||
         json_escaped(hello.name()) != hello.name()) {
         why = fmt::format(
@@ -85,18 +95,19 @@ bool Peers::on_hello(Link& link, const proto::Hello& hello) {
         why =
             fmt::format("node {} has the same id as {}: two processes must not run with the data of one node",
                         hello.name(), self_.name);
-    } else if (link.dialled() ? from != link.peer()
-                              : hello.to() != 0 && raft::NodeId{hello.to()} != self_.id) {
+    } else if (reached_wrong_node) {
         why = fmt::format("the address belongs to another node: {} reached {}", hello.name(), self_.name);
     }
-    if (why.empty() && !listed && unlisted_open() >= kStrangersMax)
+
+    // A limited number of non-members may connect. Such a node may need to learn of its removal, or this node
+    // may not know yet that it was added.
+    if (why.empty() && !is_member && connected_non_members() >= kStrangersMax)
         why = fmt::format("{} nodes that are not members are already connected", kStrangersMax);
-    // A non-member may connect too. It may need to learn of its removal, or this node may not know yet that
-    // it was added.
     if (!why.empty()) {
         reject(link, why, cause);
         return false;
     }
+
     link.hold(hello);
     admit(link);
     if (link.closing()) return false;
@@ -106,12 +117,13 @@ bool Peers::on_hello(Link& link, const proto::Hello& hello) {
 
 // ---- checking a member's log id (known_logs.h) ----
 
-// Releases a held link once its node's log id is durably remembered, or need not be.
+// Opens a held link and processes its buffered frames. A member's link stays held until its log id is
+// durable, and is rejected if that id has changed.
 void Peers::admit(Link& link) {
     const raft::NodeId id{link.peer_hello().node_id()};
     const std::uint64_t log = link.peer_hello().log_id();
     const Peer* known = find(id);
-    if (known != nullptr && known->listed) {
+    if (known != nullptr && known->is_member) {
         switch (logs_.match(id, log)) {
             case KnownLogs::LogMatch::kMismatch:
                 reject(link,
@@ -133,7 +145,8 @@ void Peers::admit(Link& link) {
                 break;
         }
     }
-    if (!link.open()) opened(link, link.peer_hello());
+
+    if (!link.open()) open_link(link, link.peer_hello());
     link.release_held();
 }
 
@@ -166,34 +179,38 @@ void Peers::hold_new_member(Peer& peer) {
     });
 }
 
-// A peer is trusted if this node dialled its member address, or if it has the remembered log. A mere claim of
-// membership is ignored; if the rejection is real, this node gets it when it dials. A joining node knows no
-// members and cannot dial, so it trusts any peer.
+// Returns whether to believe a peer that says this node has lost its log. A member is believed if this node
+// dialled its address, or if it has the remembered log. A joining node knows no members and cannot dial, so
+// it believes any peer.
 bool Peers::may_stop_this_node(const Link& link) const {
-    const bool joins =
-        std::none_of(peers_.begin(), peers_.end(), [](const auto& p) { return p.second.listed; });
+    const bool is_joining =
+        std::none_of(peers_.begin(), peers_.end(), [](const auto& p) { return p.second.is_member; });
+    if (is_joining) return true;
+
     const Peer* peer = find(link.peer());
-    const bool member = peer != nullptr && peer->listed;
-    return joins || (member && (link.dialled() || logs_.match(link.peer(), link.peer_hello().log_id()) ==
-                                                      KnownLogs::LogMatch::kKnown));
+    if (peer == nullptr || !peer->is_member) return false;
+    return link.dialled() ||
+           logs_.match(link.peer(), link.peer_hello().log_id()) == KnownLogs::LogMatch::kKnown;
 }
 
 void Peers::on_reject(Link& link, const proto::Reject& reject) {
+    constexpr std::size_t kReasonBytesMax = 1000;
     // The text comes from another process, and must not forge log lines.
-    const std::string reason = json_escaped(reject.reason().substr(0, 1000));
+    const std::string reason = json_escaped(reject.reason().substr(0, kReasonBytesMax));
     const Peer* known = find(link.peer());  // null before any Hello
+
     if (reject.cause() == proto::Reject::LOST_LOG && known != nullptr && may_stop_this_node(link) &&
         !closing_)
         handler_->on_log_lost(fmt::format("{} refuses this node: {}", known->name, reason));
     if (reject.cause() == proto::Reject::OTHER_CLUSTER && link.dialled() && known != nullptr &&
-        known->listed && !closing_)
+        known->is_member && !closing_)
         handler_->on_other_cluster(known->id, reason);
     link.end("the peer refuses this node: " + reason);
 }
 
-std::size_t Peers::unlisted_open() const {
+std::size_t Peers::connected_non_members() const {
     return static_cast<std::size_t>(std::count_if(peers_.begin(), peers_.end(), [](const auto& entry) {
-        return !entry.second.listed && entry.second.link != nullptr;
+        return !entry.second.is_member && entry.second.link != nullptr;
     }));
 }
 
@@ -202,27 +219,29 @@ void Peers::reject(Link& link, const std::string& why, proto::Reject::Cause caus
     frame.mutable_reject()->set_reason(why);
     frame.mutable_reject()->set_cause(cause);
     link.send_handshake(std::move(frame));
-    bool say = false;
+
+    bool should_log = false;
     if (cause == proto::Reject::LOST_LOG) {
         Peer& member = peer({link.peer_hello().node_id()});
-        say = member.lost_log.allows(loop_.now());  // the log id may vary
-        member.last_problem = why;                  // avoids a second log line
+        should_log = member.lost_log.allows(loop_.now());  // the log id may vary
+        member.last_problem = why;                         // avoids a second log line
     } else {
-        say = !link.dialled() && refusals_.allows(loop_.now(), why);
+        should_log = !link.dialled() && refusals_.allows(loop_.now(), why);
     }
-    if (say) log_warning("refused a peer: {}", why);
+    if (should_log) log_warning("refused a peer: {}", why);
     link.end(why);
 }
 
-void Peers::opened(Link& link, const proto::Hello& peer_hello) {
+void Peers::open_link(Link& link, const proto::Hello& peer_hello) {
     const raft::NodeId id{peer_hello.node_id()};
     Peer& known = peer(id);
     if (known.dialling == &link) known.dialling = nullptr;
     if (known.link != nullptr) {
         Link* const old = std::exchange(known.link, nullptr);
         old->end("replaced by a newer connection");
-        handler_->on_peer_lost(id, true);
+        handler_->on_peer_lost(id, /*replaced=*/true);
     }
+
     known.link = &link;
     known.name = peer_hello.name();
     known.api_address = peer_hello.api_address();
@@ -231,6 +250,7 @@ void Peers::opened(Link& link, const proto::Hello& peer_hello) {
     known.problems.clear();
     loop_.cancel(known.dial_timer);
     link.become_open(id);
+
     proto::Frame frame;
     if (link.dialled()) {
         frame.mutable_ping();  // acknowledges the peer's Hello immediately
@@ -238,6 +258,7 @@ void Peers::opened(Link& link, const proto::Hello& peer_hello) {
         *frame.mutable_hello() = hello({});
     }
     link.send_handshake(std::move(frame));
+
     log_info("peer {} is connected", known.name);
     handler_->on_peer_connected(id);
 }

@@ -28,9 +28,11 @@ namespace {
 
 using namespace std::chrono_literals;
 
-constexpr int kExitPermanent = 3;    // RestartPreventExitStatus of deploy/outrider-control.service
+// deploy/outrider-control.service does not restart the node after this exit code.
+constexpr int kExitPermanent = 3;
 constexpr Duration kDrainTime = 5s;  // for requests in flight
 
+// Each thread that writes metrics has its own shard: the event loop, and the thread of the write-ahead log.
 enum Shard : unsigned { kLoop, kLog, kShards };
 
 // Returns the client address that this node advertises to its peers.
@@ -75,11 +77,12 @@ class Process {
     bool node_stopping_ = false;
 };
 
+// Binds and closes each configured address. The error names the setting whose address cannot be used.
 Result<void> addresses_are_free(const config::ControlNodeSettings& settings) {
     const auto try_one = [](const char* key, const config::HostPort& address) -> Result<void> {
         const auto at = uv::SocketAddress::to_listen(address.host, address.port);
         if (!at) return at.error().with_context(key);
-        const auto fd = uv::open_listening_socket(*at, false);
+        const auto fd = uv::open_listening_socket(*at, /*reuse_port=*/false);
         if (!fd) return fd.error().with_context(key);
         ::close(*fd);
         return {};
@@ -89,10 +92,12 @@ Result<void> addresses_are_free(const config::ControlNodeSettings& settings) {
     return settings.admin_listen ? try_one("admin.listen", *settings.admin_listen) : Result<void>();
 }
 
+// Opens the data directory. An empty directory gets an identity, and an existing one must match the settings.
 Result<std::unique_ptr<Storage>> Process::open_storage() {
     const config::ControlSettings& control = settings_.control;
     auto storage = Storage::open(files_, control.data, control.segment_bytes.value);
     if (!storage) return storage;
+
     Storage::Found& found = (*storage)->found();
     if (!found.state.identity) {
         // Check before the identity is written, because the next attempt may use other addresses.
@@ -111,12 +116,14 @@ Result<std::unique_ptr<Storage>> Process::open_storage() {
                      : fmt::format("which has {} initial members", identity.founders->members.size()));
         return storage;
     }
+
     raft::ConfigurationRef known = found.state.snapshot.configuration;
     for (const raft::Entry& entry : found.state.entries) {
         if (entry.configuration != nullptr) known = entry.configuration;
     }
     if (auto checked = check_identity(control, *found.state.identity, *known); !checked)
         return checked.error();
+
     if (found.recovery.torn)
         log_warning(
             "a crash left an incomplete record at the end of {}: removed {} bytes from offset {} on ({})",
@@ -134,6 +141,7 @@ Result<void> Process::start() {
     auto storage = open_storage();
     if (!storage) return storage.error();
     certificates_.follow(settings_.tls);
+
     NodeMetrics node_metrics;
     node_metrics.apply_seconds =
         &metrics_.histogram("control_apply_seconds", "How long the entries of one turn took to apply")
@@ -146,6 +154,7 @@ Result<void> Process::start() {
     node_metrics.leader_changes =
         &metrics_.counter("control_role_changes_total", "Changes of role, term or leader at this node")
              .at({}, kLoop);
+
     node_ = make_node(
         node_loop_, settings_.control, api_address(settings_.control), std::move(*storage), node_metrics,
         [](Node::End end, const std::string& reason) {
@@ -155,13 +164,18 @@ Result<void> Process::start() {
             std::_Exit(end == Node::End::kPermanent ? kExitPermanent : 1);
         },
         certificates_.identity());
+
     api_ = std::make_unique<ApiServer>(loop_, *node_, metrics_, settings_.control, certificates_);
-    if (auto listening = api_->listen(settings_.control.api_listen, "control.api_listen", false); !listening)
+    if (auto listening =
+            api_->listen(settings_.control.api_listen, "control.api_listen", /*pages_only=*/false);
+        !listening)
         return listening;
     if (settings_.admin_listen) {
-        if (auto listening = api_->listen(*settings_.admin_listen, "admin.listen", true); !listening)
+        if (auto listening = api_->listen(*settings_.admin_listen, "admin.listen", /*pages_only=*/true);
+            !listening)
             return listening;
     }
+
     if (auto started = node_->start(); !started) return started;
     collect_metrics();
     signals_ = std::make_unique<uv::Signals>(loop_, std::initializer_list<int>{SIGTERM, SIGINT},
@@ -178,6 +192,7 @@ void Process::collect_metrics() {
         const raft::Core& core = node_->core();
         const std::vector<raft::Member>& members = node_->members().members;
         const auto number = [](auto value) { return static_cast<double>(value); };
+
         samples.gauge("control_commit_index", "Entries known to be committed",
                       number(core.commit_index().value));
         samples.gauge("control_applied_index", "Entries applied to the key space",
@@ -191,6 +206,7 @@ void Process::collect_metrics() {
             number(std::count_if(members.begin(), members.end(), [this](const raft::Member& member) {
                 return node_->peers().connected(member.id);
             })));
+
         samples.gauge("control_store_bytes", "Size of all keys and their history",
                       number(node_->store().bytes()));
         samples.gauge("control_store_max_bytes", "The limit of control_store_bytes: max_store",
@@ -206,6 +222,7 @@ void Process::collect_metrics() {
         samples.gauge("control_leases", "Leases that are granted", number(node_->lease_count()));
         samples.gauge("control_sessions", "Sessions of clients that are open",
                       number(node_->store().sessions().all().size()));
+
         samples.gauge("control_watchers", "Watches of this node's clients", number(node_->watches().size()));
         samples.gauge("control_requests_waiting", "Requests that wait at this node",
                       number(node_->waiting()));
@@ -220,6 +237,7 @@ int Process::run() {
     return 0;
 }
 
+// The first SIGTERM stops the node gracefully. SIGINT or a second signal closes all connections at once.
 void Process::on_signal(int signum) {
     if (stopping_ || signum == SIGINT) {
         stopping_ = true;
@@ -244,7 +262,9 @@ void Process::stop() {
 }
 
 void Process::stop_node() {
-    if (std::exchange(node_stopping_, true)) return;
+    if (node_stopping_) return;
+    node_stopping_ = true;
+
     node_->close([this] {
         signals_.reset();
         // The loop releases closed handles in its next turn.

@@ -5,8 +5,8 @@
 
 namespace outrider::node {
 
-// Returns the exit code, or exits with one (docs/explanations/control.md, "Exit codes"). Startup errors go to
-// stderr.
+// Runs the node until SIGTERM or SIGINT, and then returns 0. After a failure it ends the process instead
+// (docs/explanations/control.md, "Exit codes"). Startup errors go to stderr.
 int run_control(const config::ControlNodeSettings& settings);
 
 }  // namespace outrider::node

@@ -14,20 +14,21 @@ std::unique_ptr<Node> make_node(UvLoop& loop, const config::ControlSettings& set
                                 const NodeMetrics& metrics, Node::Fatal fatal,
                                 std::shared_ptr<const tls::Identity> certificates) {
     const Identity& identity = *storage->found().state.identity;
-    // The longest silence of a peer: long enough for a slow disk, short enough to notice that a partition has
-    // healed.
+    // A silent peer is disconnected after this time. It allows for a slow disk, yet lets the nodes reconnect
+    // soon after a partition.
     const Duration silence_timeout = std::max<Duration>(3 * settings.election_timeout, 1s);
+    Peers::Self self{.cluster_id = identity.cluster_id,
+                     .id = identity.node,
+                     .name = identity.name,
+                     .api_address = api_address,
+                     .log_id = storage->log_id(),
+                     .tls = {settings.tls, std::move(certificates), settings.peers},
+                     .secrets = settings.secrets,
+                     .allow_anonymous = settings.allow_anonymous};
     auto peers =
-        std::make_unique<Peers>(loop.uv(), settings.peer_listen,
-                                Peers::Self{identity.cluster_id,
-                                            identity.node,
-                                            identity.name,
-                                            api_address,
-                                            storage->log_id(),
-                                            {settings.tls, std::move(certificates), settings.peers},
-                                            settings.secrets,
-                                            settings.allow_anonymous},
+        std::make_unique<Peers>(loop.uv(), settings.peer_listen, std::move(self),
                                 std::move(storage->found().known_logs), silence_timeout, uv::random_seed());
+
     Node::Options options;
     options.settings = settings;
     options.consensus.election_timeout = settings.election_timeout;

@@ -12,6 +12,7 @@
 
 namespace outrider::node {
 
+// Implements NodeLoop on a libuv loop, which must outlive this object.
 class UvLoop final : public NodeLoop, private uv::TurnEnd {
   public:
     explicit UvLoop(uv::Loop& loop) : loop_(loop) {}
@@ -35,7 +36,8 @@ class UvLoop final : public NodeLoop, private uv::TurnEnd {
     TurnHandler* handler_ = nullptr;
 };
 
-// Clients reach this node at `api_address`. The storage must have an identity.
+// Returns a node that is not started yet. `api_address` is the address for clients that the node advertises.
+// The storage must have an identity. `certificates` may be null if control.tls is off.
 std::unique_ptr<Node> make_node(UvLoop& loop, const config::ControlSettings& settings,
                                 const std::string& api_address, std::unique_ptr<Storage> storage,
                                 const NodeMetrics& metrics, Node::Fatal fatal,

@@ -27,39 +27,43 @@ struct Loaded {
     std::uint64_t bytes = 0;
 };
 
+// Reads a backup, which is a snapshot file followed by its SHA-256.
 Result<Loaded> load(wal::FileSystem& files, const std::string& name) {
     auto opened = files.open(name, wal::FileSystem::OpenMode::kRead);
     if (opened.error) return failed("open", name, opened.error);
     const wal::File::Count size = opened.file->size();
     if (size.error) return failed("read", name, size.error);
     if (size.bytes < Sha256::kBytes) return Error{name + ": too short to be a backup"};
+
     const std::uint64_t end = size.bytes - Sha256::kBytes;
     SnapshotParser parser;
     Sha256 digest;
-    std::string room;
-    for (std::uint64_t at = 0; at < end; at += room.size()) {
-        room.resize(std::min<std::uint64_t>(kReadBytes, end - at));
-        const wal::File::Count count = opened.file->read_at(at, room);
-        if (count.error || count.bytes != room.size()) return failed("read", name, count.error);
-        digest.add(room);
+    std::string buffer;
+    for (std::uint64_t offset = 0; offset < end; offset += buffer.size()) {
+        buffer.resize(std::min<std::uint64_t>(kReadBytes, end - offset));
+        const wal::File::Count count = opened.file->read_at(offset, buffer);
+        if (count.error || count.bytes != buffer.size()) return failed("read", name, count.error);
+        digest.add(buffer);
         // A backup that was taken by gRPC begins with zeros (api_backup.cc).
-        const std::size_t zeros = at == 0 ? std::min(room.find_first_not_of('\0'), room.size()) : 0;
-        if (const auto added = parser.add(std::string_view(room).substr(zeros)); !added)
+        const std::size_t zeros = offset == 0 ? std::min(buffer.find_first_not_of('\0'), buffer.size()) : 0;
+        if (const auto added = parser.add(std::string_view(buffer).substr(zeros)); !added)
             return added.error().with_context(fmt::format("{}: damaged, or not a backup", name));
     }
-    room.resize(Sha256::kBytes);
-    if (const wal::File::Count count = opened.file->read_at(end, room);
-        count.error || count.bytes != room.size())
+
+    buffer.resize(Sha256::kBytes);
+    if (const wal::File::Count count = opened.file->read_at(end, buffer);
+        count.error || count.bytes != buffer.size())
         return failed("read", name, count.error);
-    const Sha256::Digest made = digest.finish();
-    if (!std::equal(made.begin(), made.end(), room.begin(),
+    const Sha256::Digest computed = digest.finish();
+    if (!std::equal(computed.begin(), computed.end(), buffer.begin(),
                     [](unsigned char a, char b) { return a == static_cast<unsigned char>(b); }))
         return Error{name + ": damaged or incomplete: the SHA-256 does not match"};
+
     auto snapshot = parser.finish();
     if (!snapshot) return snapshot.error().with_context(name);
     if (snapshot->store->applied_index() == 0)
         return Error{name + ": the node had no data yet; save the backup from another node"};
-    return Loaded{std::move(*snapshot), made, size.bytes};
+    return Loaded{std::move(*snapshot), computed, size.bytes};
 }
 
 BackupStatus status_of(const Loaded& loaded) {
@@ -78,15 +82,16 @@ BackupStatus status_of(const Loaded& loaded) {
     return out;
 }
 
+// Returns the `origin` for cluster_id_of(). It is never 0, which stands for a cluster that was not restored.
 std::uint64_t origin_of(const Sha256::Digest& digest, std::int64_t revision) {
     std::uint64_t origin = 0;
-    for (std::size_t i = 0; i < 8; ++i)
+    for (std::size_t i = 0; i < sizeof origin; ++i)
         origin = origin << 8 | digest[i];
     return (origin ^ mix64(static_cast<std::uint64_t>(revision))) | 1;
 }
 
-// A new volume has lost+found. A node that waited to join leaves an empty log, and a failed restore also
-// leaves an unfinished snapshot.
+// Fails unless the directory is missing or holds only harmless leftovers. A new volume has lost+found. A node
+// that waited to join leaves an empty log, and a failed restore also leaves an unfinished snapshot.
 Result<void> check_no_data(wal::FileSystem& files, const std::string& directory) {
     std::vector<std::string> names;
     if (const wal::IoError error = files.list(directory, names); error && error.code != ENOENT)
@@ -115,6 +120,7 @@ Result<BackupPiece> parse_backup_line(std::string_view line) {
     constexpr std::string_view kBegin = "{\"result\":";
     const Error wrong{"the node's response is not a part of a backup: " + std::string(line.substr(0, 200))};
     if (!line.starts_with(kBegin) || !line.ends_with('}')) return wrong;
+
     line.remove_prefix(kBegin.size());
     line.remove_suffix(1);
     control::v3::SnapshotResponse message;
@@ -137,6 +143,7 @@ Result<void> save_stopped_node(wal::FileSystem& files, const std::string& direct
     const auto found = Storage::read(files, directory);
     if (!found) return found.error().with_context("cannot read the data of a stopped node");
     if (!found->state.identity) return Error{directory + " holds no data of a node"};
+
     SnapshotHead head{found->state.identity->cluster_id, found->state.snapshot};
     for (const raft::Entry& entry : found->state.entries) {
         if (entry.type == raft::EntryType::kCommand) {
@@ -149,18 +156,20 @@ Result<void> save_stopped_node(wal::FileSystem& files, const std::string& direct
         head.meta.index = entry.index;
         head.meta.term = entry.term;
     }
+
     const auto opened = files.open(file, wal::FileSystem::OpenMode::kCreate);
     if (opened.error) return failed("create", file, opened.error);
     store::SnapshotWriter writer(*found->store);
     Sha256 digest;
-    std::uint64_t at = 0;
+    std::uint64_t offset = 0;
     for (std::string bytes = encode(head); writer.next(bytes); bytes.clear()) {
-        if (auto written = write_all(*opened.file, file, at, bytes); !written) return written;
+        if (auto written = write_all(*opened.file, file, offset, bytes); !written) return written;
         digest.add(bytes);
-        at += bytes.size();
+        offset += bytes.size();
     }
+
     const Sha256::Digest sum = digest.finish();
-    if (auto written = write_all(*opened.file, file, at, std::string(sum.begin(), sum.end())); !written)
+    if (auto written = write_all(*opened.file, file, offset, std::string(sum.begin(), sum.end())); !written)
         return written;
     if (const wal::IoError error = opened.file->sync_data()) return failed("sync", file, error);
     return {};
@@ -182,6 +191,7 @@ Result<BackupStatus> restore_backup(wal::FileSystem& files, const std::string& f
     const Identity identity = bootstrap_identity(settings, origin_of(loaded->digest, revision));
     raft::SnapshotMeta meta = loaded->snapshot.head.meta;
     meta.configuration = identity.founders;
+
     auto storage = Storage::open(files, settings.data, settings.segment_bytes.value);
     if (!storage) return storage.error();
     const SnapshotHead head{identity.cluster_id, meta};

@@ -14,7 +14,11 @@ namespace outrider::node {
 namespace {
 
 constexpr std::string_view kMagic = "OUTRSNP\n";
+constexpr std::size_t kFormatOffset = 8;
+constexpr std::size_t kHeaderLengthOffset = 12;
 constexpr std::size_t kFixedBytes = 16;
+constexpr std::size_t kHeadChecksumBytes = 8;
+
 constexpr std::string_view kPrefix = "snapshot-";
 constexpr std::string_view kSuffix = ".snap";
 constexpr std::size_t kDigits = 20;
@@ -28,13 +32,15 @@ std::string encode(const SnapshotHead& head) {
     std::string header;
     require(message.SerializeToString(&header) && header.size() <= kSnapshotHeaderBytesMax,
             "a snapshot's header is small");
+
     std::string out(kMagic);
     out.resize(kFixedBytes);
-    store_little(out.data() + 8, kSnapshotFormat);
-    store_little(out.data() + 12, static_cast<std::uint32_t>(header.size()));
+    store_little(out.data() + kFormatOffset, kSnapshotFormat);
+    store_little(out.data() + kHeaderLengthOffset, static_cast<std::uint32_t>(header.size()));
     out += header;
+
     const std::size_t end = out.size();
-    out.resize(end + 8);
+    out.resize(end + kHeadChecksumBytes);
     store_little<std::uint64_t>(out.data() + end, XXH3_64bits(out.data(), end));
     return out;
 }
@@ -57,23 +63,26 @@ Result<bool> SnapshotParser::read_head() {
     if (pending_.size() < kFixedBytes) return false;
     if (std::string_view(pending_).substr(0, kMagic.size()) != kMagic)
         return Error{"not a snapshot of outrider"};
-    const std::uint64_t format = load_little<std::uint32_t>(pending_.data() + 8);
+    const std::uint64_t format = load_little<std::uint32_t>(pending_.data() + kFormatOffset);
     if (format > kSnapshotFormat)
         return Error{
             fmt::format("it has format {}, but this version reads formats up to {}: use the newer one",
                         format, kSnapshotFormat)};
-    const std::uint64_t size = load_little<std::uint32_t>(pending_.data() + 12);
+
+    const std::uint64_t size = load_little<std::uint32_t>(pending_.data() + kHeaderLengthOffset);
     if (size > kSnapshotHeaderBytesMax) return Error{"the header is damaged"};
     const std::size_t end = kFixedBytes + size;
-    if (pending_.size() < end + 8) return false;
+    if (pending_.size() < end + kHeadChecksumBytes) return false;
+
     proto::SnapshotHeader message;
     if (load_little<std::uint64_t>(pending_.data() + end) != XXH3_64bits(pending_.data(), end) ||
         !message.ParseFromArray(pending_.data() + kFixedBytes, static_cast<int>(size)))
         return Error{"the header is damaged"};
+
     auto meta = from_proto(message.meta());
     if (!meta) return meta.error();
     head_ = SnapshotHead{message.cluster_id(), std::move(*meta)};
-    pending_.erase(0, end + 8);
+    pending_.erase(0, end + kHeadChecksumBytes);
     return true;
 }
 

@@ -31,23 +31,31 @@ struct SnapshotHead {
     raft::SnapshotMeta meta;
 };
 
+// Returns the beginning of a snapshot file, up to and including the check. The state follows it.
 std::string encode(const SnapshotHead& head);
+
+// Returns the file name, without a directory, of the snapshot whose last entry is `index`.
 std::string snapshot_name(raft::LogIndex index);
-// Returns nothing if the name is not a snapshot's.
+
+// Returns the index in a snapshot's file name, or nothing for any other name.
 std::optional<raft::LogIndex> parse_snapshot_name(std::string_view name);
 
-// Accepts the file's bytes in pieces of any size. Errors are sticky.
+// Rebuilds a store from a snapshot file. After an error in add(), every call returns that error.
 class SnapshotParser {
   public:
+    // Reads the next piece, which may have any size. Fails if the file is damaged or has a newer format.
     Result<void> add(std::string_view bytes);
+
     struct Snapshot {
         SnapshotHead head;
         std::unique_ptr<store::Store> store;
     };
-    // The file has ended.
+
+    // Returns the snapshot after the last piece. Fails if the file is incomplete, or contradicts its header.
     Result<Snapshot> finish();
 
   private:
+    // Parses the head from pending_. Returns false if more bytes are needed.
     Result<bool> read_head();
 
     std::string pending_;  // until the head is whole

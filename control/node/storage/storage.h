@@ -3,8 +3,8 @@
 //
 // Invariants
 //   * Writes become durable in the order of write(), with one fdatasync for all pending ones (base/wal).
-//   * on_durable() follows the sync that covers the write. on_installed() precedes the on_durable() of its
-//     write.
+//   * on_durable() follows the sync that covers the write. on_installed() precedes the on_durable()
+//     of its write.
 //   * The snapshot that the log names exists, complete and synced. It is renamed into place before the log
 //     names it. An older snapshot is deleted only after the new record is durable.
 //   * After the first failure nothing more is reported as durable. on_storage_failed() gives the reason, and
@@ -38,23 +38,29 @@ inline constexpr std::size_t kSnapshotChunkBytes = std::size_t{512} << 10;
 
 class Storage final : public NodeStorage {
   public:
-    // Makes the directory if it is missing (not its parents), locks it and reads it. `files` outlives the
-    // storage.
+    // Locks and reads the directory, which is created if it is missing; its parent must exist. Fails if
+    // another process holds the lock, or if data is damaged or missing. `files` must outlive the storage.
+    // `segment_bytes` is the size of each file of the log.
     static Result<std::unique_ptr<Storage>> open(wal::FileSystem& files, const std::string& directory,
                                                  std::uint64_t segment_bytes);
+
     // Reads the log and the snapshot of a stopped node, and changes no file.
     static Result<Found> read(wal::FileSystem& files, const std::string& directory);
+
     ~Storage() override;
     Storage(const Storage&) = delete;
     Storage& operator=(const Storage&) = delete;
 
     Found& found() override { return found_; }
-    // Durably initializes an empty directory. `snapshot` is the cluster's initial state, if any; its file
-    // must already be in place.
+
+    // Durably writes the identity into an empty directory, before start(). `snapshot` is null, or describes a
+    // restored snapshot whose file is already in place. Fails if the log cannot be written.
     Result<void> begin(const Identity& identity, const raft::SnapshotMeta* snapshot = nullptr);
-    // From now on the log belongs to its thread.
+
+    // Starts the two threads. From then on, only the log's thread touches the log.
     void start(StorageHandler& handler, Post post) override;
 
+    // These implement NodeStorage, which documents them.
     void write(raft::Effects& effects) override;
     bool read_chunk(raft::SnapshotChunk& chunk) override;
     void save(store::Store& store, raft::SnapshotMeta meta) override;
@@ -64,23 +70,28 @@ class Storage final : public NodeStorage {
     void compact(const raft::SnapshotMeta& saved, raft::LogIndex first_kept) override;
     void save_known_logs(const KnownLogs& logs, std::function<void()> done) override;
     std::uint64_t disk_bytes() const override { return disk_bytes_.load(std::memory_order_relaxed); }
+
     // Returns the random id that the log got when it was created (control/node/environment/known_logs.h).
     std::uint64_t log_id() const { return log_id_; }
 
   private:
-    // An empty file with this suffix marks a leader's snapshot, from before its rename until the log names
-    // it.
+    // An empty file with this suffix marks a leader's snapshot, from before its rename until the
+    // log names it.
     static constexpr std::string_view kInstalling = ".installing";
+
     static constexpr const char* kPeers = "peers";  // known_logs.h
 
     struct Saver;
-    // Maps the Raft entry `entry`, or the first one after it, to its WAL index. Only the log's thread uses
-    // marks.
-    struct Mark {
+
+    // Says that the Raft entries from `entry` on lie at or after the WAL record `at`. Compaction uses these
+    // positions to find the segments that it may delete.
+    struct EntryPosition {
         raft::LogIndex entry;
         wal::Index at;
     };
-    struct Served {
+
+    // The snapshot file that read_chunk() keeps open.
+    struct OutgoingSnapshot {
         raft::LogIndex index;
         std::unique_ptr<wal::File> file;
         std::uint64_t bytes = 0;
@@ -92,28 +103,33 @@ class Storage final : public NodeStorage {
     // storage_open.cc
     Result<void> recover(std::uint64_t segment_bytes);
     Result<void> load(const wal::WalOptions& options);
-    Result<void> check_whole() const;
+    Result<void> check_log_is_complete() const;
     Result<void> read_peers();
     Result<void> load_snapshot();
-    Result<void> remove_unwanted();
+    Result<void> remove_leftovers();
     Result<void> remove_files(const std::function<bool(std::string_view)>& unwanted);
     std::string path(std::string_view name) const { return directory_ + "/" + std::string(name); }
     std::string incoming_path() const { return path("incoming.tmp"); }
 
     wal::Batch encode_batch(const raft::Effects& effects);
-    void write_by_task(raft::Effects& effects);
-    // On the log's thread.
+    void queue_snapshot_step(raft::Effects& effects);
+
+    // These run on the log's thread.
+    Result<void> persist_snapshot_step(wal::Wal& log, const raft::Effects& effects, wal::Batch& batch);
     Result<void> store_chunk(const raft::StoreChunk& chunk);
     Result<std::unique_ptr<store::Store>> install(const raft::SnapshotMeta& meta);
-    void note_written(wal::Index first, const std::optional<raft::LogIndex>& cut, std::size_t before_entries,
-                      std::optional<raft::LogIndex> first_entry);
-    Result<void> release(wal::Wal& log, const raft::SnapshotMeta& saved, raft::LogIndex first_kept,
-                         const std::string& hard_state);
+    void note_written(wal::Index first, const std::optional<raft::LogIndex>& truncate_after,
+                      std::size_t before_entries, std::optional<raft::LogIndex> first_entry);
+    Result<void> delete_compacted(wal::Wal& log, const raft::SnapshotMeta& saved, raft::LogIndex first_kept,
+                                  const std::string& hard_state);
     void report_durable(raft::WriteId id);
+
+    // Any thread may call this. Only the first failure reaches the handler.
     void report_failure(const std::string& reason);
+
     void begin_save(store::Store& store, raft::SnapshotMeta meta, OnBackup backup);
     void save_more();
-    Result<bool> put_saved(Saver& saver);
+    Result<bool> finish_saved_file(Saver& saver);
     void end_save(bool done, const std::string& problem = {});
     void abort_save(const std::shared_ptr<Saver>& saver, const std::string& problem);
 
@@ -128,15 +144,17 @@ class Storage final : public NodeStorage {
     proto::Entry scratch_;
     std::string encoded_;
 
-    // Belongs to the log's thread.
-    wal::Wal* log_at_work_ = nullptr;
-    std::deque<Mark> marks_;
+    // These four belong to the log's thread.
+    wal::Wal* running_log_ = nullptr;
+    std::deque<EntryPosition> entry_positions_;
     std::unique_ptr<wal::File> incoming_;
     std::uint64_t incoming_bytes_ = 0;
 
-    std::optional<Served> served_;
+    // These two belong to the loop's thread.
+    std::optional<OutgoingSnapshot> outgoing_snapshot_;
     std::shared_ptr<Saver> saver_;
 
+    // These carry results from the other threads to the loop.
     std::mutex installed_mutex_;
     std::vector<std::pair<raft::SnapshotMeta, std::unique_ptr<store::Store>>> installed_;
     std::atomic<std::uint64_t> durable_{0};
@@ -149,9 +167,11 @@ class Storage final : public NodeStorage {
     std::unique_ptr<TaskThread> file_thread_;
 };
 
+// Loads and verifies the snapshot file at the path `name`. The error names the file.
 Result<SnapshotParser::Snapshot> read_snapshot_file(wal::FileSystem& files, const std::string& name);
 
-// Writes a snapshot file, whole and synced, and gives it its name.
+// Writes a snapshot of `store` to a temporary file in `directory`, syncs it and renames it. The call blocks,
+// and fails on any I/O error.
 Result<void> write_snapshot_file(wal::FileSystem& files, const std::string& directory,
                                  const SnapshotHead& head, store::Store& store);
 

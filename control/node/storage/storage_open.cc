@@ -1,9 +1,9 @@
 // Opens a data directory, and checks that its files are complete.
-#include <algorithm>
 #include <utility>
 
 #include <fmt/format.h>
 
+#include "base/contains.h"
 #include "base/wal/durable_file.h"
 #include "control/node/storage/storage.h"
 
@@ -17,16 +17,18 @@ constexpr std::size_t kReplayBytes = std::size_t{1} << 20;
 Result<SnapshotParser::Snapshot> read_snapshot_file(wal::FileSystem& files, const std::string& name) {
     auto opened = files.open(name, wal::FileSystem::OpenMode::kRead);
     if (opened.error) return failed("open", name, opened.error);
+
     SnapshotParser parser;
-    std::string room(kReplayBytes, '\0');
-    for (std::uint64_t at = 0;;) {
-        const wal::File::Count count = opened.file->read_at(at, room);
+    std::string buffer(kReplayBytes, '\0');
+    for (std::uint64_t offset = 0;;) {
+        const wal::File::Count count = opened.file->read_at(offset, buffer);
         if (count.error) return failed("read", name, count.error);
         if (count.bytes == 0) break;
-        if (const auto added = parser.add(std::string_view(room).substr(0, count.bytes)); !added)
+        if (const auto added = parser.add(std::string_view(buffer).substr(0, count.bytes)); !added)
             return added.error().with_context(name);
-        at += count.bytes;
+        offset += count.bytes;
     }
+
     auto snapshot = parser.finish();
     if (!snapshot) return snapshot.error().with_context(name);
     return snapshot;
@@ -38,12 +40,13 @@ Result<void> write_snapshot_file(wal::FileSystem& files, const std::string& dire
     const std::string temporary = name + ".tmp";
     auto opened = files.open(temporary, wal::FileSystem::OpenMode::kCreate);
     if (opened.error) return failed("create", temporary, opened.error);
+
     std::string bytes = encode(head);
-    std::uint64_t at = 0;
+    std::uint64_t offset = 0;
     store::SnapshotWriter writer(store);
     do {
-        if (auto written = write_all(*opened.file, temporary, at, bytes); !written) return written;
-        at += bytes.size();
+        if (auto written = write_all(*opened.file, temporary, offset, bytes); !written) return written;
+        offset += bytes.size();
         bytes.clear();
     } while (writer.next(bytes));
     return sync_and_rename(files, *opened.file, directory, temporary, name);
@@ -69,11 +72,13 @@ Result<void> Storage::recover(std::uint64_t segment_bytes) {
             "directory above it, or name another place in control.data",
             directory_, error.text())};
     }
+
     if (auto loaded = load({.segment_bytes = segment_bytes}); !loaded) return loaded;
     // The WAL positions of entries are unknown until the next snapshot, so the whole log is kept until then.
-    marks_.push_back({{}, log_->first_index()});
+    entry_positions_.push_back({{}, log_->first_index()});
     if (auto known = read_peers(); !known) return known;
-    if (auto tidied = remove_unwanted(); !tidied) return tidied;
+    if (auto tidied = remove_leftovers(); !tidied) return tidied;
+
     if (found_.state.identity) identity_ = *found_.state.identity;
     hard_state_ = found_.state.hard_state;
     disk_bytes_ = log_->disk_bytes();
@@ -92,26 +97,28 @@ Result<void> Storage::load(const wal::WalOptions& options) {
     if (!log) return log.error();
     log_ = std::move(*log);
     log_id_ = log_->log_id();
+
     auto state = replay.finish();
     if (!state) return state.error().with_context(path("wal"));
     found_.state = std::move(*state);
     found_.recovery = log_->recovery();
-    if (auto whole = check_whole(); !whole) return whole;
+    if (auto whole = check_log_is_complete(); !whole) return whole;
     return load_snapshot();
 }
 
 // A node's own snapshot covers only durable entries. A log that ends before such a snapshot has lost
-// acknowledged writes and votes. Only a leader's snapshot may be newer than the log, until its record is
-// written.
-Result<void> Storage::check_whole() const {
+// acknowledged writes and votes. Only a leader's snapshot may be newer than the log, until its
+// record is written.
+Result<void> Storage::check_log_is_complete() const {
     std::vector<std::string> names;
     if (const wal::IoError error = files_.list(directory_, names)) return failed("read", directory_, error);
+
     const LogReplay::State& state = found_.state;
     const raft::LogIndex last = state.entries.empty() ? state.snapshot.index : state.entries.back().index;
     for (const std::string& name : names) {
         const auto index = parse_snapshot_name(name);
         if (!index || *index <= last) continue;
-        if (std::find(names.begin(), names.end(), name + std::string(kInstalling)) != names.end()) continue;
+        if (contains(names, name + std::string(kInstalling))) continue;
         return Error{fmt::format(
             "{}: the log in {} {}, but {} is a snapshot of entry {}: writes that this node acknowledged are "
             "lost. Restore the log, or remove the node from the cluster and add it again with an empty "
@@ -126,12 +133,13 @@ Result<void> Storage::check_whole() const {
 Result<void> Storage::read_peers() {
     std::vector<std::string> names;
     if (const wal::IoError error = files_.list(directory_, names)) return failed("read", directory_, error);
-    if (std::find(names.begin(), names.end(), kPeers) == names.end()) return {};
+    if (!contains(names, kPeers)) return {};
     if (!found_.state.identity)
         return Error{fmt::format(
             "{}: the log in {} is missing, but {} exists: writes that this node acknowledged are lost. "
             "Restore the log, or remove the node from the cluster and add it again with an empty directory",
             directory_, path("wal"), path(kPeers))};
+
     auto bytes = read_file(files_, path(kPeers), kKnownLogsBytesMax);
     if (!bytes) return bytes.error();
     auto logs = parse_known_logs(*bytes);
@@ -151,6 +159,7 @@ Result<void> Storage::load_snapshot() {
         found_.store = std::make_unique<store::Store>();
         return {};
     }
+
     auto snapshot = read_snapshot_file(files_, path(snapshot_name(meta.index)));
     if (!snapshot) return snapshot.error();
     const SnapshotHead& head = snapshot->head;
@@ -162,9 +171,9 @@ Result<void> Storage::load_snapshot() {
     return {};
 }
 
-// A marker must durably outlive its snapshot, because check_whole() treats an unmarked snapshot as this
-// node's own.
-Result<void> Storage::remove_unwanted() {
+// Deletes temporary files, and snapshots that the log does not name. The kInstalling markers go last, after a
+// sync, because check_log_is_complete() treats an unmarked snapshot as this node's own.
+Result<void> Storage::remove_leftovers() {
     const auto unwanted = [kept = found_.state.snapshot.index](std::string_view name) {
         const auto index = parse_snapshot_name(name);
         return name.ends_with(".tmp") || (index && *index != kept);
@@ -188,16 +197,18 @@ Result<void> Storage::remove_files(const std::function<bool(std::string_view)>& 
 Result<void> Storage::begin(const Identity& identity, const raft::SnapshotMeta* snapshot) {
     identity_ = identity;
     std::vector<wal::Record> records;
-    const std::string first = encode(identity);
-    records.push_back({static_cast<std::uint8_t>(RecordType::kIdentity), first});
-    std::string second;
+    const std::string identity_record = encode(identity);
+    records.push_back({static_cast<std::uint8_t>(RecordType::kIdentity), identity_record});
+    std::string snapshot_record;
     if (snapshot != nullptr) {
-        second = encode(*snapshot, true);
-        records.push_back({static_cast<std::uint8_t>(RecordType::kSnapshot), second});
+        snapshot_record = encode(*snapshot, /*installed=*/true);
+        records.push_back({static_cast<std::uint8_t>(RecordType::kSnapshot), snapshot_record});
     }
+
     if (const auto appended = log_->append(records); !appended) return appended.error();
     if (auto synced = log_->sync(); !synced) return synced;
     disk_bytes_ = log_->disk_bytes();
+
     found_.state.identity = identity;
     found_.state.snapshot = snapshot != nullptr ? *snapshot : raft::SnapshotMeta{{}, {}, identity.founders};
     return {};

@@ -1,4 +1,5 @@
-// A file system that measures how long each fdatasync of a log's segment takes: the metric wal_sync_seconds.
+// Wraps a file system, and measures each fdatasync of the write-ahead log for the metric wal_sync_seconds.
+// All other calls pass through unchanged.
 #pragma once
 
 #include <functional>
@@ -13,8 +14,11 @@ namespace outrider::node {
 class TimedFiles final : public wal::FileSystem {
   public:
     using Clock = std::function<Instant()>;
-    using OnSync = std::function<void(Duration)>;  // on the thread that syncs
 
+    // Receives the duration of one sync, on the thread that made it.
+    using OnSync = std::function<void(Duration)>;
+
+    // `files` must outlive this object, and this object must outlive the files that it opens.
     TimedFiles(wal::FileSystem& files, Clock clock, OnSync on_sync)
         : files_(files), clock_(std::move(clock)), on_sync_(std::move(on_sync)) {}
 
@@ -24,7 +28,7 @@ class TimedFiles final : public wal::FileSystem {
     }
     Opened open(const std::string& path, OpenMode mode) override {
         Opened opened = files_.open(path, mode);
-        // Only the log: its thread is the one that writes the metric.
+        // Only the log's segments are timed, because only the log's thread may write the metric.
         const bool log = path.ends_with(".wal") || path.ends_with(".wal.tmp");
         if (opened.file && log) opened.file = std::make_unique<TimedFile>(*this, std::move(opened.file));
         return opened;
