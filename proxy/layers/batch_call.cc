@@ -72,7 +72,7 @@ void BatchLayer::Batch::begin() {
     const config::RouteSettings& route = *request_->route->settings;
     request_->no_implicit_retry = !route.safe || request_->owns_key();
     if (const auto left = request_->time_left(began_); left || route.timeout != Duration(0))
-        layer_->worker_.loop().schedule(*this, left.value_or(route.timeout));
+        layer_->worker_.loop().schedule(call_deadline_, left.value_or(route.timeout));
     call_ = layer_->next_->handle(request_, *this);
     call_->start();
 }
@@ -168,11 +168,12 @@ void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
 }
 
 void BatchLayer::Batch::expire_unless_awaited() {
-    if (std::ranges::none_of(slots_, &Slot::awaited)) layer_->worker_.loop().schedule(*this, Duration(0));
+    if (std::ranges::none_of(slots_, &Slot::awaited))
+        layer_->worker_.loop().schedule(call_deadline_, Duration(0));
 }
 
 // A call without a total limit goes on after the route's timeout, but no longer holds up its queue.
-void BatchLayer::Batch::on_timeout(Instant) {
+void BatchLayer::Batch::on_call_deadline() {
     if (!request_->context.time_left && std::ranges::any_of(slots_, &Slot::awaited)) return dequeue();
     call_->expire();
 }
@@ -199,7 +200,7 @@ void BatchLayer::Batch::dequeue() {
 }
 
 void BatchLayer::Batch::end_call() {
-    layer_->worker_.loop().cancel(*this);
+    layer_->worker_.loop().cancel(call_deadline_);
     call_.reset();
     dequeue();
     if (group_) {

@@ -239,20 +239,20 @@ void BatchLayer::Part::begin_waiting() {
     request->waits_for = WaitsFor::kBatch;
     // The route's timeout limits each wait to leave, also where that timeout is not total.
     if (const Duration limit = request->route->settings->timeout; limit != Duration(0))
-        loop().schedule(*this, limit);
+        loop().schedule(queue_deadline_, limit);
     sink().on_progress(group_->stalled ? Progress::kWaiting : Progress::kSending);
 }
 
 void BatchLayer::Part::enter(Batch& batch, BatchOutcome outcome) {
     if (!std::exchange(counted_, true)) layer_->count(outcome);
-    loop().cancel(*this);
+    loop().cancel(queue_deadline_);
     batch_ = &batch;
     request->context.flags.set(filters::Flag::kBatched);
 }
 
 void BatchLayer::Part::withdraw() {
     leave_list();
-    loop().cancel(*this);
+    loop().cancel(queue_deadline_);
     body_in_.stop();
     if (group_ && group_->waiting.erase(id_) != 0) {
         group_->queue.cancel_request(id_);

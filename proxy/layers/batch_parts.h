@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/member_timer.h"
 #include "proxy/layers/batch_layer.h"
 #include "proxy/layers/whole_body.h"
 
@@ -27,7 +28,7 @@ struct BatchLayer::Group final : RefCounted {
 };
 
 // Represents one client request that is in a batch or waits for one.
-class BatchLayer::Part final : public ResponseSource, public Linked, private WholeBody::Owner, private Timer {
+class BatchLayer::Part final : public ResponseSource, public Linked, private WholeBody::Owner {
   public:
     Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink& sink);
 
@@ -61,7 +62,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void on_whole_body() override;
     void on_body_refused(bool too_large) override;
     void detach_from_call();
-    void on_timeout(Instant) override { fail({Failure::kRouteTimeout}); }
+    void on_queue_deadline() { fail({Failure::kRouteTimeout}); }
     std::string_view coding() const { return request->head().value_of("Content-Encoding"); }
     void send_alone(policy::BatchOutcome why);
     void queue(std::string_view rest);
@@ -71,6 +72,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
 
     const Ref<BatchLayer> layer_;
     WholeBody body_in_;
+    MemberTimer<&Part::on_queue_deadline> queue_deadline_{*this};
     const policy::MemberId id_;
     Ref<Group> group_;
     Batch* batch_ = nullptr;
@@ -85,7 +87,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
 // Holds one upstream call and its buffered response. If the call has one part and the format of a request,
 // the response passes through unchanged instead. The batch is freed after the event in which its call ends,
 // or in which its last part leaves.
-class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseSink, private Timer {
+class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseSink {
   public:
     // `group` is null for a batch of one that skips the queue.
     Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<Part* const> parts,
@@ -120,7 +122,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     void on_overdue(const Failed& failed) override;
     bool blocked() const override;
     std::size_t response_limit() const override;
-    void on_timeout(Instant now) override;
+    void on_call_deadline();
 
     bool passes_through() const { return slots_.size() == 1 && layer_->settings_.keeps_format(); }
     Part& only_part() const { return *slots_.front().part; }
@@ -151,6 +153,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     Ref<Request> head_owner_;
     Ref<Request> request_;
     ResponseHandle call_;
+    MemberTimer<&Batch::on_call_deadline> call_deadline_{*this};
     const Instant began_;
     std::size_t queued_size_;  // 0: not holding the queue
     bool not_executed_ = false;

@@ -20,7 +20,6 @@ class BufferedRequest final : public Relay, private WholeBody::Owner {
     void on_whole_body() override { start_inner(next_); }
     void on_body_refused(bool) override { start_inner(next_); }
     void stop_waiting() override { body_.stop(); }
-    void on_timeout(Instant) override {}
 
     Layer& next_;
     WholeBody body_;

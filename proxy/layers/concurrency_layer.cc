@@ -51,8 +51,6 @@ class ConcurrencyLayer::LimitedRequest final : public Relay {
         release_permit_after(failed.failure);
         sink().on_overdue(failed);
     }
-    // The call starts at once, so this relay needs no timer.
-    void on_timeout(Instant) override {}
     void cancel() override {
         Relay::cancel();
         release_permit();

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/json/body_values.h"
+#include "base/member_timer.h"
 #include "base/units.h"
 #include "proxy/layers/relay.h"
 #include "proxy/layers/whole_body.h"
@@ -66,14 +67,16 @@ class FilterLayer::StoppedRequest final : public Relay {
             return sink().on_local_response(*local);
         request_->policy_metrics().fault_delays->add();
         request_->waits_for = WaitsFor::kInjectedDelay;
-        layer_.worker_.loop().schedule(*this, std::get<filters::Delay>(stop_).time);
+        loop().schedule(delay_timer_, std::get<filters::Delay>(stop_).time);
     }
 
   private:
-    void on_timeout(Instant) override { start_inner(layer_); }
+    void on_delay_end() { start_inner(layer_); }
+    void stop_waiting() override { loop().cancel(delay_timer_); }
 
     FilterLayer& layer_;
     const Stop stop_;
+    MemberTimer<&StoppedRequest::on_delay_end> delay_timer_{*this};
 };
 
 // Buffers a body that may hold the idempotency key. The later filters and the layers then know whether the
@@ -86,8 +89,7 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
     void start() override {
         // The exchange arms its own timer only after the filters.
         const Duration spent = layer_.worker_.loop().now() - request_->began;
-        layer_.worker_.loop().schedule(*this,
-                                       std::max(request_->context.route->timeout - spent, Duration(0)));
+        loop().schedule(body_deadline_, std::max(request_->context.route->timeout - spent, Duration(0)));
         body_.start();
     }
 
@@ -124,13 +126,14 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
                               ", this route's limit for a body that may hold an idempotency key."});
     }
     void stop_waiting() override {
-        layer_.worker_.loop().cancel(*this);
+        loop().cancel(body_deadline_);
         body_.stop();
     }
-    void on_timeout(Instant) override { expire(); }
+    void on_body_deadline() { expire(); }
 
     FilterLayer& layer_;
     WholeBody body_;
+    MemberTimer<&BufferingRequest::on_body_deadline> body_deadline_{*this};
 };
 
 ResponseHandle FilterLayer::handle(const Ref<Request>& request, ResponseSink& sink) {

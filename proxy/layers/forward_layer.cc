@@ -8,6 +8,7 @@
 #include "base/http/field_names.h"
 #include "base/http/service_field.h"
 #include "base/log.h"
+#include "base/member_timer.h"
 #include "control/leadership/hand_over.h"
 #include "proxy/layers/relay.h"
 #include "proxy/request/call_hooks.h"
@@ -163,15 +164,9 @@ class ForwardLayer::ForwardedRequest final : public Relay {
         sink().on_head(head);
     }
     void on_failed(const Failed& failed) override;
-    void on_timeout(Instant) override {
-        if (calling_) {
-            check_go_ahead();
-        } else {
-            call_or_wait();
-        }
-    }
     void stop_waiting() override {
-        loop().cancel(*this);
+        loop().cancel(leader_check_timer_);
+        loop().cancel(go_ahead_deadline_);
         if (std::exchange(waiting_, false)) cluster_.release_pending();
     }
     void call_or_wait();
@@ -183,8 +178,9 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     ForwardLayer& layer_;
     WorkerCluster& cluster_;
     const Ref<Hooks> hooks_;
+    MemberTimer<&ForwardedRequest::call_or_wait> leader_check_timer_{*this};   // only between calls
+    MemberTimer<&ForwardedRequest::check_go_ahead> go_ahead_deadline_{*this};  // only during a call
     unsigned repeats_ = 0;
-    bool calling_ = false;
     bool response_began_ = false;
     bool waiting_ = false;  // counts against max_pending
 };
@@ -198,7 +194,6 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
     const Duration left = hooks_->hold_left();
     if (!hooks_->waits_in_layer() || (left > Duration(0) && hooks_->take_probe())) {
         stop_waiting();
-        calling_ = true;
         request_->body.await_go_ahead();
         time_go_ahead();
         return start_inner(*layer_.next_);
@@ -215,14 +210,14 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
         if (request_->attempts == 0) cluster_.metrics().held->add();
         sink().on_progress(Progress::kWaiting);
     }
-    loop().schedule(*this, std::min(left, kLeaderCheckInterval));
+    loop().schedule(leader_check_timer_, std::min(left, kLeaderCheckInterval));
 }
 
 // A body that awaits the go-ahead is neither complete nor blocked, so no timeout of its connection runs.
 void ForwardLayer::ForwardedRequest::time_go_ahead() {
     if (request_->body.complete()) return;
     const Duration limit = request_->read_timeout(request_->cluster());
-    if (limit != Duration(0)) loop().schedule(*this, limit);
+    if (limit != Duration(0)) loop().schedule(go_ahead_deadline_, limit);
 }
 
 void ForwardLayer::ForwardedRequest::check_go_ahead() {
@@ -257,8 +252,8 @@ void ForwardLayer::ForwardedRequest::on_failed(const Failed& failed) {
         log_debug("request {}: the leader has changed or is unreachable; looking for the next one",
                   request_->context.request_id);
     release_inner();
-    calling_ = false;
-    loop().schedule(*this, Duration(0));
+    loop().cancel(go_ahead_deadline_);
+    loop().schedule(leader_check_timer_, Duration(0));
 }
 
 // The client learns whether its request may have reached a leader, not what happened between the sidecars.

@@ -8,6 +8,7 @@
 #include "base/debug_log.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
+#include "base/member_timer.h"
 #include "base/overloaded.h"
 #include "base/path_pattern.h"
 #include "filters/content_copies.h"
@@ -184,11 +185,6 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
         kReport,    // the store records the report
         kDone,      // finished with the store
     };
-    struct UnusedStreamTimer final : Timer {
-        explicit UnusedStreamTimer(IdempotentRequest& of) : request(of) {}
-        void on_timeout(Instant) override { request.close_unused_stream(); }
-        IdempotentRequest& request;
-    };
 
     const config::IdempotencySettings& settings() const { return *request_->route->settings->idempotency; }
     idempotency::StoreClient& store() const { return *layer_.store_; }
@@ -248,12 +244,15 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     bool outlasts_timeout() const;
     void on_overdue(const Failed& failed) override;
     void cancel() override;
-    void stop_waiting() override { body_in_.stop(); }
+    void stop_waiting() override;
+    void cancel_response_timers();
     void abandon_claim();
     void continue_without_client();
     void limit_unused_stream();
     void close_unused_stream();
-    void on_timeout(Instant now) override;
+    void on_buffering_deadline();
+    void on_request_deadline();
+    void on_attempt_deadline();
     void end_without_client();
 
     IdempotencyLayer& layer_;
@@ -263,7 +262,10 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     bool claim_abandoned_ = false;
     // A retry may spell the path in another way, so the fingerprint has the route's spelling.
     std::string_view spelling_ = request_->context.route_spelling;
-    UnusedStreamTimer unused_stream_timer_{*this};  // runs only in kOwner
+    MemberTimer<&IdempotentRequest::on_buffering_deadline> buffering_deadline_{*this};
+    MemberTimer<&IdempotentRequest::on_request_deadline> request_deadline_{*this};
+    MemberTimer<&IdempotentRequest::on_attempt_deadline> attempt_deadline_{*this};
+    MemberTimer<&IdempotentRequest::close_unused_stream> unused_stream_timer_{*this};  // runs only in kOwner
 
     // These hold the response until it has ended and the store has the report.
     int status_ = 0;
@@ -504,7 +506,7 @@ void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
     // A response without a body is only its head, so the head waits for the record as a last byte would.
     if (code_ || has_no_body(*request_, head.status) || length_ == 0U) return;
     if (too_large_) return stream();
-    if (!length_ && has_sink()) loop().schedule(*this, kStreamAfter);
+    if (!length_ && has_sink()) loop().schedule(buffering_deadline_, kStreamAfter);
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceLifetime) {
@@ -733,14 +735,14 @@ void IdempotencyLayer::IdempotentRequest::abandon_claim() {
 
 // Sets the timer for the request's timeout, or for attempt_end if the request is late.
 void IdempotencyLayer::IdempotentRequest::continue_without_client() {
-    loop().cancel(*this);
+    cancel_response_timers();
     limit_unused_stream();
     inner_->read_enable();
     if (!request_->late) {
-        if (const auto left = request_->time_left(now())) loop().schedule(*this, *left);
+        if (const auto left = request_->time_left(now())) loop().schedule(request_deadline_, *left);
         return;
     }
-    loop().schedule(*this, std::max(*request_->attempt_end - now(), Duration(0)));
+    loop().schedule(attempt_deadline_, std::max(*request_->attempt_end - now(), Duration(0)));
     // The client's connection and the operator's metrics must not wait for a hung application.
     request_->stream_slot.reset();
     if (request_->client) request_->count();
@@ -762,12 +764,27 @@ void IdempotencyLayer::IdempotentRequest::close_unused_stream() {
     report_response(report_at_end());
 }
 
-void IdempotencyLayer::IdempotentRequest::on_timeout(Instant) {
-    if (ended_) return;
-    // While there is a client, the timer measures only kStreamAfter.
-    if (has_sink()) return stream();
-    if (stage_ != Stage::kOwner) return;
-    if (!request_->late) return inner_->expire();
+void IdempotencyLayer::IdempotentRequest::stop_waiting() {
+    cancel_response_timers();
+    body_in_.stop();
+}
+
+void IdempotencyLayer::IdempotentRequest::cancel_response_timers() {
+    loop().cancel(buffering_deadline_);
+    loop().cancel(request_deadline_);
+    loop().cancel(attempt_deadline_);
+}
+
+void IdempotencyLayer::IdempotentRequest::on_buffering_deadline() {
+    if (!ended_ && has_sink()) stream();
+}
+
+void IdempotencyLayer::IdempotentRequest::on_request_deadline() {
+    if (!ended_ && stage_ == Stage::kOwner) inner_->expire();
+}
+
+void IdempotencyLayer::IdempotentRequest::on_attempt_deadline() {
+    if (ended_ || stage_ != Stage::kOwner) return;
     inner_.reset();
     report(idempotency::Aborted{});
 }

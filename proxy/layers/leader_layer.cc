@@ -8,6 +8,7 @@
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
 #include "base/log.h"
+#include "base/member_timer.h"
 #include "filters/idempotency/rules/key.h"
 #include "filters/routing/balancer.h"
 #include "filters/selector.h"
@@ -172,14 +173,17 @@ class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
     }
     void on_failed(const Failed& failed) override;
     void on_leader_change(const LeaderChange& change) override;
-    void on_timeout(Instant now) override;
-    void stop_waiting() override { loop().cancel(*this); }
+    void stop_waiting() override {
+        loop().cancel(follower_check_timer_);
+        loop().cancel(forward_start_timer_);
+    }
 
     void serve_locally(Request::Branch branch, const LeaseGuard& guard);
     void check_follower_read();
     void refuse_member(std::string_view why = {});
     void cancel_local_branch(std::string_view why);
     void enter_forward_branch();
+    void start_forwarding() { start_inner(*layer_.forward_); }
     void log_decision(std::string_view decision) const {
         if (debug_log_enabled())
             log_debug("request {}: {}: {}", request_->context.request_id, state().group(), decision);
@@ -189,6 +193,8 @@ class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
     bool wanted() const { return !request_->client || request_->context.key != nullptr; }
 
     LeaderLayer& layer_;
+    MemberTimer<&GuardedRequest::check_follower_read> follower_check_timer_{*this};
+    MemberTimer<&GuardedRequest::start_forwarding> forward_start_timer_{*this};
     // Holds the context from before the local branch's filters, while the request is on that branch.
     std::optional<filters::Context> unfiltered_;
     std::optional<leadership::Position> min_position_;  // of a follower read
@@ -222,14 +228,14 @@ void LeaderLayer::GuardedRequest::start() {
     }
     log_decision("this sidecar follows, and forwards the request to the leader");
     enter_forward_branch();
-    start_inner(*layer_.forward_);
+    start_forwarding();
 }
 
 void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const LeaseGuard& guard) {
     unfiltered_ = request_->context;
     request_->branch = branch;
     request_->hooks = Ref<CallHooks>(new LocalHooks(*request_, state(), guard));
-    if (min_position_) loop().schedule(*this, kFollowerCheckInterval);
+    if (min_position_) loop().schedule(follower_check_timer_, kFollowerCheckInterval);
     if (!request_->body.complete()) layer_.worker_.leader_observers().push_back(*this);
     start_inner(*layer_.local_);
 }
@@ -249,7 +255,7 @@ void LeaderLayer::GuardedRequest::check_follower_read() {
     const Ref<Endpoint>& endpoint = request_->endpoint;
     const bool hangs = endpoint ? endpoint->address.health->unhealthy() : cluster.no_endpoint();
     if (hangs && wanted()) return cancel_local_branch("the application hangs, so the leader serves the read");
-    loop().schedule(*this, kFollowerCheckInterval);
+    loop().schedule(follower_check_timer_, kFollowerCheckInterval);
 }
 
 // The member that forwarded the request looks for the leader again.
@@ -317,17 +323,10 @@ void LeaderLayer::GuardedRequest::cancel_local_branch(std::string_view why) {
     release_inner();
     request_->restart_from(*unfiltered_);
     unfiltered_.reset();
+    loop().cancel(follower_check_timer_);
     enter_forward_branch();
     // The local branch is still on the stack, so the next call starts in a later event.
-    loop().schedule(*this, Duration(0));
-}
-
-void LeaderLayer::GuardedRequest::on_timeout(Instant) {
-    if (unfiltered_) {
-        check_follower_read();
-    } else {
-        start_inner(*layer_.forward_);
-    }
+    loop().schedule(forward_start_timer_, Duration(0));
 }
 
 void LeaderLayer::GuardedRequest::enter_forward_branch() {

@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "base/callback_scope.h"
+#include "base/member_timer.h"
 #include "filters/content_copies.h"
 #include "proxy/layers/relay.h"
 #include "proxy/request/worker_context.h"
@@ -44,15 +45,16 @@ class OvertakingRequest final : public Relay {
         if (outstanding_ == 0) return send();
         request_->waits_for = WaitsFor::kStore;
         const Duration time_left = request_->time_left(loop().now()).value_or(Duration::max());
-        loop().schedule(*this, std::clamp(time_left / 10, Duration(0), OvertakeLayer::kWaitMax));
+        loop().schedule(reply_deadline_, std::clamp(time_left / 10, Duration(0), OvertakeLayer::kWaitMax));
     }
 
   private:
-    void on_timeout(Instant) override { send(); }
-    void stop_waiting() override { replies_.cancel(); }
+    void stop_waiting() override {
+        loop().cancel(reply_deadline_);
+        replies_.cancel();
+    }
 
     void send() {
-        loop().cancel(*this);
         stop_waiting();
         for (const PersonInStore& one : people_) {
             if (!one.recorded) one.route->idempotency->store->missed_writes.add(one.person, loop().now());
@@ -64,6 +66,7 @@ class OvertakingRequest final : public Relay {
     std::vector<PersonInStore> people_;
     std::size_t outstanding_ = 0;
     CallbackScope replies_;
+    MemberTimer<&OvertakingRequest::send> reply_deadline_{*this};
 };
 
 }  // namespace

@@ -2,13 +2,12 @@
 // subclass overrides only the events that it acts on. Its timer lets it start the inner source later.
 #pragma once
 
-#include "base/timer_wheel.h"
 #include "proxy/request/request.h"
 #include "proxy/request/response.h"
 
 namespace outrider::proxy {
 
-class Relay : public ResponseSource, protected ResponseSink, protected Timer {
+class Relay : public ResponseSource, protected ResponseSink {
   public:
     Relay(const Ref<Request>& request, ResponseSink& sink)
         : ResponseSource(request->loop(), sink), request_(request) {}
@@ -59,13 +58,11 @@ class Relay : public ResponseSource, protected ResponseSink, protected Timer {
 
 inline void Relay::expire() {
     if (inner_) return inner_->expire();
-    loop().cancel(*this);
     stop_waiting();
     on_failed({Failure::kRouteTimeout, {}, {}, request_->sent});
 }
 
 inline void Relay::cancel() {
-    loop().cancel(*this);
     stop_waiting();
     inner_.reset();
 }

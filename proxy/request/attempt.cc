@@ -81,13 +81,13 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     status_.reset();
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
     per_try_timeout_ = per_try_timeout;
-    if (per_try_timeout_ != Duration(0)) loop.schedule(*this, per_try_timeout_);
+    if (per_try_timeout_ != Duration(0)) loop.schedule(per_try_timer_, per_try_timeout_);
     stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options, pipeline_group_);
     if (stream_->connected()) call_.attempt_ready();
 }
 
 void Attempt::make_late() {
-    call_.worker().loop().cancel(*this);
+    call_.worker().loop().cancel(per_try_timer_);
     cluster_->add_late(*this);
 }
 
@@ -100,7 +100,7 @@ void Attempt::evict() {
 void Attempt::end(AttemptOutcome outcome, bool failed) {
     stream_ = nullptr;
     uv::Loop& loop = call_.worker().loop();
-    loop.cancel(*this);
+    loop.cancel(per_try_timer_);
     loop.cancel(go_ahead_timer_);
     metric_for(cluster_->metrics(), outcome).counter->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
@@ -164,7 +164,7 @@ void Attempt::request_sent() {
     all_written_ = true;
     report_progress();
     if (per_try_timeout_ != Duration(0) && active() && !status_)
-        call_.worker().loop().schedule(*this, per_try_timeout_);
+        call_.worker().loop().schedule(per_try_timer_, per_try_timeout_);
 }
 
 void Attempt::succeeded() {
@@ -186,7 +186,7 @@ void Attempt::cancel(AttemptOutcome outcome, bool failed) {
 }
 
 void Attempt::record_status(int status) {
-    call_.worker().loop().cancel(*this);
+    call_.worker().loop().cancel(per_try_timer_);
     latency_ = call_.worker().loop().now() - began_;
     cluster_->record_response(*latency_);
     record_result(status);
@@ -314,12 +314,11 @@ bool Attempt::suggests_other_service(const http::ClientFailure& failure) const {
            cluster_->has_other(*endpoint_);
 }
 
-// Handles per_try_timeout.
-void Attempt::on_timeout(Instant) {
+void Attempt::on_per_try_timeout() {
     // The body was too large to keep, so no retry could follow this attempt.
     if (head_sent_ && call_.request().body.lost()) return;
     if (head_sent_ && !call_.request().body.complete()) {  // still waiting for the client
-        call_.worker().loop().schedule(*this, per_try_timeout_);
+        call_.worker().loop().schedule(per_try_timer_, per_try_timeout_);
         return;
     }
     const WallTime wall = call_.worker().loop().wall();

@@ -12,7 +12,7 @@
 #include <optional>
 
 #include "base/http/client_stream.h"
-#include "base/timer_wheel.h"
+#include "base/member_timer.h"
 #include "filters/trace_ids.h"
 #include "proxy/request/classify.h"
 #include "proxy/upstream/upstream.h"
@@ -21,7 +21,7 @@ namespace outrider::proxy {
 
 class Call;
 
-class Attempt final : private http::ClientHandler, private LateAttempt, private Timer {
+class Attempt final : private http::ClientHandler, private LateAttempt {
   public:
     explicit Attempt(Call& call) : call_(call) {}
 
@@ -62,12 +62,8 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     void record_result(int status);
 
   private:
-    struct GoAheadTimer final : outrider::Timer {
-        explicit GoAheadTimer(Attempt& of) : attempt(of) {}
-        void on_timeout(Instant) override { attempt.go_ahead(); }
-        Attempt& attempt;
-    };
     void go_ahead();
+    void on_per_try_timeout();
 
     void on_connected() override;
     bool waits_for_busy_server() override;
@@ -80,7 +76,6 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     void on_request_blocked() override;
     void on_request_drained() override;
     std::size_t response_capacity() override;
-    void on_timeout(Instant now) override;
     bool occupies_endpoint() const override { return occupies_endpoint_; }
     void evict() override;
     bool at_fault(const http::ClientFailure& failure) const;
@@ -93,7 +88,8 @@ class Attempt final : private http::ClientHandler, private LateAttempt, private 
     Ref<WorkerCluster> cluster_;
     Ref<Endpoint> endpoint_;
     http::ClientStream* stream_ = nullptr;
-    GoAheadTimer go_ahead_timer_{*this};
+    MemberTimer<&Attempt::on_per_try_timeout> per_try_timer_{*this};
+    MemberTimer<&Attempt::go_ahead> go_ahead_timer_{*this};
     Instant began_{};
     Duration per_try_timeout_{};
     std::optional<Duration> latency_;  // until the response's head

@@ -242,7 +242,7 @@ void Call::wait_for(Admission why) {
     request_->waits_for = paused ? WaitsFor::kPause : queued_for(why, *request_->route);
     sink().on_progress(Progress::kWaiting);
     if (!paused && (held || why == Admission::kNoEndpoint))
-        worker_.loop().schedule(*this, *held_until_ - now);
+        worker_.loop().schedule(hold_deadline_, *held_until_ - now);
 }
 
 void Call::on_may_start() {
@@ -275,7 +275,7 @@ void Call::start_hold() {
 void Call::back_off(Duration time) {
     wait_ = Wait::kBackoff;
     request_->waits_for = WaitsFor::kRetry;
-    worker_.loop().schedule(*this, time);
+    worker_.loop().schedule(backoff_timer_, time);
 }
 
 void Call::stop_waiting() {
@@ -284,35 +284,30 @@ void Call::stop_waiting() {
     if (wait_ == Wait::kPause) cluster_->release_pending();
     if (wait_ == Wait::kProbe) leave_list();
     wait_ = Wait::kNone;
-    worker_.loop().cancel(*this);
+    worker_.loop().cancel(hold_deadline_);
+    worker_.loop().cancel(backoff_timer_);
+    worker_.loop().cancel(recall_timer_);
 }
 
-void Call::on_timeout(Instant) {
-    const Wait wait = wait_;
-    if (wait == Wait::kQueue && held_by_pause()) return;
-    if (wait == Wait::kRecalled && cluster_->waiting() != 0 && within_hold()) return resend_recalled_soon();
-    // `hold` is over. If an endpoint is back, the request keeps its position in the list and waits for its
-    // turn.
-    if (wait == Wait::kQueue && !cluster_->no_endpoint()) {
+void Call::on_hold_deadline() {
+    if (held_by_pause()) return;
+
+    // If an endpoint is back, the request keeps its position in the queue and waits for its turn.
+    if (!cluster_->no_endpoint()) {
         cluster_->release_soon();
         return;
     }
+
+    // This attempt finds no endpoint, and so fails the call.
     stop_waiting();
-    switch (wait) {
-        case Wait::kQueue:
-            begin_attempt({.released = true});  // which fails
-            break;
-        case Wait::kBackoff:
-            begin_attempt({.fresh = std::exchange(fresh_, false)});
-            break;
-        case Wait::kRecalled:
-            on_may_start();
-            break;
-        case Wait::kPause:
-        case Wait::kProbe:
-        case Wait::kNone:
-            break;
-    }
+    begin_attempt({.released = true});
+}
+
+void Call::on_backoff_end() {
+    stop_waiting();
+    const bool fresh = fresh_;
+    fresh_ = false;
+    begin_attempt({.fresh = fresh});
 }
 
 // ---- resends ----------------------------------------------------------------------------------------------

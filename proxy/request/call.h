@@ -20,7 +20,7 @@
 #include "base/debug_log.h"
 #include "base/list.h"
 #include "base/log.h"
-#include "base/timer_wheel.h"
+#include "base/member_timer.h"
 #include "filters/retry/next_step.h"
 #include "proxy/request/attempt.h"
 #include "proxy/request/pause_policy.h"
@@ -38,7 +38,7 @@ struct AttemptOptions {
     bool released = false;  // comes from the cluster's queue
 };
 
-class Call final : public ResponseSource, private RequestBody::Reader, private Waiter, private Timer {
+class Call final : public ResponseSource, private RequestBody::Reader, private Waiter {
   public:
     Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sink);
 
@@ -114,7 +114,9 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     std::size_t request_limit() const override;
     void on_may_start() override;
     void on_probe_end(bool refusing) override;
-    void on_timeout(Instant now) override;
+    void on_hold_deadline();
+    void on_backoff_end();
+    void resend_recalled();
 
     void begin_attempt(AttemptOptions options = {});
     void try_endpoint(const Ref<Endpoint>& endpoint, bool fresh);
@@ -186,6 +188,12 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     Ref<WorkerCluster> cluster_;
     Link link_{*this};
     Attempt attempt_{*this};
+
+    // Each timer runs in one kind of Wait, and stop_waiting() cancels all three.
+    MemberTimer<&Call::on_hold_deadline> hold_deadline_{*this};  // Wait::kQueue
+    MemberTimer<&Call::on_backoff_end> backoff_timer_{*this};    // Wait::kBackoff
+    MemberTimer<&Call::resend_recalled> recall_timer_{*this};    // Wait::kRecalled
+
     http::ClientFailure probed_failure_;  // awaits a probe's result
     Instant head_at_{};                   // when the accepted head came
     std::optional<Instant> held_until_;   // deadline for getting an endpoint

@@ -54,7 +54,15 @@ void Call::recall() {
 // The queue releases a request when an earlier one has a response. Long polls would stall it, so they go
 // last.
 void Call::resend_recalled_soon() {
-    worker_.loop().schedule(*this, uniform(kRecalledSpread / 10, kRecalledSpread, worker_.random()));
+    worker_.loop().schedule(recall_timer_, uniform(kRecalledSpread / 10, kRecalledSpread, worker_.random()));
+}
+
+void Call::resend_recalled() {
+    if (cluster_->waiting() != 0 && within_hold()) {
+        resend_recalled_soon();
+    } else {
+        on_may_start();
+    }
 }
 
 // `hold` begins again, because the application's health checks have rested.
@@ -67,7 +75,7 @@ void Call::on_pause_ended() {
     held_until_ = worker_.loop().now() + time;
     if (wait_ == Wait::kRecalled) return resend_recalled_soon();
     if (std::exchange(wait_, Wait::kQueue) == Wait::kPause) cluster_->wait_reserved(*this);
-    worker_.loop().schedule(*this, time);
+    worker_.loop().schedule(hold_deadline_, time);
 }
 
 bool Call::too_late_after_pause() const {

@@ -246,7 +246,7 @@ void Exchange::on_head(http::ResponseHead& head) {
     if (context().grpc) begin_grpc_response(head);
     if (http::is_server_error(head.status)) drain_if_application_is_down();
     const bool tunnel = head.status == 101;
-    if (tunnel) worker_.loop().cancel(*this);
+    if (tunnel) worker_.loop().cancel(request_deadline_);
     if (!client_->request_complete() && accepts_upload(head) && !context().grpc)
         delivery_.keeps_receiving = client_->keep_receiving();
     context().response = &head;
@@ -291,7 +291,13 @@ void Exchange::discard_upload(std::span<const http::Field> trailers) {
     request_->body.drop();
     request_->body.read_enable();
     // Many clients read only after their last byte, so a replay waits as long as the first upload could take.
-    if (!context().flags.has(filters::Flag::kReplayed)) worker_.loop().schedule(*this, http::Linger::kMin);
+    if (context().flags.has(filters::Flag::kReplayed)) return;
+    worker_.loop().cancel(request_deadline_);
+    worker_.loop().schedule(linger_deadline_, http::Linger::kMin);
+}
+
+void Exchange::on_linger_deadline() {
+    if (!client_->response_finished()) client_->finish();
 }
 
 void Exchange::on_end(std::span<const http::Field> trailers) {
@@ -419,13 +425,13 @@ void Exchange::arm_timeout() {
     std::optional<Duration> left = request_->time_left(loop.now());
     if (waits_to_be_sent()) left = policy::exchange_time(context().route->timeout, left);
     if (left) {
-        loop.schedule(*this, *left);
+        loop.schedule(request_deadline_, *left);
     } else {
-        loop.cancel(*this);
+        loop.cancel(request_deadline_);
     }
 }
 
-void Exchange::on_timeout(Instant) {
+void Exchange::on_request_deadline() {
     if (!detached() && client_->response_finished()) return;  // queued behind earlier responses
     if (delivery_.discards_upload) return client_->finish();
     const bool has_time = request_->time_left(worker_.loop().now()).value_or(Duration::max()) > Duration(0);
@@ -501,7 +507,8 @@ void Exchange::on_closed() {
 }
 
 void Exchange::release() {
-    worker_.loop().cancel(*this);
+    worker_.loop().cancel(request_deadline_);
+    worker_.loop().cancel(linger_deadline_);
     worker_.loop().cancel(drop_timer_);
     leave_list();
     response_.reset();

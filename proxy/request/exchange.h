@@ -11,7 +11,7 @@
 #include <optional>
 
 #include "base/http/server_stream.h"
-#include "base/timer_wheel.h"
+#include "base/member_timer.h"
 #include "proxy/failure/problem.h"
 #include "proxy/request/request.h"
 #include "proxy/request/response.h"
@@ -23,8 +23,7 @@ namespace outrider::proxy {
 class Exchange final : public http::RequestHandler,
                        public Linked,
                        private uv::DeferredDeletable,
-                       private ResponseSink,
-                       private Timer {
+                       private ResponseSink {
   public:
     explicit Exchange(WorkerContext& worker) : worker_(worker) {}
 
@@ -64,7 +63,8 @@ class Exchange final : public http::RequestHandler,
         if (response_) response_->read_enable();
     }
     // Fires at the time that arm_timeout() has chosen.
-    void on_timeout(Instant now) override;
+    void on_request_deadline();
+    void on_linger_deadline();
 
     // The response.
     void on_filters_passed() override;
@@ -108,11 +108,6 @@ class Exchange final : public http::RequestHandler,
     void count_grpc(ClientOutcome& client);
 
     // Requests whose client may have left (exchange_delivery.cc).
-    struct DropTimer final : outrider::Timer {
-        explicit DropTimer(Exchange& of) : exchange(of) {}
-        void on_timeout(Instant) override { exchange.drop(); }
-        Exchange& exchange;
-    };
     struct Delivery {
         Progress progress = Progress::kSending;
         Instant sent_at{};
@@ -138,7 +133,9 @@ class Exchange final : public http::RequestHandler,
         std::uint64_t bytes = 0;
     } upload_;
     Delivery delivery_;
-    DropTimer drop_timer_{*this};
+    MemberTimer<&Exchange::on_request_deadline> request_deadline_{*this};
+    MemberTimer<&Exchange::on_linger_deadline> linger_deadline_{*this};
+    MemberTimer<&Exchange::drop> drop_timer_{*this};
     Ref<Request> request_;
     ResponseHandle response_;
 };

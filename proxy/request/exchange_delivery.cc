@@ -54,7 +54,7 @@ void Exchange::schedule_drop() {
 
 void Exchange::discard_response() {
     delivery_.response_discarded = true;
-    worker_.loop().cancel(*this);  // the source may have ended
+    worker_.loop().cancel(request_deadline_);  // the source may have ended
     schedule_drop();
 }
 
