@@ -121,6 +121,13 @@ void BatchLayer::Batch::compose() {
         if (const std::optional<Instant> end = slot.request->attempt_end)
             request_->attempt_end = std::min(request_->attempt_end.value_or(*end), *end);
     }
+
+    // One part with a key makes the whole call obey the rules for keys.
+    const bool has_keyed_part = request_->owns_key();
+    request_->continues_after_timeout = has_keyed_part;
+    request_->response_is_recorded = has_keyed_part;
+    request_->runs_to_completion = has_keyed_part;
+
     const std::string& received = slots_.front().item.received;
     request_->body.replace(received.empty() ? policy::batch_body(layer_->settings_.format, items())
                                             : received);

@@ -378,6 +378,9 @@ void IdempotencyLayer::IdempotentRequest::forward(const idempotency::Forward& al
     request_->no_implicit_retry = true;
     request_->claim = request_->arena.copy(allowed.fence);
     request_->attempt_end = allowed.attempt_end;
+    request_->continues_after_timeout = true;
+    request_->response_is_recorded = true;
+    request_->runs_to_completion = true;
     start_inner(*layer_.next_);
 }
 

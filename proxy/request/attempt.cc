@@ -278,7 +278,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
 
 // The call decides whether the attempt of a key's owner ends.
 bool Attempt::on_stalled(const http::ClientFailure& failure) {
-    if (!call_.request().owns_key()) return false;
+    if (!call_.request().continues_after_timeout) return false;
     uv::Loop& loop = call_.worker().loop();
     const uv::Loop::Event event(loop);
     occupies_endpoint_ = false;

@@ -472,7 +472,7 @@ void Call::expire() {
 
 // Lets the sent attempt of a key's owner go on after a timeout. Returns false if the call must fail instead.
 bool Call::continue_late(Failure timeout) {
-    if (!request_->owns_key() || !attempt_.in_flight() || response_ == Response::kTunnel ||
+    if (!request_->continues_after_timeout || !attempt_.in_flight() || response_ == Response::kTunnel ||
         upload_ == Upload::kOutlivesResponse)
         return false;
     // The client's error ends its upload, so the upstream would wait in vain.
@@ -499,7 +499,8 @@ void Call::fail(Failure failure, std::string_view detail, std::optional<Duration
     unregister();
     cancel(false);
     // Only the upload is cut. But a key must not store a success for a part of a body.
-    if (upload_ == Upload::kOutlivesResponse && (!request_->owns_key() || request_->body.complete()))
+    if (upload_ == Upload::kOutlivesResponse &&
+        (!request_->response_is_recorded || request_->body.complete()))
         return sink().on_end({});
     debug("fails: {}", problem_for(failure).detail);
     sink().on_failed({failure, std::string(detail), retry_after, request_->sent});

@@ -130,9 +130,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool within_hold() const;
     void start_hold();
     // A key's owner is never sent twice, whatever its method. Neither is a batch, unless its route is safe.
-    bool is_safe() const {
-        return request_->is_read_only() && !request_->no_implicit_retry && !request_->owns_key();
-    }
+    bool is_safe() const { return request_->is_read_only() && !request_->no_implicit_retry; }
     void recall();
     void resend_recalled_soon();
     bool obeys_pause() const;

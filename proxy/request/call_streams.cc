@@ -89,7 +89,7 @@ bool Call::keep_body_for_refusal() {
 // keeps a whole body. Any other exchange may go on for hours without it.
 void Call::attempt_drained() {
     // The reserved bytes include a response that is buffered for its key.
-    if (keeps_body_ || (request_->owns_key() && responded())) return;
+    if (keeps_body_ || (request_->response_is_recorded && responded())) return;
     request_->release_bytes(request_->reserved_bytes());
 }
 
@@ -261,7 +261,7 @@ policy::StreamKind Call::stream_kind() const {
                                 .grpc = request_->context.grpc,
                                 .request_complete = request_->body.complete(),
                                 .response_begun = responded(),
-                                .owns_key = request_->owns_key() || request_->forwards_key});
+                                .runs_to_completion = request_->runs_to_completion});
 }
 
 // After a complete response, an EventSource discards a partial event and reconnects (HTML, "Server-sent
@@ -280,9 +280,10 @@ void Call::end_stream() {
 bool Call::end_if_caller_removed(bool response_flows) {
     if (request_->configuration == worker_.snapshot()) [[likely]]
         return false;
-    const bool keyed = request_->owns_key() || request_->forwards_key;
     const bool stream = response_flows || request_->context.grpc || request_->head().upgrade;
-    if (request_->is_batch || (request_->body.complete() && (keyed || !stream))) return false;
+    const bool continues = request_->body.complete() && (request_->runs_to_completion || !stream);
+    if (request_->is_batch || continues) return false;
+
     const ListenerEntry* const listener =
         worker_.snapshot()->shared->listener(request_->listener->settings->name);
     if (listener == nullptr || !refuses_caller(*listener, request_->head(), request_->context.caller))

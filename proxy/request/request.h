@@ -247,6 +247,12 @@ struct RequestSending {
     // A request that owns a key is never sent from this time on, when the store may admit another request
     // with the same key.
     std::optional<Instant> attempt_end;
+    // True if a sent attempt goes on after a timeout. The sink then gets on_overdue() instead of on_failed().
+    bool continues_after_timeout = false;
+    // True if a layer buffers the response, and records it as the outcome of the whole request.
+    bool response_is_recorded = false;
+    // True if a drain, a pause or a reload must let the call finish, even if its response is a stream.
+    bool runs_to_completion = false;
     // Overrides retryable(). If it is unset, the method decides.
     std::optional<bool> repeatable;
     // True if the upstream gets the request's key, and executes each key once (`upstream_deduplicates`).

@@ -21,13 +21,13 @@ struct StreamSituation {
     bool grpc = false;
     bool request_complete = false;
     bool response_begun = false;
-    bool owns_key = false;
+    bool runs_to_completion = false;
 };
 
 constexpr StreamKind stream_kind(const StreamSituation& call) {
     if (call.tunnel) return StreamKind::kSubscription;
     // An early end would make the key's outcome unknown, and the route's timeout bounds such a request.
-    if (call.owns_key) return StreamKind::kNone;
+    if (call.runs_to_completion) return StreamKind::kNone;
     if (call.event_stream) return call.get ? StreamKind::kSubscription : StreamKind::kStreamedResult;
     // Only the schema says whether a method streams. A unary call is in these two states only briefly.
     return call.grpc && (call.response_begun || !call.request_complete) ? StreamKind::kStreamedResult

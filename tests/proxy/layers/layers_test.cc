@@ -47,7 +47,7 @@ class Upstream::Response final : public ResponseSource {
     void expire() override {
         if (late_) return;
         // A call lacks the budget for some late attempts.
-        late_ = request->owns_key() && ++upstream_.timeouts % 4 != 0;
+        late_ = request->continues_after_timeout && ++upstream_.timeouts % 4 != 0;
         if (late_) return sink().on_overdue({Failure::kRouteTimeout, {}, {}, true});
         over();
         sink().on_failed({Failure::kRouteTimeout, {}, {}, true});

@@ -124,11 +124,11 @@ TEST(StreamKind, TellsStreamsFromRequestsThatEnd) {
         {{.tunnel = true}, kSubscription},
         {{.event_stream = true, .get = true}, kSubscription},
         {{.event_stream = true}, kStreamedResult},
-        {{.event_stream = true, .owns_key = true}, kNone},
+        {{.event_stream = true, .runs_to_completion = true}, kNone},
         {{.grpc = true, .request_complete = true}, kNone},
         {{.grpc = true, .request_complete = false}, kStreamedResult},
         {{.grpc = true, .request_complete = true, .response_begun = true}, kStreamedResult},
-        {{.grpc = true, .request_complete = true, .response_begun = true, .owns_key = true}, kNone},
+        {{.grpc = true, .request_complete = true, .response_begun = true, .runs_to_completion = true}, kNone},
     };
     for (const auto& one : cases)
         EXPECT_EQ(stream_kind(one.call), one.kind) << "case " << &one - cases;
