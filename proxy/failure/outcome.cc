@@ -8,7 +8,7 @@ RequestOutcome outcome_of(const Ending& ending) {
     using enum RequestOutcome;
     // A tunnel has no regular end: either side may reset it, or let it idle out.
     if (ending.status == 101) return kSuccess;
-    if (ending.error) return problem_for(*ending.error).hint.excused ? kRejection : kFailure;
+    if (ending.error) return problem_for(*ending.error).hint.is_rejection ? kRejection : kFailure;
     if (http::is_server_error(ending.status)) return kFailure;
     if (ending.status >= 400 || ending.status == 0 || ending.client != Ending::Client::kStayed)
         return kRejection;

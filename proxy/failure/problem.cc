@@ -18,7 +18,7 @@ using enum Failure;
 constexpr bool kRetry = true;
 constexpr bool kFinal = false;
 
-constexpr std::string_view kReadItsLog = "Read the application's log.";
+constexpr std::string_view kReadApplicationLog = "Read the application's log.";
 constexpr std::string_view kRaiseLimit = "Add capacity, or raise the limit.";
 constexpr std::string_view kRaiseTimeout = "Find out why the application is slow, or raise the timeout.";
 constexpr std::string_view kRaiseSize = "If such requests are genuine, raise the limit.";
@@ -27,17 +27,25 @@ constexpr std::string_view kListLeaders = "Run `outrider ctl leadership list`.";
 constexpr std::string_view kResolveKeys = "Run `outrider keys list --state unknown`, and resolve the keys.";
 
 constexpr Hint hint(std::string_view cause, std::string_view settings, std::string_view advice) {
-    return {cause, settings, advice, false};
+    return {.cause = cause, .settings = settings, .advice = advice};
 }
 
-constexpr Hint excused(std::string_view cause, std::string_view settings = {}) {
-    return {cause, settings, {}, true};
+constexpr Hint rejection(std::string_view cause, std::string_view settings = {}) {
+    return {.cause = cause, .settings = settings, .is_rejection = true};
 }
 
 constexpr Problem row(Failure failure, int status, std::string_view proxy_status, filters::Flags flags,
-                      bool retry_after, std::string_view detail, Hint its_hint, std::string_view type = {},
+                      bool retry_after, std::string_view detail, Hint explanation, std::string_view type = {},
                       std::optional<grpc::Code> code = {}) {
-    return {failure, status, proxy_status, detail, flags, retry_after, type, code, its_hint};
+    return {.failure = failure,
+            .status = status,
+            .proxy_status = proxy_status,
+            .detail = detail,
+            .flags = flags,
+            .retry_after = retry_after,
+            .type = type,
+            .code = code,
+            .hint = explanation};
 }
 
 // tests/docs/reference.py turns this table into docs/reference/reasons.md.
@@ -49,11 +57,11 @@ constexpr Problem kProblems[] = {
         "send the request again.",
         hint("the sidecar cannot serve its service's version", {}, "`outrider ctl fleet` says why.")),
     row(kBadRequest, 400, "http_request_error", Flag::kClientProtocolError, kFinal,
-        "The request is not valid HTTP.", excused("the request is not valid HTTP")),
+        "The request is not valid HTTP.", rejection("the request is not valid HTTP")),
     row(kClientTooSlow, 400, "http_request_error", Flag::kClientProtocolError, kFinal,
         "The request is not valid HTTP.",
-        excused("the client sent its request too slowly",
-                "listener.header_timeout, listener.body_idle_timeout, listener.min_body_rate")),
+        rejection("the client sent its request too slowly",
+                  "listener.header_timeout, listener.body_idle_timeout, listener.min_body_rate")),
     row(kAmbiguousPath, 400, "http_request_error", Flag::kClientProtocolError, kFinal,
         "The request is not valid HTTP.",
         hint("the path has several readings", "listener.normalize_path",
@@ -76,7 +84,7 @@ constexpr Problem kProblems[] = {
         "The request is not valid HTTP.",
         hint("the target is too long", "listener.max_target_bytes", kRaiseSize)),
     row(kConnectMethod, 501, "http_request_error", Flag::kClientProtocolError, kFinal,
-        "The proxy does not support CONNECT.", excused("CONNECT is not supported")),
+        "The proxy does not support CONNECT.", rejection("CONNECT is not supported")),
     row(kNoRangesKey, 400, "http_request_error", Flag::kClientProtocolError, kFinal,
         "The request lacks the key by which this route chooses a cluster.",
         hint("the request lacks the key that chooses its shard", "route.ranges.key",
@@ -110,9 +118,10 @@ constexpr Problem kProblems[] = {
         hint("the caller is not allowed", "route.callers", "If the caller is genuine, allow it.")),
     row(kUpstreamReset, 502, "connection_terminated", Flag::kUpstreamClosed, kFinal,
         "The upstream closed the connection before responding.",
-        hint("the endpoint closed the connection", {}, kReadItsLog)),
+        hint("the endpoint closed the connection", {}, kReadApplicationLog)),
     row(kUpstreamIncomplete, 502, "http_response_incomplete", Flag::kUpstreamClosed, kFinal,
-        "The upstream's response broke off.", hint("the endpoint's response broke off", {}, kReadItsLog)),
+        "The upstream's response broke off.",
+        hint("the endpoint's response broke off", {}, kReadApplicationLog)),
     row(kUpstreamProtocol, 502, "http_protocol_error", Flag::kUpstreamProtocolError, kFinal,
         "The upstream's response is not valid HTTP.",
         hint("the endpoint broke the protocol", "cluster.protocol, cluster.tls",
@@ -158,19 +167,19 @@ constexpr Problem kProblems[] = {
         hint("the header fields are too large for the endpoint", {}, "Raise the endpoint's own limit.")),
     row(kRetryRefused, 502, "connection_terminated", Flag::kUpstreamClosed, kFinal,
         "An attempt may have taken effect, and the next attempt was not executed.",
-        hint("an attempt failed, and the retry was refused", {}, kReadItsLog)),
+        hint("an attempt failed, and the retry was refused", {}, kReadApplicationLog)),
     row(kInternal, 500, "proxy_internal_error", {}, kFinal,
         "The request met a bug in outrider; its log has the details.",
         hint("a bug in outrider", {}, "Report the error in outrider's log.")),
     row(kStreamEnded, 503, "connection_terminated", {}, kFinal,
         "The proxy ended this stream for a restart; connect again.",
-        excused("a drain or a pause ended the stream")),
+        rejection("a drain or a pause ended the stream")),
     row(kPausedTooLong, 503, "destination_unavailable", Flag::kNoHealthyUpstream, kRetry,
         "The application's restart takes too long. Nothing was done; send the request again.",
         hint("the application's restart took too long", {}, "Look at the command of `outrider pause`.")),
     row(kOtherService, 421, "http_request_denied", {}, kFinal,
         "Outrider-Service names another service than this sidecar's node.service. Nothing was done.",
-        excused("the request was meant for another service", "node.service")),
+        rejection("the request was meant for another service", "node.service")),
     row(kOnlyOtherService, 503, "destination_unavailable", Flag::kNoHealthyUpstream, kRetry,
         "The endpoint's sidecar belongs to another service, or requires TLS. Nothing was done. If this "
         "lasts, correct node.address of the called service, or cluster.tls.",
@@ -181,7 +190,7 @@ constexpr Problem kProblems[] = {
         hint("no leader was known", "leadership.NAME.hold", kListLeaders)),
     row(kMisdirected, 421, "destination_unavailable", Flag::kNoLeader, kFinal,
         "This member of the group does not lead.",
-        excused("a member forwarded to this sidecar, which does not lead")),
+        rejection("a member forwarded to this sidecar, which does not lead")),
     row(kWrongMember, 421, "http_request_denied", Flag::kClientProtocolError, kFinal,
         "The Outrider-Member field matches no leadership group of this listener.",
         hint("a member of another group, or with another secret, called", "leadership.NAME.secret",
@@ -225,30 +234,30 @@ constexpr Problem kProblems[] = {
     row(kKeyReused, 422, "http_request_error", Flag::kKeyMismatch, kFinal,
         "The idempotency key was used with another request (method, target, content type, body or "
         "partition). That request may have taken effect: look it up before you use a new key.",
-        excused("the idempotency key was used with another request"), "urn:outrider:idempotency:reused"),
+        rejection("the idempotency key was used with another request"), "urn:outrider:idempotency:reused"),
     row(kKeyOtherCredentials, 409, "http_request_error", Flag::kKeyConflict, kFinal,
         "This request was already sent with this idempotency key, but with other credentials, by another "
         "caller or to another host. The first copy may have taken effect; this one was not executed. Look "
         "the operation up; do not use a new key.",
-        excused("the idempotency key was used with other credentials", "route.idempotency.scope"),
+        rejection("the idempotency key was used with other credentials", "route.idempotency.scope"),
         "urn:outrider:idempotency:other-credentials", grpc::Code::kFailedPrecondition),
     row(kKeyInFlight, 409, "http_request_error", Flag::kKeyConflict, kRetry,
         "The first request with this idempotency key is in flight. Retry with the same key.",
-        excused("the first request with the key was in flight", "route.idempotency.in_flight"),
+        rejection("the first request with the key was in flight", "route.idempotency.in_flight"),
         "urn:outrider:idempotency:in-flight"),
     row(kKeyWaitedTooLong, 409, "http_request_error", Flag::kKeyConflict, kRetry,
         "The first request with this idempotency key is still in flight, and the wait for its response has "
         "ended. Retry with the same key.",
-        excused("the first request with the key took too long", "route.idempotency.wait_timeout"),
+        rejection("the first request with the key took too long", "route.idempotency.wait_timeout"),
         "urn:outrider:idempotency:in-flight"),
     // Some senders take a 409 as final and drop the event. All of them retry a 503.
     row(kKeyDeliveryOpen, 503, "destination_unavailable", Flag::kKeyConflict, kRetry,
         "An earlier delivery with this key is in flight, or was cut. Deliver the event again.",
-        excused("an earlier delivery with the key was still open", "route.idempotency.in_flight"),
+        rejection("an earlier delivery with the key was still open", "route.idempotency.in_flight"),
         "urn:outrider:idempotency:in-flight"),
     row(kKeyDone, 409, "http_request_error", Flag::kKeyConflict, kFinal,
         "The first request with this key completed; its response was not stored.",
-        excused("the key's response was not stored", "route.idempotency.max_response"),
+        rejection("the key's response was not stored", "route.idempotency.max_response"),
         "urn:outrider:idempotency:done", grpc::Code::kFailedPrecondition),
     row(kKeyUnknownAborted, 409, "http_request_error", Flag::kKeyConflict, kFinal,
         "Whether the first request with this idempotency key took effect is not known: the exchange with the "
@@ -351,10 +360,11 @@ std::string refused_copy_html(std::string_view detail) {
 namespace {
 
 // sf-string (RFC 8941 section 3.3.3): printable ASCII, quotes and backslashes escaped.
-void append_sf_string(std::string& out, std::string_view s) {
+void append_sf_string(std::string& out, std::string_view text) {
     out += '"';
-    for (const char c : s) {
-        if (c < 0x20 || c == 0x7F) continue;
+    for (const char c : text) {
+        const bool unprintable = c < 0x20 || c == 0x7F;
+        if (unprintable) continue;
         if (c == '"' || c == '\\') out += '\\';
         out += c;
     }

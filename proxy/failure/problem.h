@@ -107,7 +107,7 @@ struct Hint {
     std::string_view settings{};
     std::string_view advice{};  // for the operator
     // True if the client caused the error, or if the error is a normal step that the client handles.
-    bool excused = false;
+    bool is_rejection = false;
 };
 
 struct Problem {
@@ -126,12 +126,12 @@ const Problem& problem_for(Failure failure);
 
 // The body of a failure: application/problem+json (RFC 9457). Empty members are left out.
 struct ProblemDocument {
-    std::string_view type;  // empty: about:blank
+    std::string_view type{};  // empty: about:blank
     int status = 500;
-    std::string_view detail;
-    std::string_view request_id;
-    std::string_view policy;  // URL of the idempotency policy
-    std::string_view key;     // as /idempotency/{store}/{key} takes it
+    std::string_view detail{};
+    std::string_view request_id{};
+    std::string_view policy{};  // URL of the idempotency policy
+    std::string_view key{};     // as /idempotency/{store}/{key} takes it
     // Adds the member "error". Stripe's Node library takes any JSON body without it for a success.
     bool with_error = false;
     std::string_view settings{};  // see Hint

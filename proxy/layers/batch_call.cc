@@ -31,7 +31,7 @@ bool has_field(std::span<const std::pair<std::string, std::string>> fields, std:
                        [&](const auto& one) { return iequals(one.first, name); });
 }
 
-Instant ends_by(const Request& request) {
+Instant deadline_of_part(const Request& request) {
     return request.context.time_left ? request.began + *request.context.time_left : Instant::max();
 }
 
@@ -58,12 +58,12 @@ void BatchLayer::Batch::begin() {
     layer_->metrics_.size->observe(slots_.size());
     head_owner_ = slots_.front().request;
     for (const Slot& slot : slots_) {
-        if (ends_by(*slot.request) > ends_by(*head_owner_)) head_owner_ = slot.request;
+        if (deadline_of_part(*slot.request) > deadline_of_part(*head_owner_)) head_owner_ = slot.request;
     }
     request_ = layer_->worker_.new_request();
     request_->begin_batch(*head_owner_);
     write_head();
-    compose();
+    compose_body();
     if (group_) {
         ++group_->batches;
         group_->calls.push_back(&request_->endpoint);
@@ -83,14 +83,18 @@ void BatchLayer::Batch::write_head() {
     const config::BatchSettings& settings = layer_->settings_;
     const auto& idempotency = request_->route->settings->idempotency;
     http::RequestHead& head = request_->head();
-    for (http::FieldRef& f : head.all()) {
-        const std::string_view name = head.name(f);
+    for (http::FieldRef& field : head.all()) {
+        const std::string_view name = head.name(field);
         const bool drops_codings = iequals(name, "Accept-Encoding") &&
-                                   (!passes_through() || (!group_ && !can_inflate_all(head.value(f))));
-        f.dropped |= f.id == http::FieldId::kTrailer || f.id == http::FieldId::kExpect ||
-                     (f.id == http::FieldId::kContentType && !settings.keeps_format()) || drops_codings ||
-                     (slots_.front().item.received.empty() && iequals(name, "Content-Encoding")) ||
-                     (idempotency && idempotency->key_in_field(name));
+                                   (!passes_through() || (!group_ && !can_inflate_all(head.value(field))));
+        const bool describes_transfer =
+            field.id == http::FieldId::kTrailer || field.id == http::FieldId::kExpect;
+        const bool type_changes = field.id == http::FieldId::kContentType && !settings.keeps_format();
+        const bool encoding_changes =
+            slots_.front().item.received.empty() && iequals(name, "Content-Encoding");
+        const bool carries_key = idempotency && idempotency->key_in_field(name);
+        field.dropped |=
+            describes_transfer || type_changes || drops_codings || encoding_changes || carries_key;
     }
     filters::Context& context = request_->context;
     if (!settings.keeps_format()) {
@@ -113,7 +117,7 @@ std::vector<const policy::BatchItem*> BatchLayer::Batch::items() const {
 }
 
 // Builds the call's body from the remaining parts. Must not be called after the body was sent.
-void BatchLayer::Batch::compose() {
+void BatchLayer::Batch::compose_body() {
     request_->repeatable = true;
     request_->attempt_end.reset();
     for (const Slot& slot : slots_) {
@@ -153,14 +157,17 @@ void BatchLayer::Batch::abandon(const Part& part) {
     if (!call_) return;
     copy_log_fields(*part.request);
     const auto has_left = [](const Slot& slot) { return slot.part == nullptr; };
-    if (std::ranges::all_of(slots_, has_left)) return end_call();
+    if (std::ranges::all_of(slots_, has_left)) {
+        end_call();
+        return;
+    }
     if (request_->sent) {
         // The part that left may have reported an unknown outcome to its store.
         request_->repeatable = false;
         part.request->outlives_client = true;
     } else {
         std::erase_if(slots_, has_left);
-        compose();
+        compose_body();
     }
     expire_unless_awaited();
 }
@@ -181,12 +188,15 @@ void BatchLayer::Batch::expire_unless_awaited() {
 
 // A call without a total limit goes on after the route's timeout, but no longer holds up its queue.
 void BatchLayer::Batch::on_call_deadline() {
-    if (!request_->context.time_left && std::ranges::any_of(slots_, &Slot::awaited)) return dequeue();
+    if (!request_->context.time_left && std::ranges::any_of(slots_, &Slot::awaited)) {
+        unblock_queue();
+        return;
+    }
     call_->expire();
 }
 
 void BatchLayer::Batch::on_overdue(const Failed& failed) {
-    dequeue();
+    unblock_queue();
     for (const Slot& slot : slots_) {
         if (!slot.awaited()) continue;
         if (slot.request->owns_key()) {
@@ -198,21 +208,22 @@ void BatchLayer::Batch::on_overdue(const Failed& failed) {
 }
 
 // Lets the group's next call begin.
-void BatchLayer::Batch::dequeue() {
+void BatchLayer::Batch::unblock_queue() {
     if (queued_size_ == 0) return;
-    group_->queue.finished(std::exchange(queued_size_, 0), began_, layer_->worker_.loop().now());
+    group_->queue.finished(queued_size_, began_, layer_->worker_.loop().now());
+    queued_size_ = 0;
     std::erase(group_->calls, &request_->endpoint);
     group_->set_stalled(false);
-    layer_->changed(group_);
+    layer_->mark_changed(group_);
 }
 
 void BatchLayer::Batch::end_call() {
     layer_->worker_.loop().cancel(call_deadline_);
     call_.reset();
-    dequeue();
+    unblock_queue();
     if (group_) {
         --group_->batches;
-        layer_->changed(group_);
+        layer_->mark_changed(group_);
     }
     for (const Slot& slot : slots_)
         copy_log_fields(*slot.request);
@@ -229,7 +240,7 @@ void BatchLayer::Batch::copy_log_fields(Request& to) const {
 // A client that reads slowly must not hold up the others.
 void BatchLayer::Batch::read_disable() {
     if (!call_ || !passes_through() || status_ == 0) return;
-    dequeue();
+    unblock_queue();
     call_->read_disable();
 }
 
@@ -250,39 +261,41 @@ void BatchLayer::Batch::on_head(http::ResponseHead& head) {
     content_encoding_ = head.value_of("Content-Encoding");
     if (passes_through()) {
         copy_log_fields(*only_part().request);
-        only_part().note_other_attempts();
-        return only_part().sink().on_head(head);
+        only_part().record_other_attempts();
+        only_part().sink().on_head(head);
+        return;
     }
-    for (const http::FieldRef& f : head.all()) {
-        if (!f.dropped && f.id != http::FieldId::kTransferEncoding &&
-            filters::is_for_every_client(head.name(f)))
-            fields_.emplace_back(head.name(f), head.value(f));
+    for (const http::FieldRef& field : head.all()) {
+        if (!field.dropped && field.id != http::FieldId::kTransferEncoding &&
+            filters::is_for_every_client(head.name(field)))
+            fields_.emplace_back(head.name(field), head.value(field));
     }
 }
 
 void BatchLayer::Batch::on_body(std::span<const std::string_view> slices, SliceLifetime valid) {
     if (passes_through()) {
-        for (const std::string_view s : slices) {
-            body_truncated_ = body_truncated_ || response_body_.size() + s.size() > kResponseMax ||
-                              !request_->reserve_bytes(s.size());
-            if (!body_truncated_) response_body_.append(s);
+        for (const std::string_view slice : slices) {
+            body_truncated_ = body_truncated_ || response_body_.size() + slice.size() > kResponseMax ||
+                              !request_->reserve_bytes(slice.size());
+            if (!body_truncated_) response_body_.append(slice);
         }
-        return only_part().sink().on_body(slices, valid);
+        only_part().sink().on_body(slices, valid);
+        return;
     }
-    for (const std::string_view s : slices) {
-        const bool fits = response_body_.size() + s.size() <= kResponseMax;
+    for (const std::string_view slice : slices) {
+        const bool fits = response_body_.size() + slice.size() <= kResponseMax;
         if (!fits && slots_.size() > 1 && request_->route->settings->safe) {
             end_call();
-            return send_halves();
+            send_halves();
+            return;
         }
-        if (!fits || !request_->reserve_bytes(s.size())) {
-            return on_failed({Failure::kBatchResponse,
-                              fits ? "Too many response bytes are buffered already."
-                                   : "The response to the batch is larger than 8 MiB.",
-                              {},
-                              true});
+        if (!fits || !request_->reserve_bytes(slice.size())) {
+            const char* const detail = fits ? "Too many response bytes are buffered already."
+                                            : "The response to the batch is larger than 8 MiB.";
+            on_failed({.failure = Failure::kBatchResponse, .detail = detail, .may_have_executed = true});
+            return;
         }
-        response_body_.append(s);
+        response_body_.append(slice);
     }
 }
 
@@ -295,9 +308,13 @@ void BatchLayer::Batch::on_end(std::span<const http::Field> trailers) {
     end_call();
     if (passes_through()) {
         check_lone_response();
-        return only_part().end_response(trailers);
+        only_part().end_response(trailers);
+        return;
     }
-    if (status_ / 100 != 2) return on_refused();
+    if (status_ / 100 != 2) {
+        on_refused();
+        return;
+    }
     split_response();
 }
 
@@ -334,25 +351,32 @@ void BatchLayer::Batch::fail_all(const Failed& failed) {
 void BatchLayer::Batch::on_refused() {
     if (slots_.size() == 1) {
         if (!content_encoding_.empty()) fields_.emplace_back("Content-Encoding", content_encoding_);
-        return deliver_to_all({}, response_body_);
+        deliver_to_all({}, response_body_);
+        return;
     }
-    const policy::SecondTry second_try = request_->route->settings->safe ? policy::SecondTry::kSafe
-                                         : layer_->settings_.atomic      ? policy::SecondTry::kAtomic
-                                                                         : policy::SecondTry::kMayDouble;
+    policy::SecondTry second_try = policy::SecondTry::kMayDouble;
+    if (request_->route->settings->safe) {
+        second_try = policy::SecondTry::kSafe;
+    } else if (layer_->settings_.atomic) {
+        second_try = policy::SecondTry::kAtomic;
+    }
+
     switch (policy::after_refusal(status_, response_body_, second_try)) {
         case policy::AfterRefusal::kShareStatus:
-            return deliver_to_all("application/problem+json",
-                                  problem_json({{}, status_, kRefusedWithOthers, {}, {}, {}}));
+            deliver_to_all("application/problem+json",
+                           problem_json({.status = status_, .detail = kRefusedWithOthers}));
+            return;
         case policy::AfterRefusal::kSendHalves:
-            return send_halves();
+            send_halves();
+            return;
         case policy::AfterRefusal::kUnknown:
-            return fail_all({Failure::kBatchRefused,
-                             "The server responded " + std::to_string(status_) +
-                                 " to a batch of several requests, and may have stored a part of it. This "
-                                 "request may have taken effect, and was not sent again." +
-                                 (layer_->settings_.atomic ? "" : kAtomicAdvice),
-                             {},
-                             true});
+            fail_all({.failure = Failure::kBatchRefused,
+                      .detail = "The server responded " + std::to_string(status_) +
+                                " to a batch of several requests, and may have stored a part of it. This "
+                                "request may have taken effect, and was not sent again." +
+                                (layer_->settings_.atomic ? "" : kAtomicAdvice),
+                      .may_have_executed = true});
+            return;
     }
 }
 
@@ -402,21 +426,32 @@ void BatchLayer::Batch::split_response() {
     // A server that says 204 has done the work and has no results. A failure would make clients send again.
     const bool positional =
         settings.format == BatchFormat::kJsonArray || settings.format == BatchFormat::kNdjson;
-    if (status_ == 204 && positional && !settings.envelope) return deliver_to_all({}, {});
+    if (status_ == 204 && positional && !settings.envelope) {
+        deliver_to_all({}, {});
+        return;
+    }
     inflate_response();
     const auto split = layer_->splitter_.split(items(), response_body_);
     if (settings.keeps_format()) {
         record_proof(split.ok());
         // The queue then sends each part alone.
-        if (!split && request_->route->settings->safe) return send_halves();
+        if (!split && request_->route->settings->safe) {
+            send_halves();
+            return;
+        }
     }
-    if (!split) return fail_all({Failure::kBatchResponse, split.error().message, {}, true});
+    if (!split) {
+        fail_all(
+            {.failure = Failure::kBatchResponse, .detail = split.error().message, .may_have_executed = true});
+        return;
+    }
     for (std::size_t i = 0; i < slots_.size(); ++i) {
         if (slots_[i].part == nullptr) continue;
         Part& part = *slots_[i].part;
         const policy::BatchSplitter::Part& result = split->parts[i];
         if (!result.error.empty()) {
-            part.fail({Failure::kBatchResponse, result.error, {}, true});
+            part.fail(
+                {.failure = Failure::kBatchResponse, .detail = result.error, .may_have_executed = true});
             continue;
         }
         const int status = result.status != 0 ? result.status : status_;

@@ -76,15 +76,19 @@ Ref<BatchLayer::Group> BatchLayer::group_for(std::string key) {
     return group;
 }
 
-void BatchLayer::changed(const Ref<Group>& group) {
-    if (!std::exchange(group->changed, true)) changed_.push_back(group);
+void BatchLayer::mark_changed(const Ref<Group>& group) {
+    if (!group->changed) {
+        group->changed = true;
+        changed_.push_back(group);
+    }
     worker_.loop().add_turn_end(*this);
 }
 
-void BatchLayer::Group::set_stalled(bool now) {
-    if (std::exchange(stalled, now) == now) return;
+void BatchLayer::Group::set_stalled(bool is_stalled) {
+    if (stalled == is_stalled) return;
+    stalled = is_stalled;
     for (const auto& [id, part] : waiting)
-        part->sink().on_progress(now ? Progress::kWaiting : Progress::kSending);
+        part->sink().on_progress(is_stalled ? Progress::kWaiting : Progress::kSending);
 }
 
 // Each call of a weighted route draws its cluster, so the largest cluster counts.
@@ -109,8 +113,8 @@ policy::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
             cluster.panic() || (!cluster.no_endpoint() && std::ranges::none_of(cluster.all(), is_healthy));
     }
     if (usable == 0) return {};
-    const auto is_stranded = [&](const Ref<Endpoint>* at) {
-        return *at && ((*at)->removed() || (!uses_unhealthy && !is_healthy(*at)));
+    const auto is_stranded = [&](const Ref<Endpoint>* endpoint) {
+        return *endpoint && ((*endpoint)->removed() || (!uses_unhealthy && !is_healthy(*endpoint)));
     };
     return {usable, static_cast<std::size_t>(std::ranges::count_if(calls, is_stranded))};
 }
@@ -120,19 +124,21 @@ void BatchLayer::on_turn_end() {
         part->leave_list();
         part->fail_now();
     }
-    for (const Ref<Group>& group : std::exchange(changed_, {}))
+    const std::vector<Ref<Group>> groups = std::exchange(changed_, {});
+    for (const Ref<Group>& group : groups)
         send_from(group);
 }
 
 void BatchLayer::on_timeout(Instant) {
     for (const auto& [key, group] : groups_)
-        changed(group);
+        mark_changed(group);
 }
 
 void BatchLayer::send_from(const Ref<Group>& group) {
     if (proofs_.any_unsplittable(worker_.loop().now())) {
         // A call that fails at once may cancel other parts.
-        for (const auto copy = group->waiting; const auto& [id, part] : copy) {
+        const auto waiting = group->waiting;
+        for (const auto& [id, part] : waiting) {
             if (group->waiting.contains(id) && proof_of(part->target) == BatchOutcome::kUnsplittable)
                 part->skip_queue(BatchOutcome::kUnsplittable);
         }
@@ -148,8 +154,9 @@ void BatchLayer::send_from(const Ref<Group>& group) {
         for (const policy::MemberId id : ids)
             parts.push_back(group->waiting.extract(id).mapped());
         const BatchOutcome alone = groups_.size() > 1 ? BatchOutcome::kDiffers : BatchOutcome::kLone;
-        (new Batch(Ref<BatchLayer>(this), group, parts, ids.size() > 1 ? BatchOutcome::kShared : alone))
-            ->begin();
+        const BatchOutcome outcome = ids.size() > 1 ? BatchOutcome::kShared : alone;
+        auto* const batch = new Batch(Ref<BatchLayer>(this), group, parts, outcome);
+        batch->begin();
     }
     if (const std::optional<Instant> due = queue.next_deadline(); due || queue.waiting() != 0) {
         worker_.loop().timers().schedule(*this,
@@ -165,7 +172,7 @@ BatchLayer::Part::Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink
     : ResponseSource(layer.worker_.loop(), sink),
       request(from),
       layer_(&layer),
-      body_in_(*this, from, sink, layer.settings_.max_bytes.value),
+      request_body_(*this, from, sink, layer.settings_.max_bytes.value),
       id_(policy::MemberId{layer.next_id_++}) {}
 
 policy::BatchQueue::Member BatchLayer::Part::member() const {
@@ -173,8 +180,10 @@ policy::BatchQueue::Member BatchLayer::Part::member() const {
 }
 
 void BatchLayer::Part::on_body_refused(bool too_large) {
-    if (layer_->settings_.keeps_format() || !coding().empty())
-        return send_alone(too_large ? BatchOutcome::kTooLarge : BatchOutcome::kFull);
+    if (layer_->settings_.keeps_format() || !content_encoding().empty()) {
+        send_alone(too_large ? BatchOutcome::kTooLarge : BatchOutcome::kFull);
+        return;
+    }
     fail({too_large ? Failure::kBatchMemberTooLarge : Failure::kBatchFull});
 }
 
@@ -182,55 +191,83 @@ void BatchLayer::Part::on_whole_body() {
     const config::BatchSettings& settings = layer_->settings_;
     const filters::Context& context = request->context;
     const std::string_view body = request->body.text();
-    const auto plain = policy::inflated(coding(), body, settings.max_bytes.value);
-    if (!plain && !coding().empty()) return send_alone(BatchOutcome::kEncoding);
+    const auto plain = policy::inflated(content_encoding(), body, settings.max_bytes.value);
+    if (!plain && !content_encoding().empty()) {
+        send_alone(BatchOutcome::kEncoding);
+        return;
+    }
     std::string timestamp;
     if (settings.format == BatchFormat::kInflux)
         timestamp = policy::influx_timestamp(context.target, distinct_unix_nanos(layer_->worker_));
     auto decision = layer_->admission_.decide(plain ? std::string_view(*plain) : body, timestamp);
     using BatchFit = policy::BatchAdmission::BatchFit;
-    if (decision.fit == BatchFit::kRefused) return fail({Failure::kBatchMember, std::move(decision.reason)});
-    if (decision.fit == BatchFit::kBypass) return send_alone(decision.why_alone);
+    if (decision.fit == BatchFit::kRefused) {
+        fail({Failure::kBatchMember, std::move(decision.reason)});
+        return;
+    }
+    if (decision.fit == BatchFit::kBypass) {
+        send_alone(decision.why_alone);
+        return;
+    }
     item = std::move(decision.item);
-    if (member().bytes > settings.max_bytes || item.count > settings.max_items) return on_body_refused(true);
+    if (member().bytes > settings.max_bytes || item.count > settings.max_items) {
+        on_body_refused(/*too_large=*/true);
+        return;
+    }
 
     // A server that does not number its results may respond to a single text without an array.
     target = policy::key_hash(fmt::format("{} {} {} {}", decision.single_text && settings.renumber.empty(),
                                           context.choice, context.authority,
                                           policy::without_parameters(context.target, settings.ignore_query)));
     const BatchOutcome proof = layer_->proof_of(target);
-    if (proof == BatchOutcome::kUnsplittable) return send_alone(proof);
+    if (proof == BatchOutcome::kUnsplittable) {
+        send_alone(proof);
+        return;
+    }
     if (plain || (settings.keeps_format() && item.text != body)) {
-        if (!request->reserve_bytes(item.text.size())) return on_body_refused(false);
+        if (!request->reserve_bytes(item.text.size())) {
+            on_body_refused(/*too_large=*/false);
+            return;
+        }
         item.received = body;
     }
-    if (proof == BatchOutcome::kUnproven) return skip_queue(proof);
+    if (proof == BatchOutcome::kUnproven) {
+        skip_queue(proof);
+        return;
+    }
     queue(decision.rest);
 }
 
 void BatchLayer::Part::skip_queue(BatchOutcome why) {
     withdraw();
-    (new Batch(layer_, {}, std::array{this}, why))->begin();
+    auto* const batch = new Batch(layer_, /*group=*/{}, std::array{this}, why);
+    batch->begin();
 }
 
 void BatchLayer::Part::send_alone(BatchOutcome why) {
     layer_->count(why);
     item = {};
-    own_ = layer_->next_->handle(request, sink());
-    own_->start();
+    unbatched_call_ = layer_->next_->handle(request, sink());
+    unbatched_call_->start();
 }
 
 void BatchLayer::Part::queue(std::string_view rest) {
     // The size keeps a field's value from imitating the rest of a body.
     group_ = layer_->group_for(
         std::to_string(rest.size()).append(":").append(rest).append(request->context.batch_group));
-    if (!group_) return send_alone(BatchOutcome::kFull);
-    if (!group_->queue.arrive(member(), loop().now())) return on_body_refused(false);
-    layer_->changed(group_);
+    if (!group_) {
+        send_alone(BatchOutcome::kFull);
+        return;
+    }
+    if (!group_->queue.arrive(member(), loop().now())) {
+        on_body_refused(/*too_large=*/false);
+        return;
+    }
+    layer_->mark_changed(group_);
     begin_waiting();
     // The item replaces the body. A guarded request keeps its body, because it may have to go to another
     // leader.
-    if (request->branch != Request::Branch::kLeader) request->body.release_copy();
+    if (request->branch != Request::Branch::kLeader) request->body.release_retry_buffer();
 }
 
 void BatchLayer::Part::begin_waiting() {
@@ -244,7 +281,10 @@ void BatchLayer::Part::begin_waiting() {
 }
 
 void BatchLayer::Part::enter(Batch& batch, BatchOutcome outcome) {
-    if (!std::exchange(counted_, true)) layer_->count(outcome);
+    if (!counted_) {
+        counted_ = true;
+        layer_->count(outcome);
+    }
     loop().cancel(queue_deadline_);
     batch_ = &batch;
     request->context.flags.set(filters::Flag::kBatched);
@@ -253,35 +293,40 @@ void BatchLayer::Part::enter(Batch& batch, BatchOutcome outcome) {
 void BatchLayer::Part::withdraw() {
     leave_list();
     loop().cancel(queue_deadline_);
-    body_in_.stop();
+    request_body_.stop();
     if (group_ && group_->waiting.erase(id_) != 0) {
         group_->queue.cancel_request(id_);
         layer_->metrics_.waiting->add(-1);
-        layer_->changed(group_);
+        layer_->mark_changed(group_);
     }
-    if (Batch* const batch = std::exchange(batch_, nullptr)) batch->abandon(*this);
+    Batch* const batch = batch_;
+    batch_ = nullptr;
+    if (batch != nullptr) batch->abandon(*this);
 }
 
 void BatchLayer::Part::cancel() {
-    own_.reset();
+    unbatched_call_.reset();
     withdraw();
 }
 
 void BatchLayer::Part::read_disable() {
-    if (own_) own_->read_disable();
+    if (unbatched_call_) unbatched_call_->read_disable();
     if (batch_) batch_->read_disable();
 }
 
 void BatchLayer::Part::read_enable() {
-    if (own_) return own_->read_enable();
+    if (unbatched_call_) {
+        unbatched_call_->read_enable();
+        return;
+    }
     if (batch_) batch_->read_enable();
 }
 
 void BatchLayer::Part::expire() {
-    if (own_) {
-        own_->expire();
+    if (unbatched_call_) {
+        unbatched_call_->expire();
     } else if (batch_ && batch_->sent() && request->owns_key()) {
-        batch_->time_out(*this, {Failure::kRouteTimeout, {}, {}, true});
+        batch_->time_out(*this, {.failure = Failure::kRouteTimeout, .may_have_executed = true});
     } else {
         fail({Failure::kRouteTimeout});
     }
@@ -294,19 +339,22 @@ void BatchLayer::Part::fail(Failed failed) {
     take_sink().on_failed(failed);
 }
 
-void BatchLayer::Part::note_other_attempts() {
+void BatchLayer::Part::record_other_attempts() {
     request->other_attempt_sent = sent_ || batch_->other_attempt_sent();
 }
 
 void BatchLayer::Part::deliver(int status, const std::string& head, std::string_view body) {
     if (group_) group_->queue.responded(request->downstream.get(), loop().now());
-    note_other_attempts();
+    record_other_attempts();
     detach_from_call();
-    http::StoredHead kept;
-    if (!kept.parse(head, status))
-        return fail(
-            {Failure::kBatchResponse, "The head of this request's response is not valid HTTP.", {}, true});
-    deliver_stored(*this, kept, body, has_no_body(*request, status));
+    http::StoredHead stored;
+    if (!stored.parse(head, status)) {
+        fail({.failure = Failure::kBatchResponse,
+              .detail = "The head of this request's response is not valid HTTP.",
+              .may_have_executed = true});
+        return;
+    }
+    deliver_stored(*this, stored, body, has_no_body(*request, status));
 }
 
 void BatchLayer::Part::end_response(std::span<const http::Field> trailers) {

@@ -54,7 +54,7 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     void on_timeout(Instant now) override;
     // Returns null if there are too many groups.
     Ref<Group> group_for(std::string key);
-    void changed(const Ref<Group>& group);
+    void mark_changed(const Ref<Group>& group);
     void send_from(const Ref<Group>& group);
     void count(policy::BatchOutcome outcome) const {
         metrics_.outcomes[static_cast<std::size_t>(outcome)]->add();

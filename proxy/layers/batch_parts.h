@@ -14,7 +14,7 @@ namespace outrider::proxy {
 struct BatchLayer::Group final : RefCounted {
     Group(std::string text, const policy::BatchLimits& limits) : key(std::move(text)), queue(limits) {}
     // Tells the waiting parts whether they wait for an endpoint, as the call before them does.
-    void set_stalled(bool now);
+    void set_stalled(bool is_stalled);
     // A part must be waiting.
     policy::BatchQueue::Endpoints endpoints() const;
 
@@ -32,7 +32,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
   public:
     Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink& sink);
 
-    void start() override { body_in_.start(); }
+    void start() override { request_body_.start(); }
     void read_disable() override;
     void read_enable() override;
     void expire() override;
@@ -43,7 +43,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     // Sends the item in a batch of one, outside the queue.
     void skip_queue(policy::BatchOutcome why);
     // Must precede the response's head.
-    void note_other_attempts();
+    void record_other_attempts();
     // These five end the part's time in its call. `head` has the format of http::serialize_head().
     void deliver(int status, const std::string& head, std::string_view body);
     void end_response(std::span<const http::Field> trailers);
@@ -63,7 +63,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void on_body_refused(bool too_large) override;
     void detach_from_call();
     void on_queue_deadline() { fail({Failure::kRouteTimeout}); }
-    std::string_view coding() const { return request->head().value_of("Content-Encoding"); }
+    std::string_view content_encoding() const { return request->head().value_of("Content-Encoding"); }
     void send_alone(policy::BatchOutcome why);
     void queue(std::string_view rest);
     void begin_waiting();
@@ -71,13 +71,13 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void withdraw();
 
     const Ref<BatchLayer> layer_;
-    WholeBody body_in_;
+    WholeBody request_body_;
     MemberTimer<&Part::on_queue_deadline> queue_deadline_{*this};
     const policy::MemberId id_;
     Ref<Group> group_;
     Batch* batch_ = nullptr;
     // A part that does not fit a batch goes on as an ordinary request.
-    ResponseHandle own_;
+    ResponseHandle unbatched_call_;
     // True if an earlier call that contained this part may have been executed.
     bool sent_ = false;
     bool counted_ = false;
@@ -128,9 +128,9 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     Part& only_part() const { return *slots_.front().part; }
     std::vector<const policy::BatchItem*> items() const;
     void write_head();
-    void compose();
+    void compose_body();
     void expire_unless_awaited();
-    void dequeue();
+    void unblock_queue();
     void copy_log_fields(Request& to) const;
     // The caller must then end the time in this call of each part that is left.
     void end_call();

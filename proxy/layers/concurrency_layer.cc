@@ -57,9 +57,13 @@ class ConcurrencyLayer::LimitedRequest final : public Relay {
     }
 
     void record_status(int status) {
-        outcome_ = status == 503 || status == 429  ? Outcome::kDropped
-                   : http::is_server_error(status) ? Outcome::kIgnored
-                                                   : Outcome::kSample;
+        if (status == 503 || status == 429) {
+            outcome_ = Outcome::kDropped;
+        } else if (http::is_server_error(status)) {
+            outcome_ = Outcome::kIgnored;
+        } else {
+            outcome_ = Outcome::kSample;
+        }
     }
     // Only a timeout shows overload. A local 503 for a missing endpoint says nothing about load.
     void release_permit_after(Failure failure) {

@@ -39,8 +39,8 @@ Failure failure_for(filters::Refusal why) {
 bool passes_key_on(const filters::Context& context) {
     const http::RequestHead& head = *context.request;
     const auto passes = [&head](std::string_view name) {
-        return std::any_of(head.all().begin(), head.all().end(), [&](const http::FieldRef& f) {
-            return !f.dropped && iequals(head.name(f), name) && !head.value(f).empty();
+        return std::any_of(head.all().begin(), head.all().end(), [&](const http::FieldRef& field) {
+            return !field.dropped && iequals(head.name(field), name) && !head.value(field).empty();
         });
     };
     const auto& keys = context.keys();
@@ -62,9 +62,14 @@ class FilterLayer::StoppedRequest final : public Relay {
         : Relay(request, sink), layer_(layer), stop_(std::move(stop)) {}
 
     void start() override {
-        if (const auto* failed = std::get_if<Failed>(&stop_)) return sink().on_failed(*failed);
-        if (const auto* local = std::get_if<filters::LocalResponse>(&stop_))
-            return sink().on_local_response(*local);
+        if (const auto* failed = std::get_if<Failed>(&stop_)) {
+            sink().on_failed(*failed);
+            return;
+        }
+        if (const auto* local = std::get_if<filters::LocalResponse>(&stop_)) {
+            sink().on_local_response(*local);
+            return;
+        }
         request_->policy_metrics().fault_delays->add();
         request_->waits_for = WaitsFor::kInjectedDelay;
         loop().schedule(delay_timer_, std::get<filters::Delay>(stop_).time);
@@ -101,7 +106,10 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         const std::string_view text = request_->body.text();
         // The parser frees its memory within this event, so the budget only needs room for it now.
         const std::size_t parser_bytes = request_->context.keys()->content() ? 0 : memory_to_read(text);
-        if (!request_->reserve_bytes(parser_bytes)) return on_body_refused(false);
+        if (!request_->reserve_bytes(parser_bytes)) {
+            on_body_refused(/*too_large=*/false);
+            return;
+        }
         request_->release_bytes(parser_bytes);
         request_->context.body = &text;
         start_inner(layer_);
@@ -111,16 +119,21 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         // The client has not asked for protection, so the request must not fail for lack of it.
         if (request_->context.keys()->content()) {
             request_->context.key_outcome = filters::KeyOutcome::kUnprotected;
-            return start_inner(layer_);
+            start_inner(layer_);
+            return;
         }
         if (too_large && !request_->context.keys()->require) {
             request_->context.key_outcome = filters::KeyOutcome::kKeyless;
             request_->context.why_keyless = "the body is larger than max_request";
-            return start_inner(layer_);
+            start_inner(layer_);
+            return;
         }
         request_->context.key_outcome =
             too_large ? filters::KeyOutcome::kTooLarge : filters::KeyOutcome::kStoreError;
-        if (!too_large) return sink().on_failed({Failure::kKeyBodiesHeld});
+        if (!too_large) {
+            sink().on_failed({Failure::kKeyBodiesHeld});
+            return;
+        }
         sink().on_failed({Failure::kKeyBodyTooLarge,
                           "The body is larger than " + outrider::to_string(size_max()) +
                               ", this route's limit for a body that may hold an idempotency key."});

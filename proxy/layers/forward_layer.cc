@@ -21,7 +21,7 @@ namespace outrider::proxy {
 namespace {
 
 // A safe request goes to at most this many further leaders, because it may be what makes them fail.
-constexpr unsigned kRepeatsMax = 2;
+constexpr unsigned kLeaderRetriesMax = 2;
 
 // A waiting request checks this often whether its partition has a usable leader.
 constexpr Duration kLeaderCheckInterval = std::chrono::milliseconds(10);
@@ -53,13 +53,13 @@ class ForwardLayer::Hooks final : public CallHooks {
 
     // True if the request must wait in the layer, and not in the cluster's queue.
     bool waits_in_layer() const {
-        if (state_.hands_over() || (!probes_ && state_.refusals.recent(now()))) return true;
+        if (state_.hands_over() || (!is_probe_ && state_.refusals.recent(now()))) return true;
         return !leader() && !cluster_.no_endpoint();
     }
     // Returns true if this request may ask a leader that has just refused one.
     bool take_probe() {
-        probes_ = state_.refusals.recent(now()) && state_.refusals.take_probe(now());
-        return probes_ && !waits_in_layer();
+        is_probe_ = state_.refusals.recent(now()) && state_.refusals.take_probe(now());
+        return is_probe_ && !waits_in_layer();
     }
     bool knows_leader() const { return !state_.leader().empty(); }
     // Call this whenever the request waits.
@@ -72,7 +72,9 @@ class ForwardLayer::Hooks final : public CallHooks {
     }
     Duration hold_left() const { return state_.hold() - clock_.spent(now()); }
     void on_accepted() {
-        if (std::exchange(probes_, false)) state_.refusals.clear();
+        if (!is_probe_) return;
+        is_probe_ = false;
+        state_.refusals.clear();
     }
 
     std::optional<Failure> check_start(bool) const override {
@@ -101,7 +103,7 @@ class ForwardLayer::Hooks final : public CallHooks {
             on_accepted();
             return {};
         }
-        probes_ = false;
+        is_probe_ = false;
         if (why == kMemberInterrupted) return Failure::kMisdirected;
         if (why != kMemberRefused) {
             if (leads(from)) state_.refusals.record(now(), why == kMemberHandsOver);
@@ -136,7 +138,7 @@ class ForwardLayer::Hooks final : public CallHooks {
     const bool secured_;
     const bool asks_go_ahead_;
     mutable leadership::HoldClock clock_;
-    bool probes_ = false;
+    bool is_probe_ = false;
 };
 
 class ForwardLayer::ForwardedRequest final : public Relay {
@@ -167,12 +169,14 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     void stop_waiting() override {
         loop().cancel(leader_check_timer_);
         loop().cancel(go_ahead_deadline_);
-        if (std::exchange(waiting_, false)) cluster_.release_pending();
+        if (!waiting_) return;
+        waiting_ = false;
+        cluster_.release_pending();
     }
     void call_or_wait();
-    void time_go_ahead();
+    void arm_go_ahead_deadline();
     void check_go_ahead();
-    bool goes_on_after(Failure failure);
+    bool decide_retry(Failure failure);
     void fail(Failure failure, std::string_view detail = {});
 
     ForwardLayer& layer_;
@@ -180,7 +184,7 @@ class ForwardLayer::ForwardedRequest final : public Relay {
     const Ref<Hooks> hooks_;
     MemberTimer<&ForwardedRequest::call_or_wait> leader_check_timer_{*this};   // only between calls
     MemberTimer<&ForwardedRequest::check_go_ahead> go_ahead_deadline_{*this};  // only during a call
-    unsigned repeats_ = 0;
+    unsigned retries_ = 0;
     bool response_began_ = false;
     bool waiting_ = false;  // counts against max_pending
 };
@@ -195,14 +199,19 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
     if (!hooks_->waits_in_layer() || (left > Duration(0) && hooks_->take_probe())) {
         stop_waiting();
         request_->body.await_go_ahead();
-        time_go_ahead();
-        return start_inner(*layer_.next_);
+        arm_go_ahead_deadline();
+        start_inner(*layer_.next_);
+        return;
     }
-    if (left <= Duration(0)) return fail(Failure::kNoLeader);
+    if (left <= Duration(0)) {
+        fail(Failure::kNoLeader);
+        return;
+    }
     if (!waiting_) {
         if (!cluster_.reserve_pending()) {
             cluster_.metrics().overflow_pending->add();
-            return fail(Failure::kTooManyPending);
+            fail(Failure::kTooManyPending);
+            return;
         }
         waiting_ = true;
         request_->waits_for = WaitsFor::kLeader;
@@ -214,7 +223,7 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
 }
 
 // A body that awaits the go-ahead is neither complete nor blocked, so no timeout of its connection runs.
-void ForwardLayer::ForwardedRequest::time_go_ahead() {
+void ForwardLayer::ForwardedRequest::arm_go_ahead_deadline() {
     if (request_->body.complete()) return;
     const Duration limit = request_->read_timeout(request_->cluster());
     if (limit != Duration(0)) loop().schedule(go_ahead_deadline_, limit);
@@ -222,32 +231,45 @@ void ForwardLayer::ForwardedRequest::time_go_ahead() {
 
 void ForwardLayer::ForwardedRequest::check_go_ahead() {
     if (request_->body.complete()) return;
-    if (request_->sent && request_->body.read_disabled()) return expire();
-    time_go_ahead();
+    if (request_->sent && request_->body.read_disabled()) {
+        expire();
+        return;
+    }
+    arm_go_ahead_deadline();
 }
 
 void ForwardLayer::ForwardedRequest::on_informational(http::ResponseHead& head) {
-    if (head.status != RequestBody::kGoAheadStatus || request_->head().framing == http::Framing::kNone)
-        return sink().on_informational(head);
+    if (head.status != RequestBody::kGoAheadStatus || request_->head().framing == http::Framing::kNone) {
+        sink().on_informational(head);
+        return;
+    }
     stop_waiting();
     hooks_->on_accepted();
     request_->body.on_go_ahead();
 }
 
-bool ForwardLayer::ForwardedRequest::goes_on_after(Failure failure) {
-    if (response_began_ || request_->body.lost()) return false;
+bool ForwardLayer::ForwardedRequest::decide_retry(Failure failure) {
+    if (response_began_ || !request_->body.replayable()) return false;
     if (failure == Failure::kNotLeading) return true;
     hooks_->count_wait();
     if (found_no_connection(failure)) return hooks_->hold_left() > Duration(0);
     // Without a successor, kLeaderLost comes only after `hold`.
     const bool lost = failure == Failure::kMisdirected || failure == Failure::kUpstreamReset ||
                       (failure == Failure::kLeaderLost && hooks_->knows_leader());
-    return lost && may_repeat_at_next_leader(*request_) && ++repeats_ <= kRepeatsMax;
+    if (!lost || !may_repeat_at_next_leader(*request_)) return false;
+    ++retries_;
+    return retries_ <= kLeaderRetriesMax;
 }
 
 void ForwardLayer::ForwardedRequest::on_failed(const Failed& failed) {
-    if (failed.failure == Failure::kWrongMember) return fail(Failure::kNoLeader, kRefusedByLeader);
-    if (!goes_on_after(failed.failure)) return fail(failed.failure, failed.detail);
+    if (failed.failure == Failure::kWrongMember) {
+        fail(Failure::kNoLeader, kRefusedByLeader);
+        return;
+    }
+    if (!decide_retry(failed.failure)) {
+        fail(failed.failure, failed.detail);
+        return;
+    }
     if (debug_log_enabled())
         log_debug("request {}: the leader has changed or is unreachable; looking for the next one",
                   request_->context.request_id);
@@ -260,10 +282,13 @@ void ForwardLayer::ForwardedRequest::on_failed(const Failed& failed) {
 void ForwardLayer::ForwardedRequest::fail(Failure failure, std::string_view detail) {
     stop_waiting();
     const bool sent = request_->sent;
-    const bool kept = failure == Failure::kRouteTimeout || failure == Failure::kHeadTooLarge ||
-                      (is_tls_failure(failure) && !sent);
-    const Failure for_client = kept ? failure : sent ? Failure::kLeaderLost : Failure::kNoLeader;
-    sink().on_failed({for_client, std::string(for_client == failure ? detail : ""), {}, sent});
+    const bool unchanged = failure == Failure::kRouteTimeout || failure == Failure::kHeadTooLarge ||
+                           (is_tls_failure(failure) && !sent);
+    Failure for_client = failure;
+    if (!unchanged) for_client = sent ? Failure::kLeaderLost : Failure::kNoLeader;
+    sink().on_failed({.failure = for_client,
+                      .detail = std::string(for_client == failure ? detail : ""),
+                      .may_have_executed = sent});
 }
 
 }  // namespace outrider::proxy

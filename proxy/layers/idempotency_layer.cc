@@ -38,8 +38,8 @@ constexpr Duration kUnusedStreamGrace = std::chrono::seconds(1);
 
 // A field that a filter has removed counts too: the fingerprint covers what the client sent.
 std::optional<std::string_view> sent_content_type(const http::RequestHead& head) {
-    for (const http::FieldRef& f : head.all()) {
-        if (f.id == http::FieldId::kContentType) return head.value(f);
+    for (const http::FieldRef& field : head.all()) {
+        if (field.id == http::FieldId::kContentType) return head.value(field);
     }
     return std::nullopt;
 }
@@ -168,9 +168,9 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink)
         : Relay(request, sink),
           layer_(layer),
-          body_in_(*this, request, sink, whole_body_max(request->context)) {}
+          request_body_(*this, request, sink, whole_body_max(request->context)) {}
 
-    void start() override { body_in_.collect(); }
+    void start() override { request_body_.collect(); }
     void read_disable() override {
         // A slow client must not hold the key of a response that is buffered anyway.
         if (has_sink() && !ended_ && (too_large_ || status_ == 0)) Relay::read_disable();
@@ -201,7 +201,7 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     void on_mismatch();
     void on_conflict(const idempotency::Conflict& conflict);
     void on_unknown(const idempotency::OutcomeUnknown& unknown);
-    void without_store(Failure failure, std::optional<Duration> retry_after);
+    void on_store_error(Failure failure, std::optional<Duration> retry_after);
     void refuse(KeyOutcome outcome, Failure failure, std::string detail = {},
                 std::optional<Duration> retry_after = {});
     void fail_sink(const Failed& failed) { take_sink().on_failed(failed); }
@@ -229,7 +229,7 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     bool blocked() const override { return too_large_ && sink().blocked(); }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
     bool exceeds_max_response() const { return head_.size() + body_bytes_ > settings().max_response.value; }
-    void stream();
+    void begin_streaming();
     void stream_body(std::span<const std::string_view> slices);
     void send_last_byte();
 
@@ -256,7 +256,7 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     void end_without_client();
 
     IdempotencyLayer& layer_;
-    WholeBody body_in_;
+    WholeBody request_body_;
     Stage stage_ = Stage::kBody;
     idempotency::Owner owner_;
     bool claim_abandoned_ = false;
@@ -281,8 +281,8 @@ class IdempotencyLayer::IdempotentRequest final : public Relay,
     // True once the head is passed on. The body follows as it comes, except for the last byte of a known
     // length.
     bool streaming_ = false;
-    bool client_has_head_ = false;  // before the report
-    std::optional<char> last_;      // the withheld byte
+    bool client_has_head_ = false;       // before the report
+    std::optional<char> withheld_byte_;  // the withheld byte
     // The trailers of a streamed response live in the request's arena.
     std::vector<http::Field> trailers_;
     bool ended_ = false;            // completely, or with failed_
@@ -305,17 +305,21 @@ void IdempotencyLayer::IdempotentRequest::claim() {
     const idempotency::Digest fingerprint =
         fingerprint_of(request_->context, spelling_, identity.range_key, request_->body.text());
     idempotency::KeyedRequest keyed{
-        key.digest,
-        fingerprint,
-        idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
-        key.shared,
-        {request_->route->settings->name, std::string(key.text), std::string(request_->context.request_id)}};
+        .key = key.digest,
+        .fingerprint = fingerprint,
+        .operation = idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
+        .shared_key = key.shared,
+        .label = {request_->route->settings->name, std::string(key.text),
+                  std::string(request_->context.request_id)}};
     if (debug_log_enabled()) {
         log_debug("request {}: idempotency key: waits for the store, and for a duplicate in flight",
                   request_->context.request_id);
     }
     const RouteIdempotency& route = *request_->route->idempotency;
-    if (!key.from_content) return store().arrive(*this, keyed, route.policy, now());
+    if (!key.from_content) {
+        store().arrive(*this, keyed, route.policy, now());
+        return;
+    }
     keyed.person = key.person;
     keyed.label.key = key.person.hex();
     idempotency::IdempotencyPolicy policy = route.content_policy;
@@ -327,14 +331,20 @@ void IdempotencyLayer::IdempotentRequest::claim() {
 // The stored response may be another guest's. This request replaces it, and so can have copies of its own. It
 // tries that only once, because many guests would otherwise be served one after the other.
 void IdempotencyLayer::IdempotentRequest::execute_copy() {
-    if (request_->context.key->cookie_changed) return forward_unprotected();
+    if (request_->context.key->cookie_changed) {
+        forward_unprotected();
+        return;
+    }
     request_->context.key->cookie_changed = true;
     claim();
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body_refused(bool too_large) {
     // The rest of an upload waits in its connection until the key is claimed.
-    if (too_large) return claim();
+    if (too_large) {
+        claim();
+        return;
+    }
     refuse(KeyOutcome::kStoreError, Failure::kKeyBodiesHeld);
 }
 
@@ -344,9 +354,13 @@ void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::Cla
         log_debug("request {}: idempotency key: {}", request_->context.request_id, claim_text(result));
     if (!has_sink()) {
         const auto* const unused = std::get_if<idempotency::Forward>(&result);
-        if (unused == nullptr) return end_without_client();
+        if (unused == nullptr) {
+            end_without_client();
+            return;
+        }
         owner_ = unused->owner;
-        return report(idempotency::Released{});
+        report(idempotency::Released{});
+        return;
     }
     std::visit(Overloaded{
                    [&](const idempotency::Forward& allowed) { forward(allowed); },
@@ -358,11 +372,11 @@ void IdempotencyLayer::IdempotentRequest::on_claim_result(const idempotency::Cla
                    },
                    [&](const idempotency::OutcomeUnknown& unknown) { on_unknown(unknown); },
                    [&](const idempotency::StoreFull& full) {
-                       without_store(Failure::kKeyStoreFull,
-                                     std::min(full.room_at - now(), kFullRetryAfterMax));
+                       on_store_error(Failure::kKeyStoreFull,
+                                      std::min(full.room_at - now(), kFullRetryAfterMax));
                    },
                    [&](const idempotency::StoreFailed&) {
-                       without_store(Failure::kKeyStoreFailed, kConflictRetryAfter);
+                       on_store_error(Failure::kKeyStoreFailed, kConflictRetryAfter);
                    },
                    [&](const idempotency::Wait&) {
                        require(false, "the store must queue duplicates and never return Wait");
@@ -388,25 +402,34 @@ void IdempotencyLayer::IdempotentRequest::decode_and_replay(const idempotency::R
     const RouteEntry& route = *request_->route;
     const auto plain =
         route.idempotency->codec.decode(request_->context.key->digest, stored.status, stored.response);
-    if (plain) return replay_response({.status = stored.status, .response = *plain});
+    if (plain) {
+        replay_response({.status = stored.status, .response = *plain});
+        return;
+    }
     route.idempotency->store_metrics[layer_.worker_.index()].errors->add();
     route.idempotency->unreadable.record(
         route.settings->name,
         fmt::format("{} (request {})", plain.error().message, request_->context.request_id), loop().wall());
-    if (request_->context.key->from_content) return forward_unprotected();
+    if (request_->context.key->from_content) {
+        forward_unprotected();
+        return;
+    }
     refuse(KeyOutcome::kConflict, Failure::kKeyDone,
            "The first request with this key completed, but its stored response cannot be read. Look the "
            "operation up; do not use a new key.");
 }
 
 void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Replay& replay) {
-    http::StoredHead kept;
-    if (!kept.parse(replay.response->headers, replay.status)) {
+    http::StoredHead stored;
+    if (!stored.parse(replay.response->headers, replay.status)) {
         on_conflict({idempotency::ConflictReason::kDoneNotReplayable, replay.status});
         return;
     }
-    if (changes_cookie(kept.head())) {
-        if (!filters::take_recipient(request_->context, kept.head(), waited)) return execute_copy();
+    if (changes_cookie(stored.head())) {
+        if (!filters::take_recipient(request_->context, stored.head(), waited)) {
+            execute_copy();
+            return;
+        }
         // This guest now has the new cookie, so a later request with the old cookie is no copy.
         if (!client_left()) overtake_own_person();
     }
@@ -416,15 +439,18 @@ void IdempotencyLayer::IdempotentRequest::replay_response(const idempotency::Rep
     // SDKs retry these statuses, but each retry would get the same replay.
     const bool futile = replay.status >= 500 || replay.status == 409;
     if (futile) request_->context.response_fields.add("X-Should-Retry", "false");
-    for (http::FieldRef& f : kept.head().all()) {
-        const std::string_view name = kept.head().name(f);
-        f.dropped |= iequals(name, "Idempotent-Replayed") || (futile && iequals(name, "X-Should-Retry"));
+    for (http::FieldRef& field : stored.head().all()) {
+        const std::string_view name = stored.head().name(field);
+        field.dropped |= iequals(name, "Idempotent-Replayed") || (futile && iequals(name, "X-Should-Retry"));
     }
-    deliver_stored(*this, kept, replay.response->body, has_no_body(*request_, replay.status));
+    deliver_stored(*this, stored, replay.response->body, has_no_body(*request_, replay.status));
 }
 
 void IdempotencyLayer::IdempotentRequest::on_mismatch() {
-    if (spelling_.empty()) return refuse(KeyOutcome::kMismatch, Failure::kKeyReused);
+    if (spelling_.empty()) {
+        refuse(KeyOutcome::kMismatch, Failure::kKeyReused);
+        return;
+    }
     // Before a reload gave the path this route, a wider route may have stored the path as it came.
     spelling_ = {};
     claim();
@@ -433,31 +459,42 @@ void IdempotencyLayer::IdempotentRequest::on_mismatch() {
 void IdempotencyLayer::IdempotentRequest::on_conflict(const idempotency::Conflict& conflict) {
     const bool done = conflict.why == idempotency::ConflictReason::kDoneNotReplayable;
     if (settings().webhook()) {
-        if (!done) return refuse(KeyOutcome::kConflict, Failure::kKeyDeliveryOpen, {}, kConflictRetryAfter);
+        if (!done) {
+            refuse(KeyOutcome::kConflict, Failure::kKeyDeliveryOpen, {}, kConflictRetryAfter);
+            return;
+        }
         // A sender repeats its delivery until it gets a 2xx. A key that an operator has resolved has no
         // status.
         const std::uint16_t status = conflict.status / 100 == 2 ? conflict.status : 200;
-        return replay_response({status, status_only(status)});
+        replay_response({status, status_only(status)});
+        return;
     }
-    if (done) return refuse(KeyOutcome::kConflict, Failure::kKeyDone, done_detail(conflict.status));
+    if (done) {
+        refuse(KeyOutcome::kConflict, Failure::kKeyDone, done_detail(conflict.status));
+        return;
+    }
     const bool timed_out = conflict.why == idempotency::ConflictReason::kWaitedTooLong;
     refuse(KeyOutcome::kConflict, timed_out ? Failure::kKeyWaitedTooLong : Failure::kKeyInFlight, {},
            kConflictRetryAfter);
 }
 
 void IdempotencyLayer::IdempotentRequest::on_unknown(const idempotency::OutcomeUnknown& unknown) {
-    if (settings().webhook())
-        return refuse(KeyOutcome::kUnknown, Failure::kKeyDeliveryOpen, {}, unknown.until - now());
+    if (settings().webhook()) {
+        refuse(KeyOutcome::kUnknown, Failure::kKeyDeliveryOpen, {}, unknown.until - now());
+        return;
+    }
     // The first copy's sidecar was lost, and the application may be at work until the key expires.
-    if (request_->context.key->from_content)
-        return refuse(KeyOutcome::kUnknown, Failure::kKeyInFlight, {}, unknown.until - now());
+    if (request_->context.key->from_content) {
+        refuse(KeyOutcome::kUnknown, Failure::kKeyInFlight, {}, unknown.until - now());
+        return;
+    }
     const bool aborted = unknown.why == idempotency::UnknownReason::kAborted;
     refuse(KeyOutcome::kUnknown, aborted ? Failure::kKeyUnknownAborted : Failure::kKeyUnknownLost);
 }
 
 // on_store_error decides whether a client's key is refused, or is forwarded without protection.
-void IdempotencyLayer::IdempotentRequest::without_store(Failure failure,
-                                                        std::optional<Duration> retry_after) {
+void IdempotencyLayer::IdempotentRequest::on_store_error(Failure failure,
+                                                         std::optional<Duration> retry_after) {
     if (request_->context.key->from_content) {
         // The failed claim has overtaken nothing.
         request_->route->idempotency->store->missed_writes.add(request_->context.key->person, now());
@@ -482,7 +519,10 @@ void IdempotencyLayer::IdempotentRequest::refuse(KeyOutcome outcome, Failure fai
     request_->context.key_outcome = outcome;
     if (request_->context.key->from_content && filters::is_stopped_repeat(outcome))
         detail = refused_copy_detail(failure);
-    fail_sink({failure, std::move(detail), retry_after, false});
+    fail_sink({.failure = failure,
+               .detail = std::move(detail),
+               .retry_after = retry_after,
+               .may_have_executed = false});
 }
 
 // ---- the owner's response ---------------------------------------------------------------------------------
@@ -498,8 +538,8 @@ void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
         report_response(report_of_refusal(*request_));
     }
 
-    for (http::FieldRef& f : head.all())
-        f.dropped |= f.id == http::FieldId::kTrailer;  // only gRPC trailers are recorded
+    for (http::FieldRef& field : head.all())
+        field.dropped |= field.id == http::FieldId::kTrailer;  // only gRPC trailers are recorded
     if (head.framing == http::Framing::kLength) {
         length_ = head.content_length;
         if (head.content_length <= settings().max_response.value) body_.reserve(head.content_length);
@@ -508,68 +548,81 @@ void IdempotencyLayer::IdempotentRequest::on_head(http::ResponseHead& head) {
     too_large_ = exceeds_max_response();
     // A response without a body is only its head, so the head waits for the record as a last byte would.
     if (code_ || has_no_body(*request_, head.status) || length_ == 0U) return;
-    if (too_large_) return stream();
+    if (too_large_) {
+        begin_streaming();
+        return;
+    }
     if (!length_ && has_sink()) loop().schedule(buffering_deadline_, kStreamAfter);
 }
 
 void IdempotencyLayer::IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceLifetime) {
-    std::size_t more = 0;
-    for (const std::string_view s : slices)
-        more += s.size();
-    body_bytes_ += more;
-    too_large_ = too_large_ || exceeds_max_response() || !request_->reserve_bytes(more);
+    std::size_t added_bytes = 0;
+    for (const std::string_view slice : slices)
+        added_bytes += slice.size();
+    body_bytes_ += added_bytes;
+    too_large_ = too_large_ || exceeds_max_response() || !request_->reserve_bytes(added_bytes);
     if (too_large_) {
-        stream();
-        request_->release_bytes(std::exchange(body_, {}).size());
+        begin_streaming();
+        request_->release_bytes(body_.size());
+        std::string().swap(body_);  // frees the memory
     } else {
-        for (const std::string_view s : slices)
-            body_.append(s);
+        for (const std::string_view slice : slices)
+            body_.append(slice);
     }
     if (streaming_) stream_body(slices);
 }
 
 // Passes on the head and the buffered bytes, unless that has happened.
-void IdempotencyLayer::IdempotentRequest::stream() {
-    const bool head_passed = std::exchange(streaming_, true);
-    if (!has_sink()) return limit_unused_stream();
+void IdempotencyLayer::IdempotentRequest::begin_streaming() {
+    const bool head_passed = streaming_;
+    streaming_ = true;
+    if (!has_sink()) {
+        limit_unused_stream();
+        return;
+    }
     if (head_passed) return;
-    http::StoredHead kept;
-    if (!kept.parse(head_, status_)) return fail_sink(unstorable_head());
-    kept.head().framing = length_ ? http::Framing::kLength : http::Framing::kUntilClose;
-    kept.head().content_length = length_.value_or(0);
+    http::StoredHead stored;
+    if (!stored.parse(head_, status_)) {
+        fail_sink(unstorable_head());
+        return;
+    }
+    stored.head().framing = length_ ? http::Framing::kLength : http::Framing::kUntilClose;
+    stored.head().content_length = length_.value_or(0);
     client_has_head_ = !client_left();
-    sink().on_head(kept.head());
+    sink().on_head(stored.head());
     const std::string_view piece = body_;
     stream_body({&piece, 1});
 }
 
 // The last byte would end a response of known length, so that byte waits for the record.
 void IdempotencyLayer::IdempotentRequest::stream_body(std::span<const std::string_view> slices) {
-    for (const std::string_view s : slices) {
-        if (s.empty()) continue;
+    for (const std::string_view slice : slices) {
+        if (slice.empty()) continue;
         if (!length_) {
-            sink().on_body({&s, 1}, SliceLifetime::kReturn);
+            sink().on_body({&slice, 1}, SliceLifetime::kReturn);
             continue;
         }
-        const char before = last_.value_or('\0');
-        const std::string_view pieces[] = {{&before, last_ ? 1U : 0U}, s.substr(0, s.size() - 1)};
-        last_ = s.back();
+        const char before = withheld_byte_.value_or('\0');
+        const std::string_view pieces[] = {{&before, withheld_byte_ ? 1U : 0U},
+                                           slice.substr(0, slice.size() - 1)};
+        withheld_byte_ = slice.back();
         sink().on_body(pieces, SliceLifetime::kReturn);
     }
 }
 
 void IdempotencyLayer::IdempotentRequest::send_last_byte() {
-    if (const std::optional<char> last = std::exchange(last_, std::nullopt)) {
-        const std::string_view piece(&*last, 1);
-        sink().on_body({&piece, 1}, SliceLifetime::kReturn);
-    }
+    if (!withheld_byte_) return;
+    const char last = *withheld_byte_;
+    withheld_byte_.reset();
+    const std::string_view piece(&last, 1);
+    sink().on_body({&piece, 1}, SliceLifetime::kReturn);
 }
 
 // The application has accepted an upload before its end. The client may wait for this response before it goes
 // on. The record waits for on_end(), because the upload may still break off.
 bool IdempotencyLayer::IdempotentRequest::on_early_end(std::span<const http::Field> trailers) {
     if (request_->body.complete()) return false;
-    stream();
+    begin_streaming();
     send_last_byte();
     return sink().on_early_end(trailers);
 }
@@ -581,8 +634,8 @@ void IdempotencyLayer::IdempotentRequest::on_end(std::span<const http::Field> tr
         too_large_ |= exceeds_max_response();
     }
     if (streaming_) {
-        for (const http::Field& f : trailers)
-            trailers_.push_back({request_->arena.copy(f.name), request_->arena.copy(f.value)});
+        for (const http::Field& field : trailers)
+            trailers_.push_back({request_->arena.copy(field.name), request_->arena.copy(field.value)});
     }
     if (!length_) body_.shrink_to_fit();  // stored for the key's window
     record_ = std::make_shared<const idempotency::StoredResponse>(
@@ -602,7 +655,10 @@ void IdempotencyLayer::IdempotentRequest::on_failed(const Failed& failed) {
     if (stage_ == Stage::kOwner)
         report(failed.may_have_executed ? idempotency::Report(idempotency::Aborted{})
                                         : idempotency::Released{});
-    if (streaming_) return fail_sink(failed);
+    if (streaming_) {
+        fail_sink(failed);
+        return;
+    }
     finish_if_ready();
 }
 
@@ -619,7 +675,8 @@ std::shared_ptr<const idempotency::StoredResponse> IdempotencyLayer::IdempotentR
 // Returns the report for a complete response whose head has not decided it.
 idempotency::Report IdempotencyLayer::IdempotentRequest::report_at_end() const {
     // The code of a gRPC call may have come in the trailers.
-    if (code_ && request_->not_executed(status_, false, code_)) return report_of_refusal(*request_);
+    if (code_ && request_->not_executed(status_, /*retry_after=*/false, code_))
+        return report_of_refusal(*request_);
     // A server's library sends these two codes while its handler may still be at work.
     if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled)
         return idempotency::Aborted{};
@@ -657,7 +714,8 @@ void IdempotencyLayer::IdempotentRequest::report(idempotency::Report result) {
     if (request_->context.key->from_content && std::holds_alternative<idempotency::Aborted>(result)) {
         result = idempotency::Released{};
         if (status_ >= 200 && status_ < 400 && !changes_cookie_)
-            result = idempotency::Completed{{static_cast<std::uint16_t>(status_), nullptr}};
+            result =
+                idempotency::Completed{{.status = static_cast<std::uint16_t>(status_), .response = nullptr}};
     }
     store().settle(*this, request_->context.key->digest, owner_, std::move(result));
 }
@@ -669,7 +727,10 @@ void IdempotencyLayer::IdempotentRequest::on_settled(idempotency::Settled settle
     const bool early = settled == idempotency::Settled::kEarlyMark;
     if (early || settled == idempotency::Settled::kUnmarked)
         count_wrong_mark(*request_, layer_.worker_, early);
-    if (!has_sink()) return end_without_client();
+    if (!has_sink()) {
+        end_without_client();
+        return;
+    }
     finish_if_ready();
 }
 
@@ -682,9 +743,12 @@ void IdempotencyLayer::IdempotentRequest::finish_if_ready() {
         send_last_byte();
         take_sink().on_end(trailers_);
     } else {
-        http::StoredHead kept;
-        if (!kept.parse(record_->headers, status_)) return fail_sink(unstorable_head());
-        deliver_stored(*this, kept, record_->body, has_no_body(*request_, status_));
+        http::StoredHead stored;
+        if (!stored.parse(record_->headers, status_)) {
+            fail_sink(unstorable_head());
+            return;
+        }
+        deliver_stored(*this, stored, record_->body, has_no_body(*request_, status_));
     }
 }
 
@@ -703,16 +767,20 @@ bool IdempotencyLayer::IdempotentRequest::outlasts_timeout() const {
 
 void IdempotencyLayer::IdempotentRequest::expire() {
     if (request_->late || ended_ || outlasts_timeout()) return;
-    if (inner_) return inner_->expire();
+    if (inner_) {
+        inner_->expire();
+        return;
+    }
     abandon_claim();
-    fail_sink({Failure::kRouteTimeout, {}, {}, false});
+    fail_sink({.failure = Failure::kRouteTimeout, .may_have_executed = false});
 }
 
 void IdempotencyLayer::IdempotentRequest::on_overdue(const Failed& failed) {
     // The head has decided the report, so the rest of the response is of no use.
     if (stage_ != Stage::kOwner) {
         inner_.reset();
-        return on_failed(failed);
+        on_failed(failed);
+        return;
     }
     // The key stays in flight, so the store has nothing to record before the client gets its error.
     request_->late = true;
@@ -721,19 +789,30 @@ void IdempotencyLayer::IdempotentRequest::on_overdue(const Failed& failed) {
 }
 
 void IdempotencyLayer::IdempotentRequest::cancel() {
-    if (stage_ == Stage::kBody || stage_ == Stage::kDone) return Relay::cancel();
+    if (stage_ == Stage::kBody || stage_ == Stage::kDone) {
+        Relay::cancel();
+        return;
+    }
     // The operation continues without its client.
     request_->outlives_client = true;
     layer_.worker_.detached_requests().push_back(owner_link());
-    if (stage_ != Stage::kOwner) return abandon_claim();
-    if (request_->body.complete()) return continue_without_client();
+    if (stage_ != Stage::kOwner) {
+        abandon_claim();
+        return;
+    }
+    if (request_->body.complete()) {
+        continue_without_client();
+        return;
+    }
     // The upload has broken off. An application may act on the part that it got.
     Relay::cancel();
     report(request_->sent ? idempotency::Report(idempotency::Aborted{}) : idempotency::Released{});
 }
 
 void IdempotencyLayer::IdempotentRequest::abandon_claim() {
-    if (stage_ == Stage::kClaiming && !std::exchange(claim_abandoned_, true)) store().cancel_request(*this);
+    if (stage_ != Stage::kClaiming || claim_abandoned_) return;
+    claim_abandoned_ = true;
+    store().cancel_request(*this);
 }
 
 // Sets the timer for the request's timeout, or for attempt_end if the request is late.
@@ -763,13 +842,16 @@ void IdempotencyLayer::IdempotentRequest::limit_unused_stream() {
 void IdempotencyLayer::IdempotentRequest::close_unused_stream() {
     inner_.reset();
     // The close may roll a transaction back, so with a fence the application's mark decides.
-    if (!request_->claim.empty()) return report(idempotency::Aborted{});
+    if (!request_->claim.empty()) {
+        report(idempotency::Aborted{});
+        return;
+    }
     report_response(report_at_end());
 }
 
 void IdempotencyLayer::IdempotentRequest::stop_waiting() {
     cancel_response_timers();
-    body_in_.stop();
+    request_body_.stop();
 }
 
 void IdempotencyLayer::IdempotentRequest::cancel_response_timers() {
@@ -779,7 +861,7 @@ void IdempotencyLayer::IdempotentRequest::cancel_response_timers() {
 }
 
 void IdempotencyLayer::IdempotentRequest::on_buffering_deadline() {
-    if (!ended_ && has_sink()) stream();
+    if (!ended_ && has_sink()) begin_streaming();
 }
 
 void IdempotencyLayer::IdempotentRequest::on_request_deadline() {

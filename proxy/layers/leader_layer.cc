@@ -5,6 +5,7 @@
 #include <optional>
 #include <string>
 
+#include "base/contains.h"
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
 #include "base/log.h"
@@ -128,7 +129,7 @@ bool has_key(const Request& request) {
                http::query_value(request.head().query(), part.name).has_value();
     };
     return keys && std::all_of(keys->key.begin(), keys->key.end(), may_be_present) &&
-           std::count(keys->methods.begin(), keys->methods.end(), request.head().method_text()) != 0;
+           contains(keys->methods, request.head().method_text());
 }
 
 // Returns how much of a body the leader may read, and then still refuse the request.
@@ -190,7 +191,7 @@ class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
     }
     LeaderState& state() const { return *request_->route->leader_states[request_->partition]; }
     // Only a request with a key is worth another try after its client has gone.
-    bool wanted() const { return !request_->client || request_->context.key != nullptr; }
+    bool is_worth_retrying() const { return !request_->client || request_->context.key != nullptr; }
 
     LeaderLayer& layer_;
     MemberTimer<&GuardedRequest::check_follower_read> follower_check_timer_{*this};
@@ -209,8 +210,10 @@ void LeaderLayer::GuardedRequest::start() {
     filters::Context& context = request_->context;
     const RouteEntry& route = *request_->route;
     if (route.partition_by != nullptr) {
-        if (filters::key_is_ambiguous(*route.partition_by, context))
-            return sink().on_failed({Failure::kNoRangesKey, std::string(filters::kKeyIsAmbiguous)});
+        if (filters::key_is_ambiguous(*route.partition_by, context)) {
+            sink().on_failed({Failure::kNoRangesKey, std::string(filters::kKeyIsAmbiguous)});
+            return;
+        }
         const std::string_view key = filters::select_key(*route.partition_by, context);
         request_->partition = static_cast<std::uint32_t>(policy::key_hash(key) % route.leader_states.size());
         if (route.partition_by->kind == config::Selector::Kind::kHeader)
@@ -218,13 +221,18 @@ void LeaderLayer::GuardedRequest::start() {
     }
     if (const LeaseGuard guard(state()); guard) {
         log_decision("this sidecar leads");
-        return serve_locally(Request::Branch::kLeader, guard);
+        serve_locally(Request::Branch::kLeader, guard);
+        return;
     }
-    if (context.from_member) return refuse_member();
+    if (context.from_member) {
+        refuse_member();
+        return;
+    }
     min_position_ = follower_read_position(*request_, state().reads);
     if (min_position_) {
         log_decision("this sidecar follows, and tries the read on its own application");
-        return serve_locally(Request::Branch::kFollower, {});
+        serve_locally(Request::Branch::kFollower, {});
+        return;
     }
     log_decision("this sidecar follows, and forwards the request to the leader");
     enter_forward_branch();
@@ -243,9 +251,12 @@ void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const Le
 // A hand-over does not wait for a body that a layer still collects, for a key or a batch. No batch is joined
 // before the body is complete. An upload that claims its key must settle it before it changes its branch.
 void LeaderLayer::GuardedRequest::on_leader_change(const LeaderChange& change) {
-    if (!unfiltered_ || response_began_ || request_->sent || request_->body.complete() ||
-        request_->claims_key)
-        return leave_list();
+    const bool collects_body = unfiltered_ && !response_began_ && !request_->sent &&
+                               !request_->body.complete() && !request_->claims_key;
+    if (!collects_body) {
+        leave_list();
+        return;
+    }
     if (request_->hooks->check_change(change, {})) on_failed({Failure::kNotLeading});
 }
 
@@ -254,7 +265,10 @@ void LeaderLayer::GuardedRequest::check_follower_read() {
     WorkerCluster& cluster = *request_->worker_cluster();
     const Ref<Endpoint>& endpoint = request_->endpoint;
     const bool hangs = endpoint ? endpoint->address.health->unhealthy() : cluster.no_endpoint();
-    if (hangs && wanted()) return cancel_local_branch("the application hangs, so the leader serves the read");
+    if (hangs && is_worth_retrying()) {
+        cancel_local_branch("the application hangs, so the leader serves the read");
+        return;
+    }
     loop().schedule(follower_check_timer_, kFollowerCheckInterval);
 }
 
@@ -276,8 +290,10 @@ void LeaderLayer::GuardedRequest::on_head(http::ResponseHead& head) {
         http::FieldRef* const field = head.find(http::kAppliedField);
         const std::string_view text = field != nullptr ? head.value(*field) : std::string_view();
         const std::optional<leadership::Position> applied = leadership::parse_position(text);
-        if (min_position_ && (!applied || *applied < *min_position_))
-            return cancel_local_branch("the application lags, so the leader serves the read");
+        if (min_position_ && (!applied || *applied < *min_position_)) {
+            cancel_local_branch("the application lags, so the leader serves the read");
+            return;
+        }
         if (field != nullptr) field->dropped = true;
         if (applied) request_->context.response_fields.add(http::kSessionField, request_->arena.copy(text));
     }
@@ -297,23 +313,37 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
     leave_list();
     stop_waiting();
     const bool lead_lost = failed.failure == Failure::kNotLeading;
-    if (unfiltered_ && !response_began_ && wanted()) {
-        if (min_position_ && is_unreachable(failed.failure))
-            return cancel_local_branch("the application is unreachable, so the leader serves the read");
+    if (unfiltered_ && !response_began_ && is_worth_retrying()) {
+        if (min_position_ && is_unreachable(failed.failure)) {
+            cancel_local_branch("the application is unreachable, so the leader serves the read");
+            return;
+        }
         if (lead_lost && !failed.may_have_executed) {
-            if (request_->context.from_member) return refuse_member();
-            if (!request_->body.lost())
-                return cancel_local_branch("the lead ended before the request was sent; forwarding it");
+            if (request_->context.from_member) {
+                refuse_member();
+                return;
+            }
+            if (request_->body.replayable()) {
+                cancel_local_branch("the lead ended before the request was sent; forwarding it");
+                return;
+            }
         }
         if ((lead_lost || failed.failure == Failure::kLeaderLost) && may_repeat_at_next_leader(*request_)) {
-            if (request_->context.from_member) return refuse_member(kMemberInterrupted);
-            if (!request_->body.lost())
-                return cancel_local_branch("the lead ended during a safe request; forwarding it");
+            if (request_->context.from_member) {
+                refuse_member(kMemberInterrupted);
+                return;
+            }
+            if (request_->body.replayable()) {
+                cancel_local_branch("the lead ended during a safe request; forwarding it");
+                return;
+            }
         }
     }
     // The last call sent nothing, but an earlier batch with this request did.
-    if (lead_lost && failed.may_have_executed && !request_->is_read_only())
-        return sink().on_failed({.failure = Failure::kLeaderLost, .may_have_executed = true});
+    if (lead_lost && failed.may_have_executed && !request_->is_read_only()) {
+        sink().on_failed({.failure = Failure::kLeaderLost, .may_have_executed = true});
+        return;
+    }
     sink().on_failed(failed);
 }
 
@@ -334,7 +364,7 @@ void LeaderLayer::GuardedRequest::enter_forward_branch() {
     request_->forwards_key = has_key(*request_);
     request_->runs_to_completion = request_->forwards_key;
     request_->context.to_member = true;
-    request_->body.keep_up_to(collected_body_max(*request_));
+    request_->body.set_retry_buffer_limit(collected_body_max(*request_));
     request_->set_route(*request_->route->to_leader);
 }
 

@@ -33,16 +33,19 @@ class OvertakingRequest final : public Relay {
         : Relay(request, sink), next_(next), people_(std::move(people)) {}
 
     void start() override {
-        for (PersonInStore& one : people_) {
-            const auto on_reply = replies_.wrap([this, &one](bool recorded) {
-                one.recorded = recorded;
+        for (PersonInStore& entry : people_) {
+            const auto on_reply = replies_.wrap([this, &entry](bool recorded) {
+                entry.recorded = recorded;
                 --outstanding_;
                 if (outstanding_ == 0) send();
             });
-            if (request_->configuration->routes[one.route->index].store->overtake(one.person, on_reply))
+            if (request_->configuration->routes[entry.route->index].store->overtake(entry.person, on_reply))
                 ++outstanding_;
         }
-        if (outstanding_ == 0) return send();
+        if (outstanding_ == 0) {
+            send();
+            return;
+        }
         request_->waits_for = WaitsFor::kStore;
         const Duration time_left = request_->time_left(loop().now()).value_or(Duration::max());
         loop().schedule(reply_deadline_, std::clamp(time_left / 10, Duration(0), OvertakeLayer::kWaitMax));
@@ -56,8 +59,9 @@ class OvertakingRequest final : public Relay {
 
     void send() {
         stop_waiting();
-        for (const PersonInStore& one : people_) {
-            if (!one.recorded) one.route->idempotency->store->missed_writes.add(one.person, loop().now());
+        for (const PersonInStore& entry : people_) {
+            if (!entry.recorded)
+                entry.route->idempotency->store->missed_writes.add(entry.person, loop().now());
         }
         start_inner(next_);
     }

@@ -57,9 +57,12 @@ class Relay : public ResponseSource, protected ResponseSink {
 };
 
 inline void Relay::expire() {
-    if (inner_) return inner_->expire();
+    if (inner_) {
+        inner_->expire();
+        return;
+    }
     stop_waiting();
-    on_failed({Failure::kRouteTimeout, {}, {}, request_->sent});
+    on_failed({.failure = Failure::kRouteTimeout, .may_have_executed = request_->sent});
 }
 
 inline void Relay::cancel() {
@@ -74,7 +77,7 @@ inline void Relay::start_inner(Layer& layer) {
 
 inline void Relay::release_inner() {
     inner_.reset();
-    request_->body.undrop();
+    request_->body.stop_discarding();
 }
 
 }  // namespace outrider::proxy

@@ -2,12 +2,12 @@
 
 namespace outrider::proxy {
 
-void deliver_stored(ResponseSource& source, http::StoredHead& kept, std::string_view body, bool bodiless) {
-    http::ResponseHead& head = kept.head();
-    for (http::FieldRef& f : head.all())
-        f.dropped |= f.id == http::FieldId::kContentLength && !bodiless;
+void deliver_stored(ResponseSource& source, http::StoredHead& stored, std::string_view body, bool bodiless) {
+    http::ResponseHead& head = stored.head();
+    for (http::FieldRef& field : head.all())
+        field.dropped |= field.id == http::FieldId::kContentLength && !bodiless;
     head.framing = bodiless ? http::Framing::kNone : http::Framing::kLength;
-    if (!kept.trailers().empty()) {
+    if (!stored.trailers().empty()) {
         head.framing = http::Framing::kChunked;
     } else if (body.empty() && head.find("grpc-status") != nullptr) {
         head.framing = http::Framing::kNone;  // Trailers-Only
@@ -15,7 +15,7 @@ void deliver_stored(ResponseSource& source, http::StoredHead& kept, std::string_
     head.content_length = body.size();
     source.sink().on_head(head);
     source.sink().on_body({&body, 1}, SliceLifetime::kReturn);
-    source.take_sink().on_end(kept.trailers());
+    source.take_sink().on_end(stored.trailers());
 }
 
 }  // namespace outrider::proxy

@@ -17,10 +17,12 @@ inline bool has_no_body(const Request& request, int status) {
 
 // Fails a request whose response head has no stored form, for example because it has too many fields.
 inline Failed unstorable_head() {
-    return {Failure::kUpstreamProtocol, "The head of the response cannot be stored or shared.", {}, true};
+    return {.failure = Failure::kUpstreamProtocol,
+            .detail = "The head of the response cannot be stored or shared.",
+            .may_have_executed = true};
 }
 
 // Delivers a whole response to the sink of `source`.
-void deliver_stored(ResponseSource& source, http::StoredHead& head, std::string_view body, bool bodiless);
+void deliver_stored(ResponseSource& source, http::StoredHead& stored, std::string_view body, bool bodiless);
 
 }  // namespace outrider::proxy

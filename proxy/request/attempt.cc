@@ -50,9 +50,9 @@ OutcomeMetric metric_for(const ClusterMetrics& metrics, AttemptOutcome outcome) 
 }
 
 bool has_cookie_pair(const http::RequestHead& request, std::string_view pair) {
-    for (const http::FieldRef& f : request.all()) {
-        if (f.id != http::FieldId::kCookie || f.dropped) continue;
-        for (std::string_view rest = request.value(f); !rest.empty();)
+    for (const http::FieldRef& field : request.all()) {
+        if (field.id != http::FieldId::kCookie || field.dropped) continue;
+        for (std::string_view rest = request.value(field); !rest.empty();)
             if (trim_ows(take_until(rest, ';')) == pair) return true;
     }
     return false;
@@ -60,9 +60,9 @@ bool has_cookie_pair(const http::RequestHead& request, std::string_view pair) {
 
 // A cookie that is only renewed reveals nothing to those who have sent that cookie.
 bool sets_new_cookie(const http::RequestHead& request, const http::ResponseHead& response) {
-    return std::ranges::any_of(response.all(), [&](const http::FieldRef& f) {
-        std::string_view value = response.value(f);
-        return iequals(response.name(f), "Set-Cookie") &&
+    return std::ranges::any_of(response.all(), [&](const http::FieldRef& field) {
+        std::string_view value = response.value(field);
+        return iequals(response.name(field), "Set-Cookie") &&
                !has_cookie_pair(request, trim_ows(take_until(value, ';')));
     });
 }
@@ -76,7 +76,11 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     uv::Loop& loop = call_.worker().loop();
     began_ = loop.now();
     latency_.reset();
-    head_sent_ = go_ahead_due_ = all_written_ = blocked_ = good_head_ = false;
+    head_sent_ = false;
+    go_ahead_due_ = false;
+    all_written_ = false;
+    blocked_ = false;
+    healthy_status_ = false;
     occupies_endpoint_ = options.protocol == config::Protocol::kHttp1 && options.read_timeout != Duration(0);
     status_.reset();
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
@@ -114,7 +118,7 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     // A late response must not clear the timeouts of an endpoint that is always too slow.
     failed |= late();
     LateAttempt::leave_list();
-    if (good_head_ && !failed) cluster_->record_success(*endpoint_);
+    if (healthy_status_ && !failed) cluster_->record_success(*endpoint_);
     const bool bad_status = status_ && outcome_of({.status = *status_}) == RequestOutcome::kFailure;
     cluster_->end(*endpoint_, failed ? std::nullopt : latency_, loop.now(), failed || bad_status);
 }
@@ -140,7 +144,7 @@ void Attempt::trace(AttemptOutcome outcome, bool failed) const {
 }
 
 // The upstream's spans become children of the attempt's span, which tells retries from the first attempt.
-void Attempt::sending() {
+void Attempt::begin_sending() {
     head_sent_ = true;
     if (filters::TraceIds* const ids = call_.request().context.trace) ids->set_parent(span_);
 }
@@ -169,7 +173,7 @@ void Attempt::request_sent() {
 
 void Attempt::succeeded() {
     if (status_ < 500 && endpoint_->address.health) endpoint_->address.health->record_response();
-    end(AttemptOutcome::kSuccess, false);
+    end(AttemptOutcome::kSuccess, /*failed=*/false);
 }
 
 void Attempt::fail_invalid_response(const char* reason) {
@@ -181,8 +185,11 @@ void Attempt::cancel(AttemptOutcome outcome, bool failed) {
     // A canceled request may keep its connection, but no byte may leave after attempt_end.
     if (late() && outcome == AttemptOutcome::kCanceled) outcome = AttemptOutcome::kTimeout;
     end(outcome, failed);
-    if (outcome == AttemptOutcome::kCanceled) return stream.cancel();
-    stream.abandon();
+    if (outcome == AttemptOutcome::kCanceled) {
+        stream.cancel();
+    } else {
+        stream.abandon();
+    }
 }
 
 void Attempt::record_status(int status) {
@@ -194,9 +201,9 @@ void Attempt::record_status(int status) {
 
 void Attempt::record_result(int status) {
     status_ = status;
-    good_head_ = !http::is_server_error(status);
+    healthy_status_ = !http::is_server_error(status);
     // Otherwise a client with short deadlines could eject every endpoint.
-    if (!good_head_ && !late() && !call_.request().at_grpc_deadline(call_.worker().loop().now())) {
+    if (!healthy_status_ && !late() && !call_.request().at_grpc_deadline(call_.worker().loop().now())) {
         cluster_->record_failure(*endpoint_, "status " + std::to_string(status),
                                  call_.worker().loop().wall());
     }
@@ -212,8 +219,9 @@ void Attempt::on_response_head(http::ResponseHead& head) {
     if (!endpoint_->address.service.empty() && http::is_service_refusal(head)) {
         const std::string_view reason = http::service_refusal_reason(head);
         cluster_->record_misdirection(*endpoint_, reason);
-        cancel(AttemptOutcome::kMisdirected, true);
-        return call_.attempt_misdirected(reason);
+        cancel(AttemptOutcome::kMisdirected, /*failed=*/true);
+        call_.attempt_misdirected(reason);
+        return;
     }
     const Request& request = call_.request();
     if (request.cluster().channel.mode == config::ChannelMode::kPipelined &&
@@ -221,7 +229,10 @@ void Attempt::on_response_head(http::ResponseHead& head) {
         cluster_->record_new_cookie(request.pipeline_user());
     // Any other head shows that no refusal will come.
     if (go_ahead_timer_.scheduled()) call_.worker().loop().schedule(go_ahead_timer_, Duration(0));
-    if (head.status == RequestBody::kGoAheadStatus && std::exchange(go_ahead_due_, false)) return;
+    if (head.status == RequestBody::kGoAheadStatus && go_ahead_due_) {
+        go_ahead_due_ = false;
+        return;
+    }
     call_.attempt_head(head);
 }
 void Attempt::on_response_body(std::span<const std::string_view> slices) {
@@ -253,7 +264,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     if (failure.returned) {
         // A reload to pooled connections removes the counter.
         const bool counted = cluster_->metrics().pipeline.returned != nullptr;
-        end(counted ? AttemptOutcome::kReturned : AttemptOutcome::kCanceled, false);
+        end(counted ? AttemptOutcome::kReturned : AttemptOutcome::kCanceled, /*failed=*/false);
         call_.attempt_failed(failure);
         return;
     }
@@ -266,7 +277,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
         cluster_->record_connect_timeout(*endpoint_, error.text, wall);
     } else if (suggests_other_service(failure)) {
         cluster_->record_connect_timeout(*endpoint_, error.text, wall);
-    } else if (!local && at_fault(failure)) {
+    } else if (!local && is_endpoint_fault(failure)) {
         cluster_->record_failure(*endpoint_, error.text, wall);
     }
     // Even if this request cannot be resent, the probe's result makes later requests wait.
@@ -286,22 +297,22 @@ bool Attempt::on_stalled(const http::ClientFailure& failure) {
         cluster_->release_soon();
         return true;
     }
-    if (at_fault(failure))
+    if (is_endpoint_fault(failure))
         cluster_->record_failure(*endpoint_, classify_error(failure.error).text, loop.wall());
     call_.attempt_failed(failure);
     return true;
 }
 
 // True when the failure of an established connection says something about the endpoint's health.
-bool Attempt::at_fault(const http::ClientFailure& failure) const {
+bool Attempt::is_endpoint_fault(const http::ClientFailure& failure) const {
     if (late() || failure.error == http::ClientError::kHeadTooLarge) return false;
     // An upstream may close a keep-alive connection at any time.
     if (failure.reused && failure.error == http::ClientError::kReset) return false;
     const Request& request = call_.request();
     if (request.at_grpc_deadline(call_.worker().loop().now())) return false;
     // The client chose a protocol that the cluster need not speak.
-    const bool foreign = request.protocol(request.cluster()) != request.cluster().protocol;
-    return !foreign || (request.context.grpc && head_sent_) ||
+    const bool other_protocol = request.protocol(request.cluster()) != request.cluster().protocol;
+    return !other_protocol || (request.context.grpc && head_sent_) ||
            failure.error == http::ClientError::kReadTimeout;
 }
 
@@ -310,13 +321,13 @@ bool Attempt::at_fault(const http::ClientFailure& failure) const {
 bool Attempt::suggests_other_service(const http::ClientFailure& failure) const {
     const bool no_handshake =
         failure.is_tls_error() || (failure.unprocessed && failure.error == http::ClientError::kProtocol);
-    return no_handshake && !endpoint_->address.service.empty() && at_fault(failure) &&
+    return no_handshake && !endpoint_->address.service.empty() && is_endpoint_fault(failure) &&
            cluster_->has_other(*endpoint_);
 }
 
 void Attempt::on_per_try_timeout() {
     // The body was too large to keep, so no retry could follow this attempt.
-    if (head_sent_ && call_.request().body.lost()) return;
+    if (head_sent_ && !call_.request().body.replayable()) return;
     if (head_sent_ && !call_.request().body.complete()) {  // still waiting for the client
         call_.worker().loop().schedule(per_try_timer_, per_try_timeout_);
         return;

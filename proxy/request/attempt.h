@@ -37,7 +37,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     http::ClientStream& stream() { return *stream_; }
     const http::ClientStream& stream() const { return *stream_; }
 
-    void sending();  // before the head is written
+    void begin_sending();  // before the head is written
     // Makes the body wait for the endpoint's go-ahead (base/http/service_field.h), or for a timeout.
     void await_go_ahead();
     // Marks the whole request as sent. From now on, the attempt waits only for the endpoint.
@@ -78,7 +78,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     std::size_t response_capacity() override;
     bool occupies_endpoint() const override { return occupies_endpoint_; }
     void evict() override;
-    bool at_fault(const http::ClientFailure& failure) const;
+    bool is_endpoint_fault(const http::ClientFailure& failure) const;
     bool suggests_other_service(const http::ClientFailure& failure) const;
     void end(AttemptOutcome outcome, bool failed);
     void report_progress() const;
@@ -98,7 +98,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     bool go_ahead_due_ = false;  // the next 102 is ours
     bool all_written_ = false;
     bool blocked_ = false;  // the upstream applies backpressure
-    bool good_head_ = false;
+    bool healthy_status_ = false;
     // As in ClientConnection::leave(), an HTTP/1.1 endpoint counts as busy until read_timeout expires.
     bool occupies_endpoint_ = false;
     std::optional<int> status_;  // of the response

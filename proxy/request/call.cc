@@ -39,7 +39,7 @@ Call::Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sin
 
 void Call::cancel() {
     link_.leave_list();
-    cancel(false);
+    stop_work(/*failed=*/false);
     request_->body.set_reader(nullptr);
 }
 
@@ -55,8 +55,8 @@ void Call::start() {
     filters::Context& context = request_->context;
     if (request_->route->pick) {
         // A pinned client always draws the same cluster, where it is logged in.
-        Random of_client(context.pin_id);
-        Random& random = context.pin_id != 0 ? of_client : worker_.random();
+        Random client_random(context.pin_id);
+        Random& random = context.pin_id != 0 ? client_random : worker_.random();
         context.choice = static_cast<std::uint32_t>(request_->route->pick->draw(random));
     }
     cluster_ = request_->worker_cluster();
@@ -70,23 +70,26 @@ void Call::start() {
     if (request_->sent && hooks_ && hooks_->pinned_endpoint().has_value()) history_.attempts = 1;
     if (!admitted_by_sink()) return;
     if (hooks_) held_until_ = hooks_->hold_until();
-    keeps_body_ = (request_->no_implicit_retry || request_->is_batch) && request_->body.complete();
+    body_is_buffered_ = (request_->no_implicit_retry || request_->is_batch) && request_->body.complete();
     const bool may_resend =
         request_->retryable() || request_->no_implicit_retry || protocol_ == config::Protocol::kHttp2;
     // The LeaderLayer has set the bound for a forwarded body.
-    if (may_resend && !request_->route->forwards) request_->body.keep_up_to(kept_body_max());
+    if (may_resend && !request_->route->forwards) request_->body.set_retry_buffer_limit(retry_buffer_limit());
     // A pipelined request starts while the previous response ends. The connection with the login becomes idle
     // only after that, so a pinned request waits for the loop's next turn.
-    if (context.pin_id != 0 && !request_->head().http2) return back_off(Duration(0));
+    if (context.pin_id != 0 && !request_->head().http2) {
+        back_off(Duration(0));
+        return;
+    }
     begin_attempt();
 }
 
 // The whole body of a batch or of a request with a key is already buffered, under a bound of its own.
-std::size_t Call::kept_body_max() const {
-    static const std::size_t usual = config::RetrySettings{}.max_body.value;
-    if (keeps_body_) return std::numeric_limits<std::size_t>::max();
+std::size_t Call::retry_buffer_limit() const {
+    static const std::size_t default_limit = config::RetrySettings{}.max_body.value;
+    if (body_is_buffered_) return std::numeric_limits<std::size_t>::max();
     if (request_->deduplicated) return kDeduplicatedBodyMax;
-    return route().retry ? route().retry->max_body.value : usual;
+    return route().retry ? route().retry->max_body.value : default_limit;
 }
 
 // ---- attempts ---------------------------------------------------------------------------------------------
@@ -121,9 +124,11 @@ Admission Call::admit(Ref<Endpoint>& endpoint) {
 
 // A request that does not come from the cluster's queue must not overtake the waiters.
 void Call::begin_attempt(AttemptOptions options) {
-    if (!expect(!responded() && !attempt_.active(), "a call has one attempt at a time"))
-        return fail(Failure::kInternal);
-    if (const std::optional<Failure> why = forbidden()) {
+    if (!expect(!responded() && !attempt_.active(), "a call has one attempt at a time")) {
+        fail(Failure::kInternal);
+        return;
+    }
+    if (const std::optional<Failure> why = why_forbidden()) {
         fail(*why);
         return;
     }
@@ -144,12 +149,15 @@ void Call::begin_attempt(AttemptOptions options) {
         wait_for(admission);
         return;
     }
-    if (was_paused_ && too_late_after_pause()) return fail(Failure::kPausedTooLong);
+    if (was_paused_ && too_late_after_pause()) {
+        fail(Failure::kPausedTooLong);
+        return;
+    }
     try_endpoint(endpoint, options.fresh);
 }
 
 // Returns why the request must not be sent: its attempt_end has come, or its hooks forbid it.
-std::optional<Failure> Call::forbidden() const {
+std::optional<Failure> Call::why_forbidden() const {
     if (request_->attempt_end && worker_.loop().now() >= *request_->attempt_end)
         return Failure::kRouteTimeout;
     return hooks_ ? hooks_->check_start(request_->sent) : std::nullopt;
@@ -170,10 +178,13 @@ void Call::on_leader_change(const LeaderChange& change) {
     const bool stream =
         kind != policy::StreamKind::kNone &&
         policy::is_lasting(kind, worker_.loop().now() - (responded() ? head_at_ : attempt_.began()));
-    const std::optional<Failure> why =
-        hooks_->check_change(change, {request_->sent, waits ? endpoint() : nullptr, stream});
+    const std::optional<Failure> why = hooks_->check_change(
+        change, {.sent = request_->sent, .awaited = waits ? endpoint() : nullptr, .stream = stream});
     if (!why) return;
-    if (kind == policy::StreamKind::kSubscription && response_ != Response::kTunnel) return end_stream();
+    if (kind == policy::StreamKind::kSubscription && response_ != Response::kTunnel) {
+        end_stream();
+        return;
+    }
     fail(*why);
 }
 
@@ -181,7 +192,8 @@ void Call::try_endpoint(const Ref<Endpoint>& endpoint, bool fresh) {
     request_->endpoint = endpoint;
     ++request_->attempts;
     request_->waits_for = WaitsFor::kConnection;
-    if (history_.attempts++ == 0 && policies().retries)
+    ++history_.attempts;
+    if (history_.attempts == 1 && policies().retries)
         policies().retries->budget.on_request(worker_.loop().now());
     sink().on_progress(request_->sent ? Progress::kSent : Progress::kSending);
     debug("attempt {} goes to endpoint {} of cluster {}", history_.attempts, endpoint->address.id,
@@ -199,7 +211,7 @@ Duration Call::per_try_timeout() const {
 // PipelinePool checks the method.
 bool Call::can_pipeline() const {
     return request_->cluster().channel.mode == config::ChannelMode::kPipelined && history_.attempts == 1 &&
-           request_->body.complete() && !request_->body.lost() && request_->retryable() &&
+           request_->body.complete() && request_->body.replayable() && request_->retryable() &&
            request_->context.pin_id == 0 && !request_->no_implicit_retry;
 }
 
@@ -220,16 +232,20 @@ void Call::wait_for(Admission why) {
         return;
     }
     const bool paused = why == Admission::kNoEndpoint && held_by_pause();
-    if (paused && cluster_->pause() == ClusterPause::kRefusing) return fail(Failure::kPausedTooLong);
+    if (paused && cluster_->pause() == ClusterPause::kRefusing) {
+        fail(Failure::kPausedTooLong);
+        return;
+    }
     if (why == Admission::kNoEndpoint && !paused) {
         start_hold();
         if (!within_hold()) {
-            fail(no_connection_.value_or(Failure::kNoEndpoint));
+            fail(last_connect_failure_.value_or(Failure::kNoEndpoint));
             return;
         }
     }
     // Safe requests must be able to pass those that a pause holds.
-    if (!(paused ? cluster_->reserve_pending() : cluster_->wait(*this, why))) {
+    const bool has_room = paused ? cluster_->reserve_pending() : cluster_->wait(*this, why);
+    if (!has_room) {
         cluster_->metrics().overflow_pending->add();
         fail(Failure::kTooManyPending);
         return;
@@ -316,16 +332,16 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
     const Instant now = worker_.loop().now();
     if (!responded() && attempt_.head_sent()) {
         request_->upstream_time = now - attempt_.began();
-        if (failure.unprocessed || failure.is_connect_error()) not_delivered();
+        if (failure.unprocessed || failure.is_connect_error()) mark_not_delivered();
     }
     resend_or_fail(failure, classify_failure(failure));
 }
 
 // The wait grows with each move, because all servers may need longer than connect_timeout.
 bool Call::leaves_busy_server() {
-    const Duration patience = history_.busy_servers * request_->cluster().connect_timeout;
+    const Duration wait_min = history_.busy_servers * request_->cluster().connect_timeout;
     return history_.busy_servers < policy::kBusyServersMax &&
-           worker_.loop().now() - attempt_.began() >= patience && !pinned_endpoint() &&
+           worker_.loop().now() - attempt_.began() >= wait_min && !pinned_endpoint() &&
            cluster_->has_other(*attempt_.endpoint());
 }
 
@@ -343,34 +359,42 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const policy::Atte
     const policy::Step step = decide(result, error.text);
     if (attempt_.active()) {
         if (step.action == policy::Step::Action::kFail && continue_late(error.failure)) return;
-        attempt_.cancel(AttemptOutcome::kTimeout, true);
+        attempt_.cancel(AttemptOutcome::kTimeout, /*failed=*/true);
     }
     if (step.action == policy::Step::Action::kAwaitProbe) {
         wait_ = Wait::kProbe;
         request_->waits_for = WaitsFor::kRetry;
         probed_failure_ = failure;
-        return cluster_->await_probe(*attempt_.endpoint(), *this);
+        cluster_->await_probe(*attempt_.endpoint(), *this);
+        return;
     }
     if (step.action == policy::Step::Action::kResend) {
         if (failure.is_connect_error() || result.probe == policy::Probe::kRefusing) {
-            no_connection_ =
+            last_connect_failure_ =
                 result.probe == policy::Probe::kRefusing ? Failure::kConnectRefused : error.failure;
             start_hold();
         }
-        return resend(step);
+        resend(step);
+        return;
     }
-    if (request_->at_grpc_deadline(now)) return fail(Failure::kRouteTimeout);
+    if (request_->at_grpc_deadline(now)) {
+        fail(Failure::kRouteTimeout);
+        return;
+    }
     const bool has_detail = failure.unprocessed || failure.frozen || failure.is_tls_error() ||
                             failure.error == http::ClientError::kProtocol;
     fail(error.failure, has_detail ? failure.reason : "");
 }
 
 void Call::attempt_misdirected(std::string_view reason) {
-    not_delivered();
+    mark_not_delivered();
     const policy::Step step =
         decide({.end = policy::AttemptEnd::kMisdirected, .delivery = policy::Delivery::kUnprocessed}, reason);
-    if (step.action != policy::Step::Action::kResend) return fail(Failure::kOnlyOtherService);
-    no_connection_ = Failure::kOnlyOtherService;
+    if (step.action != policy::Step::Action::kResend) {
+        fail(Failure::kOnlyOtherService);
+        return;
+    }
+    last_connect_failure_ = Failure::kOnlyOtherService;
     start_hold();
     resend(step);
 }
@@ -380,8 +404,8 @@ bool Call::discard_response(const http::ResponseHead& head) {
     const policy::AttemptResult result = classify_response(*request_, head, worker_.loop().wall());
     const policy::Step step = decide(result);
     if (step.action == policy::Step::Action::kAccept) return false;
-    if (result.delivery == policy::Delivery::kUnprocessed) not_delivered();
-    attempt_.cancel(AttemptOutcome::kDiscarded, false);
+    if (result.delivery == policy::Delivery::kUnprocessed) mark_not_delivered();
+    attempt_.cancel(AttemptOutcome::kDiscarded, /*failed=*/false);
     if (step.action == policy::Step::Action::kResend) resend(step);
     if (step.action == policy::Step::Action::kFail) fail(Failure::kRetryRefused);
     return true;
@@ -395,7 +419,7 @@ policy::Step Call::decide(const policy::AttemptResult& result, std::string_view 
         .read_only = request_->is_read_only(),
         .no_implicit_retry = request_->no_implicit_retry,
         .deduplicated = request_->deduplicated,
-        .body_replayable = !request_->body.lost(),
+        .body_replayable = request_->body.replayable(),
         .pinned = request_->context.pin_id != 0,
         .response_begun = responded(),
         .hold_over = !held_by_pause() && (held_until_ ? !within_hold() : hold() == Duration(0)),
@@ -432,28 +456,31 @@ void Call::log_step(std::string_view event, const policy::Step& step) const {
 }
 
 void Call::resend(const policy::Step& step) {
-    if (!step.backoff) return begin_attempt({.fresh = step.fresh});
+    if (!step.backoff) {
+        begin_attempt({.fresh = step.fresh});
+        return;
+    }
     fresh_ = step.fresh;
     back_off(*step.backoff);
 }
 
 // The hooks have recognized a response which says that the endpoint executed nothing.
 void Call::attempt_refused(Failure why) {
-    attempt_.cancel(AttemptOutcome::kDiscarded, false);
-    not_delivered();
+    attempt_.cancel(AttemptOutcome::kDiscarded, /*failed=*/false);
+    mark_not_delivered();
     fail(why);
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------
 
-void Call::cancel(bool failed) {
+void Call::stop_work(bool failed) {
     stop_waiting();
     if (attempt_.in_flight() && !responded())
         request_->upstream_time = worker_.loop().now() - attempt_.began();
     if (upload_ == Upload::kOutlivesResponse && attempt_.active())
-        attempt_.cancel(AttemptOutcome::kSuccess, false);
+        attempt_.cancel(AttemptOutcome::kSuccess, /*failed=*/false);
     if (attempt_.active()) attempt_.cancel(AttemptOutcome::kCanceled, failed);
-    request_->body.drop();
+    request_->body.start_discarding();
 }
 
 // A missing response counts against the endpoint only if the endpoint had the whole request and most of the
@@ -466,7 +493,7 @@ void Call::expire() {
         !attempt_.stream().behind_another())
         cluster_->record_failure(*attempt_.endpoint(), "no response within the route's timeout", loop.wall());
     if (continue_late(Failure::kRouteTimeout)) return;
-    cancel(true);
+    stop_work(/*failed=*/true);
     fail(Failure::kRouteTimeout);
 }
 
@@ -484,7 +511,7 @@ bool Call::continue_late(Failure timeout) {
     request_->late = true;
     if (!responded()) request_->upstream_time = worker_.loop().now() - attempt_.began();
     attempt_.make_late();
-    sink().on_overdue({timeout, {}, {}, true});
+    sink().on_overdue({.failure = timeout, .may_have_executed = true});
     return true;
 }
 
@@ -497,13 +524,18 @@ void Call::unregister() {
 // The sink may keep the call for a while, so all of the call's work stops first.
 void Call::fail(Failure failure, std::string_view detail, std::optional<Duration> retry_after) {
     unregister();
-    cancel(false);
+    stop_work(/*failed=*/false);
     // Only the upload is cut. But a key must not store a success for a part of a body.
     if (upload_ == Upload::kOutlivesResponse &&
-        (!request_->response_is_recorded || request_->body.complete()))
-        return sink().on_end({});
+        (!request_->response_is_recorded || request_->body.complete())) {
+        sink().on_end({});
+        return;
+    }
     debug("fails: {}", problem_for(failure).detail);
-    sink().on_failed({failure, std::string(detail), retry_after, request_->sent});
+    sink().on_failed({.failure = failure,
+                      .detail = std::string(detail),
+                      .retry_after = retry_after,
+                      .may_have_executed = request_->sent});
 }
 
 }  // namespace outrider::proxy

@@ -49,7 +49,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     // Puts a call into WorkerContext::open_calls(), from its start until its response ends or fails.
     struct Link final : Linked {
-        explicit Link(Call& of) : call(of) {}
+        explicit Link(Call& owner) : call(owner) {}
         Call& call;
     };
 
@@ -136,14 +136,14 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool obeys_pause() const;
     bool held_by_pause() const { return cluster_->paused() && obeys_pause(); }
     bool too_late_after_pause() const;
-    std::optional<Failure> forbidden() const;
+    std::optional<Failure> why_forbidden() const;
     bool abort_if_revoked();
     http::ClientStream& output();
     void back_off(Duration time);
     void stop_waiting();
     bool continue_late(Failure timeout);
     void unregister();
-    void cancel(bool failed);
+    void stop_work(bool failed);
     Response kind_of(const http::ResponseHead& head) const;
     void accept(Response kind, int status);
     bool responded() const { return response_ != Response::kNone; }
@@ -156,10 +156,13 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     bool keep_body_for_refusal();
     void finish_request();
 
-    std::size_t kept_body_max() const;
+    std::size_t retry_buffer_limit() const;
     Duration per_try_timeout() const;
     bool can_pipeline() const;
-    void not_delivered() { request_->sent = --history_.delivered != 0; }
+    void mark_not_delivered() {
+        --history_.delivered;
+        request_->sent = history_.delivered != 0;
+    }
     void attempt_refused(Failure why);
     void resend_or_fail(const http::ClientFailure& failure, const policy::AttemptResult& result);
     bool discard_response(const http::ResponseHead& head);
@@ -198,14 +201,14 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     std::uint64_t hash_ = 0;              // picks the endpoint
     policy::CallHistory history_;
     config::Protocol protocol_{};
-    std::optional<Failure> no_connection_;  // the last connect failure
+    std::optional<Failure> last_connect_failure_;  // the last connect failure
     Wait wait_ = Wait::kNone;
     Response response_ = Response::kNone;
     Upload upload_ = Upload::kEndsWithResponse;
-    bool keeps_body_ = false;  // a key or batch buffered it
-    bool was_held_ = false;    // was in the cluster's queue
-    bool was_paused_ = false;  // by `outrider pause`
-    bool fresh_ = false;       // next attempt connects afresh
+    bool body_is_buffered_ = false;  // a key or batch buffered it
+    bool was_held_ = false;          // was in the cluster's queue
+    bool was_paused_ = false;        // by `outrider pause`
+    bool fresh_ = false;             // next attempt connects afresh
 };
 
 // The innermost layer. Its calls come from the worker's pool, so that a plain request allocates nothing.

@@ -34,7 +34,7 @@ bool Call::on_pause_stage(const policy::PauseStage& stage) {
     if (safe && !stage.recalls && kind != policy::StreamKind::kSubscription) return true;
     if (safe_stream || kind <= stage.streams_to_end) {
         end_stream();
-    } else if (safe && !responded() && !request_->body.lost() && !request_->head().upgrade) {
+    } else if (safe && !responded() && request_->body.replayable() && !request_->head().upgrade) {
         recall();
     }
     return attempt_.active();
@@ -43,9 +43,12 @@ bool Call::on_pause_stage(const policy::PauseStage& stage) {
 // A recalled request does not count against max_pending, or many long polls would keep all visitors out.
 void Call::recall() {
     debug("is recalled by a pause, and will be sent again");
-    attempt_.cancel(AttemptOutcome::kCanceled, false);
+    attempt_.cancel(AttemptOutcome::kCanceled, /*failed=*/false);
     --history_.attempts;  // costs no retry
-    if (!obeys_pause()) return begin_attempt();
+    if (!obeys_pause()) {
+        begin_attempt();
+        return;
+    }
     wait_ = Wait::kRecalled;
     request_->waits_for = WaitsFor::kPause;
     sink().on_progress(Progress::kWaiting);
@@ -69,12 +72,20 @@ void Call::resend_recalled() {
 void Call::on_pause_ended() {
     const bool held = wait_ == Wait::kQueue || wait_ == Wait::kPause || wait_ == Wait::kRecalled;
     if (!held || !obeys_pause()) return;
-    if (cluster_->pause() == ClusterPause::kRefusing) return fail(Failure::kPausedTooLong);
+    if (cluster_->pause() == ClusterPause::kRefusing) {
+        fail(Failure::kPausedTooLong);
+        return;
+    }
     was_paused_ = true;
     const Duration time = std::max(hold(), kHoldAfterPauseMin);
     held_until_ = worker_.loop().now() + time;
-    if (wait_ == Wait::kRecalled) return resend_recalled_soon();
-    if (std::exchange(wait_, Wait::kQueue) == Wait::kPause) cluster_->wait_reserved(*this);
+    if (wait_ == Wait::kRecalled) {
+        resend_recalled_soon();
+        return;
+    }
+    const bool outside_queue = wait_ == Wait::kPause;
+    wait_ = Wait::kQueue;
+    if (outside_queue) cluster_->wait_reserved(*this);
     worker_.loop().schedule(hold_deadline_, time);
 }
 

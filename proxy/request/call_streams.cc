@@ -45,18 +45,25 @@ std::string_view authority_for(const filters::Context& context, const EndpointAd
 
 void Call::attempt_ready() {
     // Connecting may have taken long.
-    if (const std::optional<Failure> why = forbidden()) return fail(*why);
-    if (end_if_caller_removed(false)) return;
-    if (!expect(!request_->body.lost(), "an attempt sends the body from its first byte"))
-        return fail(Failure::kInternal);
+    if (const std::optional<Failure> why = why_forbidden()) {
+        fail(*why);
+        return;
+    }
+    if (end_if_caller_removed(/*response_flows=*/false)) return;
+    if (!expect(request_->body.replayable(), "an attempt sends the body from its first byte")) {
+        fail(Failure::kInternal);
+        return;
+    }
     request_->waits_for = WaitsFor::kResponseHead;
-    attempt_.sending();
+    attempt_.begin_sending();
     request_->sent = true;
     ++history_.delivered;
-    write_head(keep_body_for_refusal());
+    const bool asks_go_ahead = keep_body_for_refusal();
+    write_head(asks_go_ahead);
+
     RequestBody& body = request_->body;
     if (const std::string_view text = body.text(); !text.empty()) {
-        attempt_.stream().write_body({&text, 1}, false);
+        attempt_.stream().write_body({&text, 1}, /*stable=*/false);
         body.on_text_sent();
         if (attempt_.stream().queued() == 0) attempt_drained();
     }
@@ -71,7 +78,7 @@ void Call::attempt_ready() {
 // Returns true if the body may be too large to keep, so that the attempt must ask for a go-ahead.
 bool Call::keep_body_for_refusal() {
     // The ForwardLayer has its own go-ahead.
-    if (keeps_body_ || request_->route->forwards) return false;
+    if (body_is_buffered_ || request_->route->forwards) return false;
     RequestBody& body = request_->body;
     const bool may_be_refused = !attempt_.endpoint()->address.service.empty() && !attempt_.stream().reused();
     // A body that an earlier attempt has left waiting needs a go-ahead on any connection.
@@ -89,7 +96,7 @@ bool Call::keep_body_for_refusal() {
 // keeps a whole body. Any other exchange may go on for hours without it.
 void Call::attempt_drained() {
     // The reserved bytes include a response that is buffered for its key.
-    if (keeps_body_ || (request_->response_is_recorded && responded())) return;
+    if (body_is_buffered_ || (request_->response_is_recorded && responded())) return;
     request_->release_bytes(request_->reserved_bytes());
 }
 
@@ -100,24 +107,27 @@ void Call::write_head(bool asks_go_ahead) {
     const std::string_view service = address.service;
     const std::string_view claim = request_->claim;
     const filters::Context& context = request_->context;
+
+    const auto write_fields = [&](http::HeadWriter& out) {
+        for (const http::Field& field : context.edits.added.all())
+            out.field(field.name, field.value);
+        if (hooks_) hooks_->write_fields(out);
+        if (!claim.empty()) out.field(http::kClaimField, claim);
+        // The receiver ignores this field unless it follows every Via.
+        if (!service.empty()) out.field(http::kServiceField, service);
+        if (asks_go_ahead) out.field(http::kGoAheadField, "?1");
+        if (context.grpc) out.field("te", "trailers");
+        if (!context.time_left) return;
+        const Duration left = *request_->upstream_time_left(worker_.loop().now());
+        if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
+        out.text("Outrider-Deadline-Ms: ");
+        out.number(policy::deadline_header_ms(left));
+        out.text("\r\n");
+    };
+    const std::size_t fields_bytes_max =
+        context.edits.added.bytes() + claim.size() + service.size() + kOwnFieldsMax;
     output().start_request(request_->head(), context.target, authority_for(context, address),
-                           context.edits.added.bytes() + claim.size() + service.size() + kOwnFieldsMax,
-                           [&](http::HeadWriter& out) {
-                               for (const http::Field& f : context.edits.added.all())
-                                   out.field(f.name, f.value);
-                               if (hooks_) hooks_->write_fields(out);
-                               if (!claim.empty()) out.field(http::kClaimField, claim);
-                               // The receiver ignores this field unless it follows every Via.
-                               if (!service.empty()) out.field(http::kServiceField, service);
-                               if (asks_go_ahead) out.field(http::kGoAheadField, "?1");
-                               if (context.grpc) out.field("te", "trailers");
-                               if (!context.time_left) return;
-                               const Duration left = *request_->upstream_time_left(worker_.loop().now());
-                               if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
-                               out.text("Outrider-Deadline-Ms: ");
-                               out.number(policy::deadline_header_ms(left));
-                               out.text("\r\n");
-                           });
+                           fields_bytes_max, write_fields);
 }
 
 // Output is batched, so the lease may end between the call's check and the system call.
@@ -133,12 +143,12 @@ void Call::finish_request() {
 }
 
 void Call::on_request_body(std::span<const std::string_view> slices) {
-    if (request_->body.dropped() || abort_if_revoked()) return;
+    if (request_->body.discarding() || abort_if_revoked()) return;
     if (response_ == Response::kTunnel) {
-        if (attempt_.active()) output().write_body(slices, true);
+        if (attempt_.active()) output().write_body(slices, /*stable=*/true);
     } else if (attempt_.in_flight()) {
-        output().write_body(slices, true);
-        request_->body.sent(slices);
+        output().write_body(slices, /*stable=*/true);
+        request_->body.on_slices_sent(slices);
     } else {
         request_->body.append(slices);
         request_->body.read_disable();
@@ -146,7 +156,7 @@ void Call::on_request_body(std::span<const std::string_view> slices) {
 }
 
 void Call::on_request_end() {
-    if (request_->body.dropped() || abort_if_revoked()) return;
+    if (request_->body.discarding() || abort_if_revoked()) return;
     if (response_ == Response::kTunnel) {
         if (attempt_.active()) attempt_.stream().finish({});
     } else if (attempt_.in_flight()) {
@@ -156,8 +166,8 @@ void Call::on_request_end() {
 
 std::size_t Call::request_limit() const {
     // A body that is kept for a retry is small, so it needs no larger reads.
-    return attempt_.in_flight() && !request_->body.kept() ? attempt_.stream().request_capacity()
-                                                          : uv::TcpStream::kRead;
+    return attempt_.in_flight() && !request_->body.has_retry_buffer() ? attempt_.stream().request_capacity()
+                                                                      : uv::TcpStream::kRead;
 }
 
 // ---- the response -----------------------------------------------------------------------------------------
@@ -173,20 +183,24 @@ void Call::attempt_head(http::ResponseHead& head) {
         return;
     }
     if (hooks_) {
-        if (const auto refusal = hooks_->on_head(head, *attempt_.endpoint()))
-            return attempt_refused(*refusal);
+        if (const auto refusal = hooks_->on_head(head, *attempt_.endpoint())) {
+            attempt_refused(*refusal);
+            return;
+        }
         // The head itself may show that the application must not lead.
         if (abort_if_revoked()) return;
     }
-    if (!expect(!responded() && history_.delivered != 0, "a call accepts one response, to a sent request"))
-        return fail(Failure::kInternal);
+    if (!expect(!responded() && history_.delivered != 0, "a call accepts one response, to a sent request")) {
+        fail(Failure::kInternal);
+        return;
+    }
     const int status = effective_status(*request_, head);
     attempt_.record_status(status);
     // No rule discards a response below 400, so the usual response needs no decision.
     if ((head.status >= 400 || status >= 400) && discard_response(head)) return;
     accept(kind_of(head), head.status);
     if (accepts_upload(head) && !request_->context.grpc) upload_ = Upload::kMayOutliveResponse;
-    if (response_ == Response::kEventStream && end_if_caller_removed(true)) return;
+    if (response_ == Response::kEventStream && end_if_caller_removed(/*response_flows=*/true)) return;
     if (awaits_grpc_status() && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call
     sink().on_head(head);
 }
@@ -206,12 +220,12 @@ void Call::accept(Response kind, int status) {
     head_at_ = worker_.loop().now();
     request_->upstream_time = head_at_ - attempt_.began();
     request_->context.status = status;
-    request_->body.release_copy();
+    request_->body.release_retry_buffer();
 }
 
 void Call::begin_tunnel(http::ResponseHead& head) {
     if (!request_->body.complete()) {  // its rest would be tunneled
-        attempt_.cancel(AttemptOutcome::kProtocolError, true);
+        attempt_.cancel(AttemptOutcome::kProtocolError, /*failed=*/true);
         fail(Failure::kUpstreamProtocol, "the upstream switched protocols before the request had ended");
         return;
     }
@@ -232,21 +246,28 @@ bool Call::attempt_early_end(std::span<const http::Field> trailers) {
 }
 
 void Call::attempt_end(std::span<const http::Field> trailers) {
-    if (!expect(responded(), "only the accepted response reaches its end")) return fail(Failure::kInternal);
+    if (!expect(responded(), "only the accepted response reaches its end")) {
+        fail(Failure::kInternal);
+        return;
+    }
     if (awaits_grpc_status()) {
         const std::optional<grpc::Code> code = grpc::code_of(trailers);
-        if (!code && response_ == Response::kGrpc) return attempt_.fail_invalid_response(kNoGrpcStatus);
+        if (!code && response_ == Response::kGrpc) {
+            attempt_.fail_invalid_response(kNoGrpcStatus);
+            return;
+        }
         if (!code) {  // not a gRPC server
             attempt_.succeeded();
-            return fail(Failure::kUpstreamProtocol, kNoGrpcStatus);
+            fail(Failure::kUpstreamProtocol, kNoGrpcStatus);
+            return;
         }
         attempt_.record_result(grpc::status_for(*code));
     }
     unregister();
-    request_->body.drop();
+    request_->body.start_discarding();
     if (response_ == Response::kTunnel) {
         // The upstream has closed its direction, which ends the whole tunnel.
-        attempt_.cancel(AttemptOutcome::kSuccess, false);
+        attempt_.cancel(AttemptOutcome::kSuccess, /*failed=*/false);
     } else {
         attempt_.succeeded();
     }
@@ -267,10 +288,12 @@ policy::StreamKind Call::stream_kind() const {
 // After a complete response, an EventSource discards a partial event and reconnects (HTML, "Server-sent
 // events"). After a broken response it may stay closed. Every other stream must look truncated.
 void Call::end_stream() {
-    if (response_ == Response::kTunnel || stream_kind() != policy::StreamKind::kSubscription)
-        return fail(Failure::kStreamEnded);
+    if (response_ == Response::kTunnel || stream_kind() != policy::StreamKind::kSubscription) {
+        fail(Failure::kStreamEnded);
+        return;
+    }
     unregister();
-    cancel(false);
+    stop_work(/*failed=*/false);
     sink().on_end({});
 }
 

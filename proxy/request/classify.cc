@@ -52,10 +52,11 @@ ErrorClass classify_error(http::ClientError error) {
 policy::AttemptResult classify_failure(const http::ClientFailure& failure) {
     // TLS 1.3 refuses our certificate after the request has left, but reads nothing of the request.
     const bool sent = failure.request_sent && !failure.is_connect_error();
+    policy::Delivery delivery = sent ? policy::Delivery::kMaybeExecuted : policy::Delivery::kNotSent;
+    if (failure.unprocessed) delivery = policy::Delivery::kUnprocessed;
+
     return {.end = classify_error(failure.error).end,
-            .delivery = failure.unprocessed ? policy::Delivery::kUnprocessed
-                        : sent              ? policy::Delivery::kMaybeExecuted
-                                            : policy::Delivery::kNotSent,
+            .delivery = delivery,
             .reused = failure.reused,
             .returned = failure.returned,
             .stream_refused = failure.unprocessed && sent,

@@ -20,6 +20,9 @@
 namespace outrider::proxy {
 namespace {
 
+// The buffer for a response head gets this many bytes beyond the size of its fields.
+constexpr std::size_t kResponseHeadMargin = 64;
+
 // The main thread learns of an outage from a request, so that request fails a moment before /ready does.
 constexpr Duration kReadinessLag = std::chrono::milliseconds(250);
 
@@ -30,7 +33,7 @@ bool is_preflighted_key(const filters::Context& context, std::string_view name) 
     constexpr std::string_view kWithoutPreflight[] = {"accept",       "accept-language", "content-language",
                                                       "content-type", "cookie",          "origin",
                                                       "range",        "referer",         "user-agent"};
-    return std::ranges::count(kWithoutPreflight, to_lower(name)) == 0;
+    return !contains(kWithoutPreflight, to_lower(name));
 }
 
 // Lets a page read outrider's refusal of a request with a key. The application has allowed the page's origin
@@ -38,9 +41,9 @@ bool is_preflighted_key(const filters::Context& context, std::string_view name) 
 void allow_origin(filters::Context& context) {
     std::string_view origin;
     bool preflighted = false;
-    for (const http::FieldRef& f : context.edits.received_fields()) {
-        if (iequals(context.request->name(f), "Origin")) origin = context.request->value(f);
-        preflighted |= is_preflighted_key(context, context.request->name(f));
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (iequals(context.request->name(field), "Origin")) origin = context.request->value(field);
+        preflighted |= is_preflighted_key(context, context.request->name(field));
     }
     if (origin.empty() || !preflighted) return;
     const auto add = [&context](std::string_view name, std::string_view value) {
@@ -118,17 +121,34 @@ void Exchange::on_request() {
     request_->is_poll = named.is_probe;
     request_->from_sidecar = named.match == http::NamedService::Match::kOwn;
     // Any other error would reach the caller's client, although the right service could serve the request.
-    if (named.match == http::NamedService::Match::kOther) return refuse_other_service();
-    if (const std::optional<Failed> refusal = check_transport()) return fail(*refusal);
-    if (named.is_probe) return send_local_response(204, {});
+    if (named.match == http::NamedService::Match::kOther) {
+        refuse_other_service();
+        return;
+    }
+    if (const std::optional<Failed> refusal = check_transport()) {
+        fail(*refusal);
+        return;
+    }
+    if (named.is_probe) {
+        send_local_response(204, {});
+        return;
+    }
     if (named.wants_go_ahead) request_->body.send_go_ahead();
     if (context().from_member) {
         if (named.has_go_ahead_field) request_->body.owe_go_ahead(request_->head());
-        if (const std::optional<int> status = serve_member_poll(*request_))
-            return send_local_response(*status, {});
+        if (const std::optional<int> status = serve_member_poll(*request_)) {
+            send_local_response(*status, {});
+            return;
+        }
     }
-    if (const std::optional<Failed> refusal = check_head()) return fail(*refusal);
-    if (const std::optional<Failed> refusal = check_path()) return fail(*refusal);
+    if (const std::optional<Failed> refusal = check_head()) {
+        fail(*refusal);
+        return;
+    }
+    if (const std::optional<Failed> refusal = check_path()) {
+        fail(*refusal);
+        return;
+    }
     route_request();
 }
 
@@ -150,9 +170,9 @@ std::optional<Failed> Exchange::check_transport() {
     if (mode == tls::Mode::kOff) return {};
     const tls::Session* const session = client_->transport().tls_session();
     if (session == nullptr) request_->listener->plaintext_requests[worker_.index()]->add();
-    if (mode == tls::Mode::kOptional ||
-        (session != nullptr && (mode == tls::Mode::kPublic || session->peer_verified())))
-        return {};
+    const bool meets_mode = session != nullptr && (mode == tls::Mode::kPublic || session->peer_verified());
+    if (mode == tls::Mode::kOptional || meets_mode) return {};
+
     client_->close_after();
     return Failed{Failure::kTlsRequired, session == nullptr
                                              ? "this port speaks TLS, and the client sent plain text"
@@ -184,15 +204,22 @@ std::optional<Failed> Exchange::check_path() {
 }
 
 void Exchange::route_request() {
-    if (request_->configuration->shared->suspended) return fail({Failure::kNoVersion});
+    if (request_->configuration->shared->suspended) {
+        fail({Failure::kNoVersion});
+        return;
+    }
     const RouteChoice choice = find_route(*request_->listener, request_->head());
     const RouteEntry* const route = choice.route;
     if (route == nullptr) {
-        if (choice.loses_guard) return fail({Failure::kOtherSpelling});
+        if (choice.loses_guard) {
+            fail({Failure::kOtherSpelling});
+            return;
+        }
         if (debug_log_enabled())
             log_debug("request {}: no route of listener {} matches", context().request_id,
                       context().listener->name);
-        return fail({Failure::kNoRoute});
+        fail({Failure::kNoRoute});
+        return;
     }
     if (debug_log_enabled())
         log_debug("request {}: route {} matches", context().request_id, route->settings->name);
@@ -201,7 +228,10 @@ void Exchange::route_request() {
     http::RequestHead& head = request_->head();
     // Servers that decline an upgrade may read its body as the next request.
     if (head.framing != http::Framing::kNone && !route->settings->upgrade_with_body) head.upgrade = false;
-    if (!allows_caller(*route, context().caller)) return fail({Failure::kCallerNotAllowed});
+    if (!allows_caller(*route, context().caller)) {
+        fail({Failure::kCallerNotAllowed});
+        return;
+    }
     if (choice.other_spelling) {
         const config::MatchSettings& match = route->settings->match;
         context().route_spelling =
@@ -226,7 +256,10 @@ void Exchange::on_filters_passed() {
 
 void Exchange::on_request_end(std::span<const http::Field> trailers) {
     leave_list();
-    if (delivery_.discards_upload) return client_->finish();
+    if (delivery_.discards_upload) {
+        client_->finish();
+        return;
+    }
     request_->last_received = worker_.loop().now();
     request_->body.end(trailers, request_->arena, context().route);
 }
@@ -240,7 +273,10 @@ void Exchange::on_informational(http::ResponseHead& head) {
 }
 
 void Exchange::on_head(http::ResponseHead& head) {
-    if (detached()) return discard_response();
+    if (detached()) {
+        discard_response();
+        return;
+    }
     http::drop_service_field(head);
     request_->head_wait = worker_.loop().now() - request_->last_received;
     if (context().grpc) begin_grpc_response(head);
@@ -253,16 +289,18 @@ void Exchange::on_head(http::ResponseHead& head) {
     context().status = head.status;
     worker_.chain().on_response(context());
     const filters::Additions& added = context().response_fields;
-    client_->start_response(head.status, head.reason(), head.framing, head.content_length,
-                            http::HeadWriter::bound(head) + added.bytes() + 64, [&](http::HeadWriter& out) {
-                                out.fields(head);
-                                for (const http::Field& f : added.all())
-                                    out.field(f.name, f.value);
-                                if (!tunnel) return;
-                                for (const http::FieldRef& f : head.all()) {
-                                    if (f.id == http::FieldId::kUpgrade) out.field("Upgrade", head.value(f));
-                                }
-                            });
+    const auto write_fields = [&](http::HeadWriter& out) {
+        out.fields(head);
+        for (const http::Field& field : added.all())
+            out.field(field.name, field.value);
+        if (!tunnel) return;
+        for (const http::FieldRef& field : head.all()) {
+            if (field.id == http::FieldId::kUpgrade) out.field("Upgrade", head.value(field));
+        }
+    };
+    const std::size_t fields_bytes_max = http::HeadWriter::bound(head) + added.bytes() + kResponseHeadMargin;
+    client_->start_response(head.status, head.reason(), head.framing, head.content_length, fields_bytes_max,
+                            write_fields);
     context().response = nullptr;  // the source owns the head
     // This must come last: it delivers the bytes that the client has already sent.
     if (tunnel) client_->start_tunnel();
@@ -288,7 +326,7 @@ bool Exchange::on_early_end(std::span<const http::Field> trailers) {
 void Exchange::discard_upload(std::span<const http::Field> trailers) {
     if (!delivery_.ended_early) on_early_end(trailers);
     delivery_.discards_upload = true;
-    request_->body.drop();
+    request_->body.start_discarding();
     request_->body.read_enable();
     // Many clients read only after their last byte, so a replay waits as long as the first upload could take.
     if (context().flags.has(filters::Flag::kReplayed)) return;
@@ -301,22 +339,31 @@ void Exchange::on_linger_deadline() {
 }
 
 void Exchange::on_end(std::span<const http::Field> trailers) {
-    if (detached()) return discard_response();
+    if (detached()) {
+        discard_response();
+        return;
+    }
     const http::RequestHead& head = request_->head();
     const bool worth_reading =
         (!head.http2 && head.keep_alive) || context().flags.has(filters::Flag::kReplayed);
-    if (delivery_.keeps_receiving && !client_->request_complete() && worth_reading)
-        return discard_upload(trailers);
+    if (delivery_.keeps_receiving && !client_->request_complete() && worth_reading) {
+        discard_upload(trailers);
+        return;
+    }
     if (context().grpc) record_grpc_code(grpc::code_of(trailers));
     client_->finish(trailers);
 }
 
 void Exchange::on_failed(const Failed& failed) {
-    if (detached()) return discard_response();
+    if (detached()) {
+        discard_response();
+        return;
+    }
     if (failed.may_have_executed && says_not_executed(failed.failure) && !request_->is_read_only()) {
         // The failure is true of the last attempt only.
         context().flags |= problem_for(failed.failure).flags;
-        return fail({Failure::kRetryRefused});
+        fail({Failure::kRetryRefused});
+        return;
     }
     fail(failed);
 }
@@ -331,7 +378,10 @@ void Exchange::drain_if_application_is_down() {
 void Exchange::fail(const Failed& failed) {
     const Problem& problem = problem_for(failed.failure);
     context().flags |= problem.flags;
-    if (detached()) return discard_response();
+    if (detached()) {
+        discard_response();
+        return;
+    }
     // An error in the rest of an upload does not change a response that the client already has.
     if (!client_->response_finished() && !delivery_.ended_early) {
         request_->ending.error = failed.failure;
@@ -349,10 +399,15 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
     if (context().grpc && status != 421) {
         std::string message(detail);
         if (request_->attempts == 0 && !settings.empty()) message += " (see " + std::string(settings) + ")";
-        return fail_grpc(problem, status, message, failed.retry_after);
+        fail_grpc(problem, status, message, failed.retry_after);
+        return;
     }
-    if (client_->response_started()) return client_->abort();  // the client must see truncation
-    ProblemDocument document{problem.type, status, detail, context().request_id, {}, {}};
+    if (client_->response_started()) {
+        client_->abort();
+        return;
+    }  // the client must see truncation
+    ProblemDocument document{
+        .type = problem.type, .status = status, .detail = detail, .request_id = context().request_id};
     document.with_error = context().key != nullptr || request_->head().find("Idempotency-Key") != nullptr;
     document.settings = settings;
     std::string digest;
@@ -366,12 +421,15 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
         document.policy = url.empty() ? std::string_view("urn:outrider:docs:idempotency") : url;
         link = "<" + std::string(document.policy) + ">; rel=\"describedby\"; type=\"text/html\"";
         fields.add("Link", link);
-        if (context().key) document.key = digest = context().key->digest.hex();
+        if (context().key) {
+            digest = context().key->digest.hex();
+            document.key = digest;
+        }
     }
     const std::string body = as_page ? refused_copy_html(detail) : problem_json(document);
-    const std::string via = proxy_status(context().node->name, problem.proxy_status, detail);
+    const std::string proxy_status_value = proxy_status(context().node->name, problem.proxy_status, detail);
     fields.add("Content-Type", as_page ? "text/html; charset=utf-8" : "application/problem+json");
-    fields.add("Proxy-Status", via);
+    fields.add("Proxy-Status", proxy_status_value);
     const auto seconds =
         static_cast<std::int64_t>(std::ceil(seconds_of(failed.retry_after.value_or(Duration(0)))));
     const std::string retry_text = std::to_string(std::max<std::int64_t>(1, seconds));
@@ -382,30 +440,33 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
 }
 
 void Exchange::on_local_response(const filters::LocalResponse& response) {
-    if (detached()) return discard_response();
+    if (detached()) {
+        discard_response();
+        return;
+    }
     request_->ending.by_route = true;
-    const std::string via = proxy_status(context().node->name, {}, {});
+    const std::string proxy_status_value = proxy_status(context().node->name, {}, {});
     filters::Additions& fields = context().response_fields;
     if (!response.location.empty()) fields.add("Location", response.location);
     if (!response.content_type.empty()) fields.add("Content-Type", response.content_type);
-    fields.add("Proxy-Status", via);
+    fields.add("Proxy-Status", proxy_status_value);
     send_local_response(response.status, response.body);
 }
 
 // Sends a complete, locally generated response.
 void Exchange::send_local_response(int status, std::string_view body, http::Framing framing) {
     request_->head_wait = worker_.loop().now() - request_->last_received;
-    request_->body.drop();
+    request_->body.start_discarding();
     context().response = nullptr;
     context().status = status;
     worker_.chain().on_response(context());
     const filters::Additions& fields = context().response_fields;
     client_->start_response(status, http::reason_phrase(status), framing, body.size(), fields.bytes(),
                             [&](http::HeadWriter& out) {
-                                for (const http::Field& f : fields.all())
-                                    out.field(f.name, f.value);
+                                for (const http::Field& field : fields.all())
+                                    out.field(field.name, field.value);
                             });
-    client_->write_body({&body, 1}, false);
+    client_->write_body({&body, 1}, /*stable=*/false);
     client_->finish();
 }
 
@@ -433,16 +494,22 @@ void Exchange::arm_timeout() {
 
 void Exchange::on_request_deadline() {
     if (!detached() && client_->response_finished()) return;  // queued behind earlier responses
-    if (delivery_.discards_upload) return client_->finish();
+    if (delivery_.discards_upload) {
+        client_->finish();
+        return;
+    }
     const bool has_time = request_->time_left(worker_.loop().now()).value_or(Duration::max()) > Duration(0);
-    if (has_time && !waits_to_be_sent()) return arm_timeout();
+    if (has_time && !waits_to_be_sent()) {
+        arm_timeout();
+        return;
+    }
     response_->expire();
 }
 
 bool Exchange::blocks_other_requests() const {
     const Budget& budget = worker_.budget();
     if (budget.above(Budget::Level::kStalled) || budget.in_shortage(worker_.loop().now())) return true;
-    return request_->endpoint && request_->worker_cluster()->keeps_requests_out();
+    return request_->endpoint && request_->worker_cluster()->is_saturated();
 }
 
 void Exchange::on_bad_request(int status, const char* reason) {
@@ -501,7 +568,10 @@ void Exchange::on_closed() {
     // The stream is reused at once, but the request lives at least until the event ends.
     client_->release_head(request_->own_head(), request_->own_storage());
     client_ = nullptr;
-    if (!response_) return release();
+    if (!response_) {
+        release();
+        return;
+    }
     worker_.detached_exchanges().push_back(*this);
     schedule_drop();
 }

@@ -50,7 +50,7 @@ class Exchange final : public http::RequestHandler,
     void on_request() override;
     void on_request_body(std::span<const std::string_view> slices) override;
     void on_request_end(std::span<const http::Field> trailers) override;
-    std::size_t request_capacity() override { return request_->body.limit(); }
+    std::size_t request_capacity() override { return request_->body.read_limit(); }
     void on_bad_request(int status, const char* reason) override;
     void on_aborted(http::AbortReason reason) override;
     void on_client_ended() override;

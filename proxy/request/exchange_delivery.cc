@@ -24,7 +24,9 @@ void Exchange::on_client_ended() {
 void Exchange::on_progress(Progress progress) {
     // Reads may be about to be enabled again, and the backpressure must not count against its client.
     if (!detached() && in_list() && request_->body.read_disabled()) begin_upload_window();
-    if (progress == std::exchange(delivery_.progress, progress)) return;
+    if (progress == delivery_.progress) return;
+
+    delivery_.progress = progress;
     if (progress == Progress::kSent) delivery_.sent_at = worker_.loop().now();
     if (progress == Progress::kWaiting && !delivery_.response_discarded) arm_timeout();
     if (request_->client_ended || detached()) schedule_drop();
@@ -60,7 +62,10 @@ void Exchange::discard_response() {
 
 void Exchange::drop() {
     const uv::Loop::Event event(worker_.loop());
-    if (detached()) return release();
+    if (detached()) {
+        release();
+        return;
+    }
     if (client_->response_started()) return;
     context().flags.set(filters::Flag::kClientClosed);
     client_->abort();

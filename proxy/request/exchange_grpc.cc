@@ -18,20 +18,27 @@ void Exchange::record_grpc_code(std::optional<grpc::Code> code) {
 void Exchange::fail_grpc(const Problem& problem, int status, std::string_view detail,
                          std::optional<Duration> retry_after) {
     const grpc::Code code = problem.code.value_or(grpc::code_for(status));
-    if (client_->response_finished()) return client_->abort();
+    if (client_->response_finished()) {
+        client_->abort();
+        return;
+    }
     request_->grpc_result = Request::GrpcResult{code, status};
     Arena& arena = request_->arena;
     const http::Field result[] = {{"grpc-status", grpc::code_text(code)},
                                   {"grpc-message", arena.copy(grpc::percent_encoded(detail))}};
     if (client_->response_started()) {
-        request_->body.drop();
-        if (client_->response_status() == 200) return client_->finish(result);
-        return client_->abort();
+        request_->body.start_discarding();
+        if (client_->response_status() == 200) {
+            client_->finish(result);
+        } else {
+            client_->abort();
+        }
+        return;
     }
     filters::Additions& fields = context().response_fields;
     fields.add("Content-Type", grpc::kContentType);
-    for (const http::Field& f : result)
-        fields.add(f.name, f.value);
+    for (const http::Field& field : result)
+        fields.add(field.name, field.value);
     fields.add("Proxy-Status", arena.copy(proxy_status(context().node->name, problem.proxy_status, {})));
     // Operators need the digest for /idempotency/{store}/{key}.
     if (context().key && !problem.type.empty())

@@ -18,10 +18,10 @@ bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head
     if (listener.leader_states.empty()) return false;
     const http::FieldRef* const field = head.find(http::kMemberField);
     if (field == nullptr) return false;
-    const std::string_view said = head.value(*field);
+    const std::string_view presented = head.value(*field);
     return std::any_of(listener.leader_states.begin(), listener.leader_states.end(),
                        [&](const std::shared_ptr<LeaderState>& leader_state) {
-                           return share_a_proof(said, leader_state->password());
+                           return share_a_proof(presented, leader_state->password());
                        });
 }
 

@@ -86,7 +86,10 @@ PauseStage Pause::stage(Instant now) const {
     const bool holds_all = holds_all_since_.has_value();
     const bool recalls = holds_all && now - *holds_all_since_ >= std::min(kSafeRequestGrace, timeout_ / 8);
     const bool early = now - began_ < std::min(kDownloadGrace, timeout_ / 4);
-    return {holds_all, recalls, early || (holds_all && !recalls), streams_to_end(now)};
+    return {.holds_all = holds_all,
+            .recalls = recalls,
+            .awaits_downloads = early || (holds_all && !recalls),
+            .streams_to_end = streams_to_end(now)};
 }
 
 bool has_time_after_pause(Duration time_left, Duration timeout) {

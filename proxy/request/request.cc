@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/contains.h"
 #include "base/grpc_code_names.h"
 #include "base/http/field_names.h"
 #include "filters/field_kinds.h"
@@ -13,8 +14,24 @@
 namespace outrider::proxy {
 
 namespace {
-constexpr std::size_t kHeldTextMax = 4096;  // body capacity kept when pooled
-constexpr std::size_t kHeldHeadMax = 4096;  // head capacity kept when pooled
+
+// A request in the pool keeps at most this much memory for its next head.
+constexpr std::size_t kPooledHeadBytesMax = 4096;
+
+// Returns the counter for the way in which a guarded route has handled `request`.
+Counter* guard_counter(const Request& request, const GuardMetrics& metrics) {
+    if (request.context.flags.has(filters::Flag::kNoLeader)) return metrics.no_leader;
+    if (request.context.flags.has(filters::Flag::kLeaderLost)) return metrics.lost;
+    if (request.branch == Request::Branch::kLeader) return metrics.passed;
+    if (request.branch == Request::Branch::kFollower) return metrics.follower;
+    return metrics.forwarded;
+}
+
+std::string_view protocol_of_head(const http::RequestHead& head) {
+    if (head.http2) return "HTTP/2";
+    return head.version_minor == 0 ? "HTTP/1.0" : "HTTP/1.1";
+}
+
 }  // namespace
 
 // ---- the body ---------------------------------------------------------------------------------------------
@@ -22,7 +39,7 @@ constexpr std::size_t kHeldHeadMax = 4096;  // head capacity kept when pooled
 void RequestBody::write(std::span<const std::string_view> slices) {
     if (state_.reader != nullptr) {
         state_.reader->on_request_body(slices);
-    } else if (!state_.dropped) {
+    } else if (!state_.discarding) {
         append(slices);
         read_disable();
     }
@@ -31,21 +48,21 @@ void RequestBody::write(std::span<const std::string_view> slices) {
 void RequestBody::end(std::span<const http::Field> trailers, Arena& arena,
                       const config::RouteSettings* route) {
     state_.complete = true;
-    for (const http::Field& f : trailers) {
+    for (const http::Field& field : trailers) {
         // Some servers merge trailers into the head, where one could replace a field that the route sets.
-        if (route != nullptr && filters::rules_control(route->request_headers, f.name)) continue;
-        trailers_.push_back({arena.copy(f.name), arena.copy(f.value)});
+        if (route != nullptr && filters::rules_control(route->request_headers, field.name)) continue;
+        trailers_.push_back({arena.copy(field.name), arena.copy(field.value)});
     }
     if (state_.reader != nullptr) state_.reader->on_request_end();
 }
 
 // A request's fixed cost covers a small copy. A body without a bound was charged when it was buffered.
-bool RequestBody::may_keep(std::size_t bytes) {
+bool RequestBody::reserve_retry_buffer(std::size_t bytes) {
     if (state_.awaits_go_ahead)
-        return bytes <= kHeldTextMax || copy_.try_set(budget_, bytes, Budget::Level::kBody);
-    if (bytes > state_.keep_max) return false;
-    return bytes <= kHeldTextMax || state_.keep_max == SIZE_MAX ||
-           copy_.try_set(budget_, bytes, Budget::Level::kOptional);
+        return bytes <= kSmallBodyBytesMax || retry_charge_.try_set(budget_, bytes, Budget::Level::kBody);
+    if (bytes > state_.retry_bytes_max) return false;
+    return bytes <= kSmallBodyBytesMax || state_.retry_bytes_max == SIZE_MAX ||
+           retry_charge_.try_set(budget_, bytes, Budget::Level::kOptional);
 }
 
 void RequestBody::send_go_ahead() {
@@ -58,15 +75,15 @@ void RequestBody::send_go_ahead() {
 
 void RequestBody::on_go_ahead() {
     state_.awaits_go_ahead = false;
-    if (!state_.lost) on_text_sent();
+    if (!state_.sent_bytes_discarded) on_text_sent();
     if (!state_.read_disabled) read_enable();
 }
 
 void RequestBody::clear() {
-    copy_.clear();
+    retry_charge_.clear();
     state_ = {};
     trailers_.clear();
-    if (text_.capacity() > kHeldTextMax) std::string().swap(text_);
+    if (text_.capacity() > kSmallBodyBytesMax) std::string().swap(text_);
     text_.clear();
 }
 
@@ -134,8 +151,7 @@ bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Cod
     if (!context.grpc) return idempotency::lists_status(listed, status, retry_after);
     // A server that does not speak gRPC sends no code, but its client reads one from these statuses.
     if (!code && (status == 401 || status == 403 || status == 404)) code = grpc::code_seen_for(status);
-    return code &&
-           std::count(listed.begin(), listed.end(), grpc::kCodeNames[static_cast<std::size_t>(*code)]) != 0;
+    return code && contains(listed, grpc::kCodeNames[static_cast<std::size_t>(*code)]);
 }
 
 // Counts and logs the finished request, then resets it for the pool, which keeps only its memory.
@@ -149,7 +165,7 @@ void Request::on_unused() {
     context.clear();
     body.clear();
     arena.reset();
-    storage_.clear_if_larger_than(kHeldHeadMax);
+    storage_.clear_if_larger_than(kPooledHeadBytesMax);
     // The hooks point into the configuration, so it must go last.
     const Ref<WorkerSnapshot> last = std::move(configuration);
     static_cast<RequestState&>(*this) = RequestState();
@@ -157,7 +173,10 @@ void Request::on_unused() {
 }
 
 void Request::count() {
-    if (std::exchange(counted_, true) || is_poll) return;
+    if (counted_) return;
+    counted_ = true;
+    if (is_poll) return;
+
     const unsigned worker = worker_.index();
     if (context.key_outcome != filters::KeyOutcome::kNone)
         route->idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();
@@ -165,15 +184,8 @@ void Request::count() {
     if (!context.why_keyless.empty() && client->head_status / 100 == 2)
         route->idempotency->keyless.record(route->settings->name, context.why_keyless, context.received);
     const bool observed_repeat = observed && end_observation();
-    if (branch != Branch::kNone) {
-        const GuardMetrics& guard = route->guard[worker];
-        Counter* const outcome = context.flags.has(filters::Flag::kNoLeader)     ? guard.no_leader
-                                 : context.flags.has(filters::Flag::kLeaderLost) ? guard.lost
-                                 : branch == Branch::kLeader                     ? guard.passed
-                                 : branch == Branch::kFollower                   ? guard.follower
-                                                                                 : guard.forwarded;
-        outcome->add();
-    }
+    if (branch != Branch::kNone) guard_counter(*this, route->guard[worker])->add();
+
     const RouteMetrics& metrics =
         route == nullptr ? listener->unrouted[worker] : route->metrics[context.choice][worker];
     if (context.dropped_forwarding && !from_sidecar) [[unlikely]]
@@ -201,13 +213,13 @@ policy::PipelineUser Request::pipeline_user() const {
         user.digest = chained_hash(chained_hash(user.digest, name), value);
         if (personal && !value.empty()) user.anonymous = false;
     };
-    for (const http::FieldRef& f : head().all())
-        add(head().name(f), head().value(f), !f.dropped && f.id != http::FieldId::kOutrider);
-    for (const http::Field& f : context.edits.added.all())
-        add(f.name, f.value, false);
+    for (const http::FieldRef& field : head().all())
+        add(head().name(field), head().value(field), !field.dropped && field.id != http::FieldId::kOutrider);
+    for (const http::Field& field : context.edits.added.all())
+        add(field.name, field.value, /*personal=*/false);
     http::for_each_parameter(head().query(),
                              [&](std::string_view name, std::optional<std::string_view> value) {
-                                 add(name, value.value_or(""), false);
+                                 add(name, value.value_or(""), /*personal=*/false);
                                  return true;
                              });
     return user;
@@ -234,7 +246,7 @@ void Request::log_line(bool observed_repeat) const {
     if (route != nullptr) entry.route = route->settings->name;
     entry.method = head().method_text();
     entry.path = head().target();
-    entry.protocol = head().http2 ? "HTTP/2" : head().version_minor == 0 ? "HTTP/1.0" : "HTTP/1.1";
+    entry.protocol = protocol_of_head(head());
     entry.status = client->head_status;
     if (grpc_result) entry.grpc_status = static_cast<int>(grpc_result->code);
     entry.flags = context.flags;

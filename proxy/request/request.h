@@ -65,7 +65,7 @@ class RequestBody {
     const http::ServerStream* client() const { return state_.client; }
     void write(std::span<const std::string_view> slices);
     void end(std::span<const http::Field> trailers, Arena& arena, const config::RouteSettings* route);
-    std::size_t limit() const {
+    std::size_t read_limit() const {
         return state_.reader != nullptr ? state_.reader->request_limit() : uv::TcpStream::kRead;
     }
 
@@ -78,12 +78,12 @@ class RequestBody {
     }
     void read_enable() {
         state_.read_disabled = false;
-        if (state_.complete || state_.client == nullptr || withheld()) return;
+        if (state_.complete || state_.client == nullptr || paused_for_go_ahead()) return;
         if (state_.owes_go_ahead) [[unlikely]]
             send_go_ahead();
         state_.client->read_enable_request();
     }
-    bool read_disabled() const { return state_.read_disabled || withheld(); }
+    bool read_disabled() const { return state_.read_disabled || paused_for_go_ahead(); }
     std::span<const http::Field> trailers() const { return trailers_; }
 
     // Returns the unsent bytes, and the sent bytes that are kept for a retry.
@@ -91,8 +91,8 @@ class RequestBody {
     std::size_t size() const { return text_.size(); }
     // Appends to text().
     void append(std::span<const std::string_view> slices) {
-        for (const std::string_view s : slices)
-            text_.append(s);
+        for (const std::string_view slice : slices)
+            text_.append(slice);
     }
     // Replaces the client's body with the complete body of a batch.
     void replace(std::string text) {
@@ -101,34 +101,34 @@ class RequestBody {
     }
 
     // Keeps a copy of a sent body of up to `bytes`, for a retry.
-    void keep_up_to(std::size_t bytes) { state_.keep_max = bytes; }
-    bool kept() const { return state_.keep_max != 0; }
+    void set_retry_buffer_limit(std::size_t bytes) { state_.retry_bytes_max = bytes; }
+    bool has_retry_buffer() const { return state_.retry_bytes_max != 0; }
     // text() has been sent.
     void on_text_sent() {
-        if (!may_keep(text_.size())) lose();
+        if (!reserve_retry_buffer(text_.size())) discard_retry_buffer();
     }
     // `slices` have been sent.
-    void sent(std::span<const std::string_view> slices) {
+    void on_slices_sent(std::span<const std::string_view> slices) {
         std::size_t total = text_.size();
-        for (const std::string_view s : slices)
-            total += s.size();
-        if (may_keep(total)) {
+        for (const std::string_view slice : slices)
+            total += slice.size();
+        if (reserve_retry_buffer(total)) {
             append(slices);
         } else {
-            lose();
+            discard_retry_buffer();
         }
-        if (withheld() && state_.client != nullptr) state_.client->read_disable_request();
+        if (paused_for_go_ahead() && state_.client != nullptr) state_.client->read_disable_request();
     }
     // Frees the copy of the sent bytes, because no retry follows.
-    void release_copy() {
-        state_.keep_max = 0;
+    void release_retry_buffer() {
+        state_.retry_bytes_max = 0;
         state_.awaits_go_ahead = false;
         if (!state_.complete) return;
         std::string().swap(text_);
-        copy_.clear();
+        retry_charge_.clear();
     }
     // True if some bytes were sent and not kept, so that no retry can send this body.
-    bool lost() const { return state_.lost; }
+    bool replayable() const { return !state_.sent_bytes_discarded; }
 
     // A member that forwards a body stops after kBeforeGoAhead bytes, and keeps them. It goes on when the
     // leader says 102 (Processing). So a body of any size survives a 421, and a small one costs no round
@@ -147,24 +147,27 @@ class RequestBody {
     void send_go_ahead();
 
     // Discards all further bytes from the client.
-    void drop() { state_.dropped = true; }
+    void start_discarding() { state_.discarding = true; }
     // Reverts drop() when another call takes over the unsent request.
-    void undrop() { state_.dropped = false; }
-    bool dropped() const { return state_.dropped; }
+    void stop_discarding() { state_.discarding = false; }
+    bool discarding() const { return state_.discarding; }
     // After a 101 the client's bytes come like a body, until it closes its direction.
-    void begin_tunnel() { state_.complete = state_.owes_go_ahead = false; }
+    void begin_tunnel() {
+        state_.complete = false;
+        state_.owes_go_ahead = false;
+    }
 
     void clear();
 
   private:
-    bool withheld() const {
+    bool paused_for_go_ahead() const {
         return state_.awaits_go_ahead && !state_.complete && text_.size() > kBeforeGoAhead;
     }
-    bool may_keep(std::size_t bytes);
-    void lose() {
-        copy_.clear();
-        state_.keep_max = 0;
-        state_.lost = true;
+    bool reserve_retry_buffer(std::size_t bytes);
+    void discard_retry_buffer() {
+        retry_charge_.clear();
+        state_.retry_bytes_max = 0;
+        state_.sent_bytes_discarded = true;
         state_.awaits_go_ahead = false;
         std::string().swap(text_);
     }
@@ -173,17 +176,17 @@ class RequestBody {
     struct State {
         http::ServerStream* client = nullptr;
         Reader* reader = nullptr;
-        std::size_t keep_max = 0;
+        std::size_t retry_bytes_max = 0;
         bool complete = false;
         bool read_disabled = false;
-        bool lost = false;
-        bool dropped = false;
+        bool sent_bytes_discarded = false;
+        bool discarding = false;
         bool awaits_go_ahead = false;
         bool owes_go_ahead = false;
     };
 
     Budget& budget_;
-    Charge copy_;
+    Charge retry_charge_;
     State state_;
     std::vector<http::Field> trailers_;
     std::string text_;
@@ -316,9 +319,8 @@ class Request final : public RefCounted, public Linked, public RequestState {
     const Ref<WorkerCluster>& worker_cluster() const;
     // The protocol in which the request goes to a cluster. gRPC needs HTTP/2, and an upgrade needs HTTP/1.1.
     config::Protocol protocol(const config::ClusterSettings& to) const {
-        return context.grpc     ? config::Protocol::kHttp2
-               : head().upgrade ? config::Protocol::kHttp1
-                                : to.protocol;
+        if (context.grpc) return config::Protocol::kHttp2;
+        return head().upgrade ? config::Protocol::kHttp1 : to.protocol;
     }
     Duration read_timeout(const config::ClusterSettings& to) const {
         return context.skips_default_timeouts() && !to.read_timeout_given ? Duration(0) : to.read_timeout;
@@ -338,8 +340,8 @@ class Request final : public RefCounted, public Linked, public RequestState {
     // A gRPC server ends a call at the deadline that we sent, perhaps just before our own timer does. Servers
     // round to milliseconds.
     bool at_grpc_deadline(Instant now) const {
-        return context.grpc &&
-               upstream_time_left(now).value_or(Duration::max()) < std::chrono::milliseconds(2);
+        constexpr Duration kRounding = std::chrono::milliseconds(2);
+        return context.grpc && upstream_time_left(now).value_or(Duration::max()) < kRounding;
     }
     // Any client may send grpc-timeout, so its end says nothing about the upstream's health or load.
     bool client_set_deadline() const { return context.grpc && context.time_left != route->settings->timeout; }

@@ -13,8 +13,10 @@ namespace {
 
 // Mixes the name into the seed byte by byte, which ignores its case without a copy.
 std::uint64_t observed_field_digest(std::uint64_t seed, const filters::ContentField& field) {
-    for (const char c : field.name)
-        seed = seed * 33 + static_cast<unsigned char>(c | 0x20);
+    constexpr std::uint64_t kMultiplier = 33;  // as in Bernstein's hash
+    constexpr char kLowerCaseBit = 0x20;
+    for (const char letter : field.name)
+        seed = seed * kMultiplier + static_cast<unsigned char>(letter | kLowerCaseBit);
     return chained_hash(seed, field.value);
 }
 
@@ -26,13 +28,13 @@ struct ObservedSender {
 
 // Unless the route names the person, all cookies and credentials stand for the person. The remaining fields
 // go to `fields`.
-ObservedSender observe_sender(const filters::Context& c, std::uint64_t seed,
+ObservedSender observe_sender(const filters::Context& context, std::uint64_t seed,
                               std::vector<ObservedField>& fields) {
-    const auto& keys = c.keys();
+    const auto& keys = context.keys();
     const bool route_names_people = keys && (keys->content() || !keys->cookies.empty() ||
                                              std::ranges::any_of(keys->scope, config::is_personal));
     const std::optional<std::string> person =
-        route_names_people ? filters::person_of(c, *keys) : std::nullopt;
+        route_names_people ? filters::person_of(context, *keys) : std::nullopt;
     ObservedSender sender{.digest = person ? chained_hash(seed, *person) : seed};
     bool has_credential = false;
     const auto add = [&](const filters::ContentField& field) {
@@ -47,10 +49,10 @@ ObservedSender observe_sender(const filters::Context& c, std::uint64_t seed,
         sender.digest += digest;
         if (!iequals(field.name, "Cookie")) has_credential = true;
     };
-    filters::for_each_content_field(c, add);
-    for (const http::FieldRef& f : c.edits.received_fields()) {
-        if (f.id != http::FieldId::kCookie || f.dropped) continue;
-        sender.cookies = c.request->value(f);
+    filters::for_each_content_field(context, add);
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (field.id != http::FieldId::kCookie || field.dropped) continue;
+        sender.cookies = context.request->value(field);
         if (!person || keys->cookies.empty())
             add({.name = "Cookie", .value = sender.cookies, .kind = filters::FieldKind::kCredential});
     }
@@ -58,7 +60,7 @@ ObservedSender observe_sender(const filters::Context& c, std::uint64_t seed,
     // Many guests have equal cookies, such as consent=yes. The addresses after the first are those of
     // proxies.
     if (!sender.is_person || (!person && !has_credential)) {
-        const std::string addresses = filters::claimed_address(c);
+        const std::string addresses = filters::claimed_address(context);
         sender.digest =
             chained_hash(sender.digest, std::string_view(addresses).substr(0, addresses.find(',')));
     }
@@ -67,11 +69,11 @@ ObservedSender observe_sender(const filters::Context& c, std::uint64_t seed,
 
 PassReason pass_reason(const Request& request) {
     static const config::IdempotencySettings defaults;
-    const filters::Context& c = request.context;
-    if (c.key != nullptr && c.key->cookie_changed) return PassReason::kCookieChanged;
-    if (c.key != nullptr)
-        return c.flags.has(filters::Flag::kStoreError) ? PassReason::kStoreFailed : PassReason::kNone;
-    const Bytes body_max = c.keys() ? c.keys()->max_request : defaults.max_request;
+    const filters::Context& context = request.context;
+    if (context.key != nullptr && context.key->cookie_changed) return PassReason::kCookieChanged;
+    if (context.key != nullptr)
+        return context.flags.has(filters::Flag::kStoreError) ? PassReason::kStoreFailed : PassReason::kNone;
+    const Bytes body_max = context.keys() ? context.keys()->max_request : defaults.max_request;
     return request.client->bytes_in > body_max.value ? PassReason::kTooLarge : PassReason::kNone;
 }
 

@@ -59,7 +59,7 @@ void Uploads::record_evicted(unsigned requests) {
 // ---- the exchange's part ----------------------------------------------------------------------------------
 
 void Exchange::begin_upload_window() {
-    upload_ = {worker_.loop().now(), client_->request_bytes()};
+    upload_ = {.began = worker_.loop().now(), .bytes = client_->request_bytes()};
     worker_.uploads().move_to_back(*this);
 }
 

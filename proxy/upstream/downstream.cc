@@ -39,10 +39,13 @@ void Downstream::close() {
 }
 
 void ReservedIdle::add(PooledConnection& connection) {
-    (connection.client->pin_id() != 0 ? pinned_ : unpinned_).push_front(connection.reserved_link);
+    auto& list = connection.client->pin_id() != 0 ? pinned_ : unpinned_;
+    list.push_front(connection.reserved_link);
     ++count_;
-    while (count_ > max_.load(std::memory_order_relaxed))
-        (unpinned_.empty() ? pinned_ : unpinned_).back()->connection.abandon();  // calls remove()
+    while (count_ > max_.load(std::memory_order_relaxed)) {
+        auto& victims = unpinned_.empty() ? pinned_ : unpinned_;
+        victims.back()->connection.abandon();  // calls remove()
+    }
 }
 
 void ReservedIdle::remove(PooledConnection& connection) {

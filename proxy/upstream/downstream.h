@@ -26,7 +26,7 @@ class PooledConnection;
 // Links a connection into a second list, in addition to its endpoint's list.
 template <typename Connection>
 struct PoolLink final : Linked {
-    explicit PoolLink(Connection& of) : connection(of) {}
+    explicit PoolLink(Connection& owner) : connection(owner) {}
     Connection& connection;
 };
 
@@ -34,7 +34,7 @@ class Downstream final : public RefCounted {
   public:
     // Puts a client into the list of an upstream connection whose GOAWAY the client must get.
     struct GoawayLink final : Linked {
-        explicit GoawayLink(Downstream& of) : client(of) {}
+        explicit GoawayLink(Downstream& owner) : client(owner) {}
         Downstream& client;
         const List<GoawayLink>* list = nullptr;  // stale unless in_list()
     };

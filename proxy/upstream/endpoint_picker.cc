@@ -28,22 +28,25 @@ void EndpointPicker::configure(const config::ClusterSettings& settings,
 
 std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set) {
     // If a name resolves to the same endpoints again, the balancer keeps its position.
-    const bool same = std::equal(endpoints_.begin(), endpoints_.end(), set->begin(), set->end(),
-                                 [](const auto& had, const auto& has) { return had->address.id == has.id; });
+    const bool same =
+        std::equal(endpoints_.begin(), endpoints_.end(), set->begin(), set->end(),
+                   [](const auto& previous, const auto& next) { return previous->address.id == next.id; });
     std::vector<Ref<Endpoint>> old;
     old.swap(endpoints_);
     std::vector<policy::EndpointLoad> old_loads;
     old_loads.swap(loads_);
     // Each duplicate of an address is an endpoint of its own.
     std::unordered_multimap<std::string_view, std::size_t> known(old.size());
-    for (std::size_t i = old.size(); i-- != 0;)
-        known.emplace(old[i]->address.id, i);
+    for (std::size_t i = old.size(); i != 0; --i)
+        known.emplace(old[i - 1]->address.id, i - 1);
+
     for (const EndpointAddress& address : *set) {
         Ref<Endpoint> endpoint;
         // Connections with different TLS options, or to another service, close with their old endpoint.
-        if (const auto it = known.find(address.id); it != known.end() &&
-                                                    old[it->second]->address.tls == address.tls &&
-                                                    old[it->second]->address.service == address.service) {
+        const auto it = known.find(address.id);
+        const bool stays = it != known.end() && old[it->second]->address.tls == address.tls &&
+                           old[it->second]->address.service == address.service;
+        if (stays) {
             endpoint = std::move(old[it->second]);
             old[it->second].reset();
             known.erase(it);  // before its key dangles
@@ -65,20 +68,20 @@ std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set)
 
 void EndpointPicker::rebuild_balancer() {
     std::vector<std::string> ids;
-    for (const Ref<Endpoint>& e : endpoints_)
-        ids.push_back(e->address.id);
+    for (const Ref<Endpoint>& endpoint : endpoints_)
+        ids.push_back(endpoint->address.id);
     balancer_ = policy::make_balancer(balance_, ids);
 }
 
 void EndpointPicker::refresh_usable() {
     health_seen_ = health_->version();
     const auto mark_usable = [this](auto accepts) {
-        usable_.assign((endpoints_.size() + 63) / 64, 0);
+        usable_.assign((endpoints_.size() + kBitsPerWord - 1) / kBitsPerWord, 0);
         usable_count_ = 0;
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
             const std::shared_ptr<EndpointHealth>& health = endpoints_[i]->address.health;
             if (health && !accepts(*health)) continue;
-            usable_[i / 64] |= std::uint64_t{1} << (i % 64);
+            usable_[i / kBitsPerWord] |= std::uint64_t{1} << (i % kBitsPerWord);
             ++usable_count_;
         }
     };
@@ -102,12 +105,15 @@ Ref<Endpoint> EndpointPicker::pick(std::uint64_t hash, const Endpoint* avoid) {
     return index ? endpoints_[*index] : Ref<Endpoint>();
 }
 
-Ref<Endpoint> EndpointPicker::pick_free(const CallEndpoints& calls, const Endpoint* avoid) {
+Ref<Endpoint> EndpointPicker::pick_least_used(const CallEndpoints& calls, const Endpoint* avoid) {
     if (usable_count() <= 1) return pick(0, avoid);
     std::vector<std::size_t> counts(endpoints_.size());
-    for (const Ref<Endpoint>* at : calls) {
+    for (const Ref<Endpoint>* call : calls) {
+        const Ref<Endpoint>& endpoint = *call;
         // The endpoint may have been removed, or belong to another cluster of a weighted route.
-        if (*at && (*at)->index < counts.size() && endpoints_[(*at)->index] == *at) ++counts[(*at)->index];
+        const bool in_cluster =
+            endpoint && endpoint->index < counts.size() && endpoints_[endpoint->index] == endpoint;
+        if (in_cluster) ++counts[endpoint->index];
     }
     for (std::size_t i = 0; i < counts.size(); ++i)
         if (!is_usable(i) || endpoints_[i].get() == avoid) counts[i] = SIZE_MAX;

@@ -39,7 +39,7 @@ class EndpointPicker {
     // is usable.
     Ref<Endpoint> pick(std::uint64_t hash, const Endpoint* avoid);
     // Picks among the usable endpoints that have the fewest of these calls.
-    Ref<Endpoint> pick_free(const CallEndpoints& calls, const Endpoint* avoid);
+    Ref<Endpoint> pick_least_used(const CallEndpoints& calls, const Endpoint* avoid);
     std::size_t usable_count() {
         if (endpoints_.empty()) return 0;
         if (health_seen_ != health_->version()) [[unlikely]]
@@ -63,8 +63,11 @@ class EndpointPicker {
     const policy::EndpointLoad& load(const Endpoint& endpoint) const { return loads_[endpoint.index]; }
 
   private:
+    static constexpr std::size_t kBitsPerWord = 64;
+
     bool is_usable(std::size_t i) const {
-        return usable_count_ == endpoints_.size() || (usable_[i / 64] >> (i % 64) & 1) != 0;
+        return usable_count_ == endpoints_.size() ||
+               (usable_[i / kBitsPerWord] >> (i % kBitsPerWord) & 1) != 0;
     }
     void rebuild_balancer();
     void refresh_usable();

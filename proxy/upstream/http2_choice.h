@@ -22,8 +22,8 @@ struct Http2Load {
     bool opening = false;                      // the peer's SETTINGS are awaited
 
     // The connection takes no more requests, and should close after its last stream.
-    bool spent() const { return resets >= kHttp2ResetsMax || allowed == 0; }
-    bool has_room() const { return !spent() && streams < allowed; }
+    bool exhausted() const { return resets >= kHttp2ResetsMax || allowed == 0; }
+    bool has_room() const { return !exhausted() && streams < allowed; }
 };
 
 template <typename Connection>

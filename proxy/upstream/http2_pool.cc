@@ -39,11 +39,14 @@ class Http2Upstream final : public http2::ClientConnection {
     policy::Http2Load load() const {
         // A connection that is opening will probably allow as many streams as the last one did.
         const std::uint32_t allowed = ready() ? peer_streams_max() : endpoint_->http2.streams_max;
-        return {requests(), accepting() ? allowed : 0, resets(), !ready()};
+        return {.streams = requests(),
+                .allowed = accepting() ? allowed : 0,
+                .resets = resets(),
+                .opening = !ready()};
     }
 
     // Call this before a request begins. `peers` comes from Http2Pool::peers_of().
-    void lend(Peers* peers) {
+    void assign_to(Peers* peers) {
         if (owner_) return;
         const bool taken = requests() != 0 && peers != list_;
         move_to(taken ? &endpoint_->http2.shared : peers);
@@ -51,8 +54,11 @@ class Http2Upstream final : public http2::ClientConnection {
     void pass_goaway_to(Downstream& client) { client.follow_goaway(clients_); }
     void on_client_closed() {
         move_to(nullptr);
-        if (owner_) return retire();
-        return_if_idle();
+        if (owner_) {
+            retire();
+        } else {
+            return_if_idle();
+        }
     }
     void displace() {
         displaced_ = true;
@@ -62,13 +68,16 @@ class Http2Upstream final : public http2::ClientConnection {
 
   private:
     void move_to(Peers* list) {
-        Endpoint::Http2& of_endpoint = endpoint_->http2;
-        const int more_idle = int{list == &of_endpoint.idle} - int{list_ == &of_endpoint.idle};
-        of_endpoint.idle_count += more_idle;
-        set_spare(list == &of_endpoint.idle);
+        Endpoint::Http2& lists = endpoint_->http2;
+        const int more_idle = int{list == &lists.idle} - int{list_ == &lists.idle};
+        lists.idle_count += more_idle;
+        set_spare(list == &lists.idle);
         list_ = list;
-        if (list != nullptr) return list->push_front(link_);
-        link_.leave_list();
+        if (list != nullptr) {
+            list->push_front(link_);
+        } else {
+            link_.leave_list();
+        }
     }
     // A spare connection serves the next request, so it is no reason to refuse that request.
     void set_spare(bool spare) {
@@ -76,21 +85,21 @@ class Http2Upstream final : public http2::ClientConnection {
         spare_ = spare;
     }
     void return_if_idle() {
-        Endpoint::Http2& of_endpoint = endpoint_->http2;
-        if (owner_ || requests() != 0 || list_ == &of_endpoint.idle || !accepting()) return;
+        Endpoint::Http2& lists = endpoint_->http2;
+        if (owner_ || requests() != 0 || list_ == &lists.idle || !accepting()) return;
         // The server may yet end the connection for a canceled request, so no other client gets it.
         if (has_unconfirmed_head()) {
-            set_spare(list_ == &of_endpoint.shared);
+            set_spare(list_ == &lists.shared);
             if (list_ == nullptr) retire();
             return;
         }
-        move_to(&of_endpoint.idle);
-        if (std::cmp_greater(of_endpoint.idle_count, kIdleKept)) close_when_idle_for(kSurplusIdle);
+        move_to(&lists.idle);
+        if (std::cmp_greater(lists.idle_count, kIdleKept)) close_when_idle_for(kSurplusIdle);
     }
 
     void on_room() override {
         if (ready()) endpoint_->http2.streams_max = std::max(1U, peer_streams_max());
-        if (load().spent()) {
+        if (load().exhausted()) {
             retire();
         } else {
             return_if_idle();
@@ -161,7 +170,8 @@ http::ClientStream& Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
         if (connection == nullptr) break;
         const bool idle = connection->ready() && connection->requests() == 0;
         if (choice.replace() && (idle || has_slot(owner))) {
-            std::exchange(connection, nullptr)->retire();
+            connection->retire();
+            connection = nullptr;
             break;
         }
         // An exiting upstream closes all its connections, and the loop may not have noticed yet.
@@ -169,7 +179,7 @@ http::ClientStream& Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
         connection->retire();
     }
     if (connection == nullptr) connection = &open(endpoint, owner, options.connect_timeout);
-    connection->lend(peers_of(*endpoint, options));
+    connection->assign_to(peers_of(*endpoint, options));
     // A member that forwards to its leader has no other replica to go to, and sets last_of_client.
     if (context_.local && options.client != nullptr && options.client->speaks_http2() &&
         !options.last_of_client)
@@ -234,7 +244,7 @@ Endpoint* Http2Pool::pinned_endpoint(Downstream& client, const Endpoint* avoid) 
 }
 
 bool Http2Pool::has_stream(const Endpoint& endpoint, const Downstream* owner) {
-    return choose_at_limit(endpoint, owner, false).best() != nullptr;
+    return choose_at_limit(endpoint, owner, /*fresh=*/false).best() != nullptr;
 }
 
 bool Http2Pool::has_any_stream() const {
@@ -265,7 +275,10 @@ bool Http2Pool::displace() {
         bool has_other = false;
         for (Http2Upstream* const connection : endpoint->http2.connections) {
             if (connection->owner() != nullptr || !connection->load().has_room()) continue;
-            if (!std::exchange(has_other, true)) continue;
+            if (!has_other) {
+                has_other = true;
+                continue;
+            }
             connection->displace();
             return true;
         }

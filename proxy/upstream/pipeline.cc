@@ -23,13 +23,13 @@ Pipeline::Entry* Pipeline::find(PipelineRequestId id) {
         static_cast<std::uint64_t>(id) - static_cast<std::uint64_t>(queue_.front().id);
     if (guess < queue_.size() && queue_[guess].id == id) return &queue_[guess];
     const auto found =
-        std::find_if(queue_.begin(), queue_.end(), [id](const Entry& r) { return r.id == id; });
+        std::find_if(queue_.begin(), queue_.end(), [id](const Entry& entry) { return entry.id == id; });
     return found == queue_.end() ? nullptr : &*found;
 }
 
 void Pipeline::sending(PipelineRequestId id) {
     Entry* entry = find(id);
-    if (entry != nullptr && entry->stage == Stage::kWritten) entry->stage = Stage::kSending;
+    if (entry != nullptr && entry->stage == Stage::kUnsent) entry->stage = Stage::kSending;
     in_flight_peak_ = std::max(in_flight_peak_, alone_ ? 1 : queue_.size());
 }
 
@@ -39,9 +39,9 @@ void Pipeline::sent(PipelineRequestId id) {
 
 bool Pipeline::cancel_request(PipelineRequestId id) {
     const auto found =
-        std::find_if(queue_.begin(), queue_.end(), [id](const Entry& r) { return r.id == id; });
+        std::find_if(queue_.begin(), queue_.end(), [id](const Entry& entry) { return entry.id == id; });
     if (found == queue_.end()) return false;
-    if (found->stage != Stage::kWritten) {
+    if (found->stage != Stage::kUnsent) {
         found->abandoned = true;
         return false;
     }
@@ -61,17 +61,17 @@ std::optional<PipelineRequestId> Pipeline::front_client() const {
 
 Pipeline::Delivery Pipeline::response_head(ResponseHead head) {
     if (end_) return {};
-    if (queue_.empty() || queue_.front().stage == Stage::kWritten || responding_)
+    if (queue_.empty() || queue_.front().stage == Stage::kUnsent || responding_)
         return {.to = std::nullopt, .unfinished = finish(PipelineEnd::kUnsolicited)};
     responding_ = true;
     Delivery delivery{.to = front_client(), .unfinished = {}};
     const bool http10 = head.version_minor == 0;
     if (http10 || !head.keep_alive) {
         last_response_ = http10 ? PipelineEnd::kHttp10 : PipelineEnd::kClosed;
-        hand_back(1, true, delivery.unfinished);
+        hand_back(1, /*unprocessed=*/true, delivery.unfinished);
     } else if (queue_.front().stage != Stage::kSent) {
         last_response_ = PipelineEnd::kEarlyResponse;
-        hand_back(1, true, delivery.unfinished);  // later requests are still unsent
+        hand_back(1, /*unprocessed=*/true, delivery.unfinished);  // later requests are still unsent
     }
     return delivery;
 }
@@ -83,7 +83,7 @@ Pipeline::Delivery Pipeline::response_end() {
     responding_ = false;
     alone_ = false;
     ++completed_;
-    if (queue_.size() > 1 && queue_[1].stage != Stage::kWritten) ++completed_pipelined_;
+    if (queue_.size() > 1 && queue_[1].stage != Stage::kUnsent) ++completed_pipelined_;
     queue_.pop_front();
     if (last_response_) delivery.unfinished = finish(*last_response_);
     return delivery;
@@ -97,7 +97,7 @@ Unfinished Pipeline::release_behind() {
     Unfinished unfinished;
     if (end_ || queue_.empty()) return unfinished;
     if (!last_response_) last_response_ = PipelineEnd::kCanceled;
-    hand_back(1, false, unfinished);
+    hand_back(1, /*unprocessed=*/false, unfinished);
     return unfinished;
 }
 
@@ -112,7 +112,7 @@ Unfinished Pipeline::finish(PipelineEnd end) {
         first = 1;
     }
     unfinished.start_alone = queue_.size() > first && end != PipelineEnd::kClosed;
-    hand_back(first, false, unfinished);
+    hand_back(first, /*unprocessed=*/false, unfinished);
     queue_.clear();
     responding_ = false;
     return unfinished;
@@ -123,11 +123,11 @@ void Pipeline::hand_back(std::size_t first, bool unprocessed, Unfinished& out) {
         ++unfinished_;
         const Entry& entry = queue_[i];
         if (entry.abandoned) continue;
-        const bool executed_perhaps = !unprocessed && entry.stage != Stage::kWritten;
-        if (executed_perhaps && entry.repeated) {
+        const bool may_have_executed = !unprocessed && entry.stage != Stage::kUnsent;
+        if (may_have_executed && entry.repeated) {
             out.failed.push_back(entry.id);
         } else {
-            out.resend.push_back({.id = entry.id, .repeated = entry.repeated || executed_perhaps});
+            out.resend.push_back({.id = entry.id, .repeated = entry.repeated || may_have_executed});
         }
     }
     queue_.resize(std::min(first, queue_.size()));
@@ -153,7 +153,7 @@ Pipeline::Start PipelineSupport::start(bool after_break) const {
 
 void PipelineSupport::proved() {
     proved_ = true;
-    ends_ = 0;
+    short_pipelines_ = 0;
     unfit_.reset();
     retry_after_ = kRetryAfter;
 }
@@ -167,10 +167,11 @@ std::optional<PipelineSupport::Unfit> PipelineSupport::ended(const Pipeline& pip
     if (end == PipelineEnd::kUnsolicited && pipeline.unfinished() > 0) reason = Unfit::kUnsolicited;
     const bool broke = end == PipelineEnd::kBroke && pipeline.in_flight_peak() >= 2;
     if (broke || end == PipelineEnd::kClosed) {
-        const bool same_event = ends_ > 0 && now - last_end_ < kSameEvent;
+        const bool same_event = short_pipelines_ > 0 && now - last_end_ < kSameEvent;
         if (pipeline.completed() < kResponsesMin && !same_event) {
             last_end_ = now;
-            if (++ends_ >= kEndsMax) reason = broke ? Unfit::kBreaks : Unfit::kCloses;
+            ++short_pipelines_;
+            if (short_pipelines_ >= kEndsMax) reason = broke ? Unfit::kBreaks : Unfit::kCloses;
         }
     }
     if (!reason) return std::nullopt;
@@ -178,7 +179,7 @@ std::optional<PipelineSupport::Unfit> PipelineSupport::ended(const Pipeline& pip
     unfit_ = reason;
     retry_at_ = now + retry_after_;
     proved_ = false;
-    ends_ = 0;
+    short_pipelines_ = 0;
     return reason;
 }
 

@@ -130,10 +130,10 @@ class Pipeline {
     std::size_t in_flight_peak() const { return in_flight_peak_; }
 
   private:
-    enum class Stage : std::uint8_t { kWritten, kSending, kSent };
+    enum class Stage : std::uint8_t { kUnsent, kSending, kSent };
     struct Entry {
         PipelineRequestId id{};
-        Stage stage = Stage::kWritten;
+        Stage stage = Stage::kUnsent;
         bool repeated = false;
         bool abandoned = false;
     };
@@ -188,7 +188,7 @@ class PipelineSupport {
 
   private:
     bool proved_ = false;
-    std::uint32_t ends_ = 0;
+    std::uint32_t short_pipelines_ = 0;
     Instant last_end_{};
     std::optional<Unfit> unfit_;
     Instant retry_at_{};

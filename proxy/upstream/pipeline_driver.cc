@@ -11,7 +11,7 @@ policy::Pipeline::Refusal PipelineDriver::refusal() const {
 
 http::ClientStream& PipelineDriver::join(http::ClientHandler& handler, bool head) {
     const Id id = next_++;
-    pipeline_.push(policy::PipelineRequestId{id}, false);
+    pipeline_.push(policy::PipelineRequestId{id}, /*repeated=*/false);
     return push(id, handler, head);
 }
 
@@ -62,8 +62,8 @@ void PipelineDriver::on_pipeline_end(EndReason why) {
 
 void PipelineDriver::resend_or_fail(const policy::Unfinished& unfinished) {
     start_alone_ |= unfinished.start_alone;
-    for (const policy::Resend& r : unfinished.resend)
-        return_request(static_cast<Id>(r.id));
+    for (const policy::Resend& resend : unfinished.resend)
+        return_request(static_cast<Id>(resend.id));
     for (const policy::PipelineRequestId id : unfinished.failed)
         fail_request(static_cast<Id>(id));
 }

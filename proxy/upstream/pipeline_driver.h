@@ -45,7 +45,10 @@ class PipelineDriver : public http::PipelinedConnection {
     // Refuses new requests, and closes the connection after its last response.
     void retire();
     // Closes the connection as soon as a response is complete, and returns the later requests.
-    void end_after_response() { retired_ = ends_early_ = true; }
+    void end_after_response() {
+        retired_ = true;
+        ends_early_ = true;
+    }
 
     const policy::Pipeline& pipeline() const { return pipeline_; }
 

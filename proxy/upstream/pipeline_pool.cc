@@ -16,13 +16,15 @@ class UpstreamPipeline final : public PipelineDriver {
     std::size_t depth() const { return pipeline().in_flight(); }
     // An idle connection serves the next request, so it counts in the budget only while it has a depth.
     void count_depth() {
-        const auto now = static_cast<std::int64_t>(depth());
-        const std::chrono::duration<double, std::milli> passed =
-            loop().now() - std::exchange(counted_at_, loop().now());
+        const auto current = static_cast<std::int64_t>(depth());
+        const std::chrono::duration<double, std::milli> passed = loop().now() - counted_at_;
         if (counted_depth_ > 1)
             endpoint->pipelines.waited_ms += passed.count() * static_cast<double>(counted_depth_ - 1);
-        budget->add_sockets(int{now != 0} - int{counted_depth_ != 0});
-        metrics.depth->add(now - std::exchange(counted_depth_, now));
+        budget->add_sockets(int{current != 0} - int{counted_depth_ != 0});
+        metrics.depth->add(current - counted_depth_);
+
+        counted_at_ = loop().now();
+        counted_depth_ = current;
     }
 
     Ref<RefCounted> cluster;  // keeps the pool alive
@@ -77,7 +79,7 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
     }
     connection->user = user;
     ++endpoint->pipelines.requests;
-    http::ClientStream& stream = connection->join(handler, false);
+    http::ClientStream& stream = connection->join(handler, /*head=*/false);
     connection->metrics.requests->add();
     connection->count_depth();
     return &stream;
@@ -141,8 +143,9 @@ bool PipelinePool::may_open(const Endpoint& endpoint, std::size_t active) const 
 UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
     const config::ClusterSettings& settings = context_.settings;
     Endpoint::Pipelines& pipelines = endpoint->pipelines;
-    const policy::Pipeline::Start start =
-        pipelines.support.start(std::exchange(pipelines.after_break, false));
+    const policy::Pipeline::Start start = pipelines.support.start(pipelines.after_break);
+    pipelines.after_break = false;
+
     auto* connection = new UpstreamPipeline(context_.loop, *this, context_.response_limits, context_.scratch,
                                             settings.channel.depth, start);
     connection->cluster = Ref<RefCounted>(&context_.cluster);

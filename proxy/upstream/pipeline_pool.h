@@ -39,7 +39,9 @@ class PipelinePool final : private PipelineOwner {
   private:
     bool may_share(policy::PipelineUser user) const {
         const CookieUsers* const known = context_.cookie_users.get();
-        return known == nullptr || !(user.anonymous ? known->anonymous.load() : known->contains(user.digest));
+        if (known == nullptr) return true;
+        const bool got_cookie = user.anonymous ? known->anonymous.load() : known->contains(user.digest);
+        return !got_cookie;
     }
     // A single connection promises one order of all requests, and a pooled request could overtake.
     bool compares_speed() const { return context_.settings.channel.connections > 1; }

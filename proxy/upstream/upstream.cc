@@ -39,11 +39,11 @@ WorkerCluster::WorkerCluster(uv::Loop& loop, http::ParserScratch& scratch, Rando
 
 void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::uint32_t clients_max) {
     const config::ClusterSettings& next = *entry.settings;
-    const config::ClusterSettings& had = context_.settings;
+    const config::ClusterSettings& previous = context_.settings;
     // A multiplexed connection that is never idle would keep its old timeouts forever.
     const bool keep_multiplexed =
-        next.channel == had.channel && next.connect_timeout == had.connect_timeout &&
-        next.read_timeout == had.read_timeout && next.idle_timeout == had.idle_timeout;
+        next.channel == previous.channel && next.connect_timeout == previous.connect_timeout &&
+        next.read_timeout == previous.read_timeout && next.idle_timeout == previous.idle_timeout;
     const std::uint32_t max = next.limits.max_connections;
     const auto workers = static_cast<std::uint32_t>(entry.metrics.size());
     context_.settings = next;
@@ -75,7 +75,9 @@ void WorkerCluster::close_stale_connections() {
     for (const Ref<Endpoint>& endpoint : all()) {
         if (!endpoint->address.health) continue;
         const std::uint32_t generation = endpoint->address.health->generation();
-        if (std::exchange(endpoint->generation, generation) != generation) close_connections(*endpoint);
+        if (endpoint->generation == generation) continue;
+        endpoint->generation = generation;
+        close_connections(*endpoint);
     }
 }
 
@@ -114,7 +116,8 @@ void WorkerCluster::close_idle() {
 Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol,
                                Downstream* client, Ref<Endpoint>& endpoint, const CallEndpoints* spread) {
     if (holds_all()) return Admission::kNoEndpoint;
-    endpoint = spread != nullptr && hash == 0 ? picker_.pick_free(*spread, avoid) : picker_.pick(hash, avoid);
+    endpoint =
+        spread != nullptr && hash == 0 ? picker_.pick_least_used(*spread, avoid) : picker_.pick(hash, avoid);
     if (!endpoint) return Admission::kNoEndpoint;
     const bool is_http2 = protocol == config::Protocol::kHttp2;
     // A pinned client is logged in at one endpoint. A hash key still wins, since it says where the data is.
@@ -123,7 +126,7 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
             is_http2 ? http2_.pinned_endpoint(*client, avoid) : http1_.pinned_endpoint(*client, avoid);
         if (pinned != nullptr) endpoint = Ref<Endpoint>(pinned);
     }
-    return check_limits(endpoint, protocol, client, hash == 0);
+    return check_limits(endpoint, protocol, client, /*any_endpoint=*/hash == 0);
 }
 
 // Without evictions, one hung handler or endpoint could use up a limit for a minute.
@@ -163,9 +166,9 @@ Admission WorkerCluster::check_limits(Ref<Endpoint>& endpoint, config::Protocol 
 bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, Downstream* client, bool any_endpoint) {
     const Downstream* const owner = Http2Pool::owner_for(client);
     if (http2_.has_slot(owner) || Http2Pool::has_stream(*endpoint, owner)) return true;
-    if (owner != nullptr ? http2_.evict_idle(true)
-                         : free_slot_for(*endpoint) || Http1Pool::evict_idle(*endpoint))
-        return true;
+    const bool freed_slot = owner != nullptr ? http2_.evict_idle(/*pinned=*/true)
+                                             : free_slot_for(*endpoint) || Http1Pool::evict_idle(*endpoint);
+    if (freed_slot) return true;
     if (!any_endpoint) return false;
     // A shared connection may never become idle, so waiting for its slot could take hours.
     for (const Ref<Endpoint>& other : all()) {
@@ -178,7 +181,7 @@ bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, Downstream* client, boo
 
 // Closes a connection that no request needs. Returns false if there is none.
 bool WorkerCluster::free_slot_for(const Endpoint& wanted) {
-    return http1_.evict_elsewhere(wanted) || http2_.evict_idle(false);
+    return http1_.evict_elsewhere(wanted) || http2_.evict_idle(/*pinned=*/false);
 }
 
 bool WorkerCluster::connection_available() {

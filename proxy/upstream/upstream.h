@@ -113,7 +113,8 @@ class WorkerCluster final : public ClusterCapacity {
                     Ref<Endpoint>& endpoint, const CallEndpoints* spread = nullptr);
     // Works like admit(), but the caller has chosen the endpoint. A null endpoint gives kNoEndpoint.
     Admission admit_to(Ref<Endpoint> endpoint, config::Protocol protocol, Downstream* client) {
-        return endpoint ? check_limits(endpoint, protocol, client, false) : Admission::kNoEndpoint;
+        return endpoint ? check_limits(endpoint, protocol, client, /*any_endpoint=*/false)
+                        : Admission::kNoEndpoint;
     }
     // Begins a request with this head: on an idle connection, a new one that is connecting, or one that is
     // shared. If this function sets `group`, the caller must call record_speed() when the request ends.
@@ -135,7 +136,7 @@ class WorkerCluster final : public ClusterCapacity {
     bool evict_late(Admission why, const Endpoint& wanted);
     // Tells all workers that a limit has refused a request.
     void record_overflow() { picker_.health().record_overflow(loop().now() + Budget::kShortageLasts); }
-    bool keeps_requests_out() {
+    bool is_saturated() {
         return pending_.waits_for_connection() || picker_.health().overflows(loop().now());
     }
     void record_new_cookie(policy::PipelineUser user) const {

@@ -83,11 +83,12 @@ TEST(Hint, EveryErrorHasOneAndNamesOnlySettingsThatExist) {
         SCOPED_TRACE(problem.detail);
         const Hint& hint = problem_for(failure).hint;
         EXPECT_FALSE(hint.cause.empty());
-        EXPECT_TRUE(hint.excused || !hint.advice.empty());
+        EXPECT_TRUE(hint.is_rejection || !hint.advice.empty());
         // These errors refuse a request by a rule or a limit.
         const bool refusal = problem.status < 500 || problem.proxy_status == "connection_limit_reached";
         // Only the endpoint can raise its own limit.
-        EXPECT_TRUE(!refusal || hint.excused || !hint.settings.empty() || failure == Failure::kHeadTooLarge);
+        EXPECT_TRUE(!refusal || hint.is_rejection || !hint.settings.empty() ||
+                    failure == Failure::kHeadTooLarge);
         const std::string settings(hint.settings);
         const std::regex key("[^, ]+");
         for (std::sregex_iterator it(settings.begin(), settings.end(), key), end; it != end; ++it)

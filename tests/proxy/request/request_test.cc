@@ -39,7 +39,7 @@ void use(Request& request) {
     request.context.edits.added.add("A", "b");
     request.context.response_fields.add("Set-Cookie", "secret");
     request.body.replace("body");
-    request.body.drop();
+    request.body.start_discarding();
     ASSERT_TRUE(request.reserve_bytes(10));
 }
 
@@ -57,7 +57,7 @@ TEST_F(PooledRequest, AReusedRequestEqualsAFreshOne) {
     EXPECT_TRUE(reused->context.edits.added.all().empty());
     EXPECT_TRUE(reused->context.response_fields.all().empty());
     EXPECT_EQ(reused->body.text(), "");
-    EXPECT_FALSE(reused->body.complete() || reused->body.dropped());
+    EXPECT_FALSE(reused->body.complete() || reused->body.discarding());
     EXPECT_EQ(reused->reserved_bytes(), 0u);
 }
 
