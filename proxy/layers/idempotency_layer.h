@@ -38,7 +38,8 @@ class IdempotencyLayer final : public Layer {
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
-    class IdempotentRequest;
+    friend class IdempotentRequest;
+
     WorkerContext& worker_;
     idempotency::StoreClient* const store_;
     const Ref<Layer> next_;

@@ -1,0 +1,144 @@
+// Declares the state of one request with an idempotency key.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/member_timer.h"
+#include "filters/content_copies.h"
+#include "proxy/layers/idempotency_layer.h"
+#include "proxy/layers/relay.h"
+#include "proxy/layers/whole_body.h"
+
+namespace outrider::proxy {
+
+// Represents one request with a key. If it is cancelled while the store needs it, the worker's list of
+// detached requests owns it until the store's last callback.
+class IdempotentRequest final : public Relay, private WholeBody::Owner, private idempotency::Claimant {
+  public:
+    IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink);
+
+    void start() override { request_body_.collect(); }
+    void read_disable() override {
+        // A slow client must not hold the key of a response that is buffered anyway.
+        if (has_sink() && !ended_ && (too_large_ || status_ == 0)) Relay::read_disable();
+    }
+    void expire() override;
+
+  private:
+    enum class Stage : std::uint8_t {
+        kBody,      // receiving the request body
+        kClaiming,  // awaiting the claim result
+        kOwner,     // forwarding; must report the outcome
+        kReport,    // the store records the report
+        kDone,      // finished with the store
+    };
+
+    const config::IdempotencySettings& settings() const { return *request_->route->settings->idempotency; }
+    idempotency::StoreClient& store() const { return *layer_.store_; }
+    static std::shared_ptr<const idempotency::StoredResponse> status_only(int status);
+    Instant now() const { return loop().now(); }
+
+    // The claim.
+    void on_whole_body() override { claim(); }
+    void on_body_refused(bool too_large) override;
+    void claim();
+    void on_claim_result(const idempotency::ClaimResult& result) override;
+    void forward(const idempotency::Forward& allowed);
+    void decode_and_replay(const idempotency::Replay& stored);
+    void replay_response(const idempotency::Replay& replay);
+    void on_mismatch();
+    void on_conflict(const idempotency::Conflict& conflict);
+    void on_unknown(const idempotency::OutcomeUnknown& unknown);
+    void on_store_error(Failure failure, std::optional<Duration> retry_after);
+    void refuse(filters::KeyOutcome outcome, Failure failure, std::string detail = {},
+                std::optional<Duration> retry_after = {});
+    void fail_sink(const Failed& failed) { take_sink().on_failed(failed); }
+    void forward_unprotected();
+
+    // Requests that are their own key.
+    bool changes_cookie(const http::ResponseHead& head) const {
+        return request_->context.key->from_content &&
+               filters::changes_cookie(request_->context, settings().cookies, head);
+    }
+    bool client_left() const { return !has_sink() || request_->client || request_->client_ended; }
+    void overtake_own_person() {
+        store().overtake(request_->context.key->person, [](bool) {});
+    }
+    void execute_copy();
+    std::shared_ptr<const idempotency::StoredResponse> response_to_store() const;
+
+    // The owner's response.
+    void on_progress(Progress) override {}
+    bool on_early_end(std::span<const http::Field> trailers) override;
+    void on_head(http::ResponseHead& head) override;
+    void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
+    void on_end(std::span<const http::Field> trailers) override;
+    void on_failed(const Failed& failed) override;
+    bool blocked() const override { return too_large_ && sink().blocked(); }
+    std::size_t response_limit() const override { return uv::TcpStream::kRead; }
+    bool exceeds_max_response() const { return head_.size() + body_bytes_ > settings().max_response.value; }
+    void begin_streaming();
+    void stream_body(std::span<const std::string_view> slices);
+    void send_last_byte();
+
+    // The report.
+    idempotency::Report report_at_end() const;
+    void report_response(idempotency::Report result);
+    void report(idempotency::Report result);
+    void on_settled(idempotency::Settled settled, bool durable) override;
+    void finish_if_ready();
+
+    // Timeouts, and clients that leave.
+    bool outlasts_timeout() const;
+    void on_overdue(const Failed& failed) override;
+    void cancel() override;
+    void stop_waiting() override;
+    void cancel_response_timers();
+    void abandon_claim();
+    void continue_without_client();
+    void limit_unused_stream();
+    void close_unused_stream();
+    void on_buffering_deadline();
+    void on_request_deadline();
+    void on_attempt_deadline();
+    void end_without_client();
+
+    IdempotencyLayer& layer_;
+    WholeBody request_body_;
+    Stage stage_ = Stage::kBody;
+    idempotency::Owner owner_;
+    bool claim_abandoned_ = false;
+    // A retry may spell the path in another way, so the fingerprint has the route's spelling.
+    std::string_view spelling_ = request_->context.route_spelling;
+    MemberTimer<&IdempotentRequest::on_buffering_deadline> buffering_deadline_{*this};
+    MemberTimer<&IdempotentRequest::on_request_deadline> request_deadline_{*this};
+    MemberTimer<&IdempotentRequest::on_attempt_deadline> attempt_deadline_{*this};
+    MemberTimer<&IdempotentRequest::close_unused_stream> unused_stream_timer_{*this};  // runs only in kOwner
+
+    // These hold the response until it has ended and the store has the report.
+    int status_ = 0;
+    std::optional<grpc::Code> code_;       // of a gRPC call
+    std::optional<std::uint64_t> length_;  // Content-Length, if known
+    std::string head_;                     // http::serialize_head()
+    std::string body_;
+    std::shared_ptr<const idempotency::StoredResponse> record_;  // head and body, once complete
+    // True if the response exceeds max_response or the budget, so that it is not recorded.
+    bool too_large_ = false;
+    std::uint64_t body_bytes_ = 0;  // received so far
+    bool changes_cookie_ = false;
+    // True once the head is passed on. The body follows as it comes, except for the last byte of a known
+    // length.
+    bool streaming_ = false;
+    bool client_has_head_ = false;       // before the report
+    std::optional<char> withheld_byte_;  // the withheld byte
+    // The trailers of a streamed response live in the request's arena.
+    std::vector<http::Field> trailers_;
+    bool ended_ = false;            // completely, or with failed_
+    std::optional<Failed> failed_;  // replaces the response
+};
+
+}  // namespace outrider::proxy

@@ -1,0 +1,152 @@
+// Decides what follows a failed attempt.
+#include "filters/retry/next_step.h"
+#include "proxy/request/call.h"
+#include "proxy/request/classify.h"
+#include "proxy/request/worker_context.h"
+
+namespace outrider::proxy {
+
+void Call::attempt_failed(const http::ClientFailure& failure) {
+    const Instant now = worker_.loop().now();
+    if (!responded() && attempt_.head_sent()) {
+        request_->upstream_time = now - attempt_.began();
+        if (failure.unprocessed || failure.is_connect_error()) mark_not_delivered();
+    }
+    resend_or_fail(failure, classify_failure(failure));
+}
+
+// The wait grows with each move, because all servers may need longer than connect_timeout.
+bool Call::leaves_busy_server() {
+    const Duration wait_min = history_.busy_servers * request_->cluster().connect_timeout;
+    return history_.busy_servers < policy::kBusyServersMax &&
+           worker_.loop().now() - attempt_.began() >= wait_min && !pinned_endpoint() &&
+           cluster_->has_other(*attempt_.endpoint());
+}
+
+void Call::on_probe_end(bool refusing) {
+    stop_waiting();
+    const http::ClientFailure failure = probed_failure_;
+    policy::AttemptResult result = classify_failure(failure);
+    result.probe = refusing ? policy::Probe::kRefusing : policy::Probe::kAccepting;
+    resend_or_fail(failure, result);
+}
+
+void Call::resend_or_fail(const http::ClientFailure& failure, const policy::AttemptResult& result) {
+    const Instant now = worker_.loop().now();
+    const ErrorClass error = classify_error(failure.error);
+    const policy::Step step = decide(result, error.text);
+    if (attempt_.active()) {
+        if (step.action == policy::Step::Action::kFail && continue_late(error.failure)) return;
+        attempt_.cancel(AttemptOutcome::kTimeout, /*failed=*/true);
+    }
+    if (step.action == policy::Step::Action::kAwaitProbe) {
+        wait_ = Wait::kProbe;
+        request_->waits_for = WaitsFor::kRetry;
+        probed_failure_ = failure;
+        cluster_->await_probe(*attempt_.endpoint(), *this);
+        return;
+    }
+    if (step.action == policy::Step::Action::kResend) {
+        if (failure.is_connect_error() || result.probe == policy::Probe::kRefusing) {
+            last_connect_failure_ =
+                result.probe == policy::Probe::kRefusing ? Failure::kConnectRefused : error.failure;
+            start_hold();
+        }
+        resend(step);
+        return;
+    }
+    if (request_->at_grpc_deadline(now)) {
+        fail(Failure::kRouteTimeout);
+        return;
+    }
+    const bool has_detail = failure.unprocessed || failure.frozen || failure.is_tls_error() ||
+                            failure.error == http::ClientError::kProtocol;
+    fail(error.failure, has_detail ? failure.reason : "");
+}
+
+void Call::attempt_misdirected(std::string_view reason) {
+    mark_not_delivered();
+    const policy::Step step =
+        decide({.end = policy::AttemptEnd::kMisdirected, .delivery = policy::Delivery::kUnprocessed}, reason);
+    if (step.action != policy::Step::Action::kResend) {
+        fail(Failure::kOnlyOtherService);
+        return;
+    }
+    last_connect_failure_ = Failure::kOnlyOtherService;
+    start_hold();
+    resend(step);
+}
+
+// Returns false if the response must be delivered.
+bool Call::discard_response(const http::ResponseHead& head) {
+    const policy::AttemptResult result = classify_response(*request_, head, worker_.loop().wall());
+    const policy::Step step = decide(result);
+    if (step.action == policy::Step::Action::kAccept) return false;
+    if (result.delivery == policy::Delivery::kUnprocessed) mark_not_delivered();
+    attempt_.cancel(AttemptOutcome::kDiscarded, /*failed=*/false);
+    if (step.action == policy::Step::Action::kResend) resend(step);
+    if (step.action == policy::Step::Action::kFail) fail(Failure::kRetryRefused);
+    return true;
+}
+
+// Asks policy::next_step, then records, counts and logs its decision. `error` is empty for a response.
+policy::Step Call::decide(const policy::AttemptResult& result, std::string_view error) {
+    const Instant now = worker_.loop().now();
+    const policy::CallSituation situation{
+        .retryable = request_->retryable(),
+        .read_only = request_->is_read_only(),
+        .no_implicit_retry = request_->no_implicit_retry,
+        .deduplicated = request_->deduplicated,
+        .body_replayable = request_->body.replayable(),
+        .pinned = request_->context.pin_id != 0,
+        .response_begun = responded(),
+        .hold_over = !held_by_pause() && (held_until_ ? !within_hold() : hold() == Duration(0)),
+        .late = request_->late,
+        .time_left = request_->time_left(now),
+        .endpoints = cluster_->all().size(),
+        .other_endpoint = !pinned_endpoint() && cluster_->has_other(*attempt_.endpoint()),
+        .panic = cluster_->panic()};
+    std::optional<policy::RouteRetry> retry;
+    if (route().retry)
+        retry.emplace(
+            policy::RouteRetry{request_->route->retry, policies().retries->budget, worker_.random(), now});
+
+    const policy::Step step = policy::next_step(history_, result, situation, retry);
+    history_.record(result, step);
+
+    using Reason = policy::ResendReason;
+    if (step.reason == Reason::kRouteRetry) metrics().retries->add();
+    if (step.reason == Reason::kReturned) cluster_->count_replay();
+    if (step.reason == Reason::kBudget) metrics().budget_exhausted->add();
+    if (step.reason == Reason::kBudget || step.reason == Reason::kAttemptsSpent)
+        request_->context.flags.set(filters::Flag::kRetriesExhausted);
+    if (debug_log_enabled())
+        log_step(error.empty() ? fmt::format("status {}", result.status) : std::string(error), step);
+    return step;
+}
+
+void Call::log_step(std::string_view event, const policy::Step& step) const {
+    const std::string action =
+        step.action == policy::Step::Action::kResend
+            ? fmt::format("resent in {} ms", millis_of(step.backoff.value_or(Duration(0))))
+            : "not resent";
+    debug("endpoint {}: {}; {}: {}", attempt_.endpoint()->address.id, event, action, to_string(step.reason));
+}
+
+void Call::resend(const policy::Step& step) {
+    if (!step.backoff) {
+        begin_attempt({.fresh = step.fresh});
+        return;
+    }
+    fresh_ = step.fresh;
+    back_off(*step.backoff);
+}
+
+// The hooks have recognized a response which says that the endpoint executed nothing.
+void Call::attempt_refused(Failure why) {
+    attempt_.cancel(AttemptOutcome::kDiscarded, /*failed=*/false);
+    mark_not_delivered();
+    fail(why);
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,153 @@
+// Writes the responses that outrider makes itself.
+#include <algorithm>
+#include <cmath>
+
+#include "base/bytes.h"
+#include "base/contains.h"
+#include "proxy/request/exchange.h"
+#include "proxy/request/worker_context.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+// The main thread learns of an outage from a request, so that request fails a moment before /ready does.
+constexpr Duration kReadinessLag = std::chrono::milliseconds(250);
+
+// True if the field carries a key, and a page of another origin can send the field only after a preflight.
+bool is_preflighted_key(const filters::Context& context, std::string_view name) {
+    if (iequals(name, "Idempotency-Key")) return true;
+    if (context.route == nullptr || !context.keys() || !context.keys()->key_in_field(name)) return false;
+    constexpr std::string_view kWithoutPreflight[] = {"accept",       "accept-language", "content-language",
+                                                      "content-type", "cookie",          "origin",
+                                                      "range",        "referer",         "user-agent"};
+    return !contains(kWithoutPreflight, to_lower(name));
+}
+
+// Lets a page read outrider's refusal of a request with a key. The application has allowed the page's origin
+// in its response to the preflight (Fetch standard, "CORS protocol").
+void allow_origin(filters::Context& context) {
+    std::string_view origin;
+    bool preflighted = false;
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (iequals(context.request->name(field), "Origin")) origin = context.request->value(field);
+        preflighted |= is_preflighted_key(context, context.request->name(field));
+    }
+    if (origin.empty() || !preflighted) return;
+    const auto add = [&context](std::string_view name, std::string_view value) {
+        // A browser rejects a second line beside that of a header rule.
+        const auto same = [name](const auto& rule) { return iequals(rule.first, name); };
+        if (context.route == nullptr || std::ranges::none_of(context.route->response_headers.add, same))
+            context.response_fields.add(name, value);
+    };
+    add("Access-Control-Allow-Origin", origin);
+    add("Access-Control-Allow-Credentials", "true");
+    context.response_fields.add("Access-Control-Expose-Headers", "Retry-After, X-Should-Retry");
+    context.response_fields.add("Vary", "Origin");
+}
+
+}  // namespace
+
+// A balancer that takes an unready replica out leaves its connections alone. Without a sidecar they would
+// have ended with the application. Call this for a failed or canceled request, if possible before its
+// response head.
+void Exchange::drain_if_application_is_down() {
+    if (worker_.loop().now() + kReadinessLag >= worker_.application_fails_at()) request_->downstream->drain();
+}
+
+void Exchange::fail(const Failed& failed) {
+    const Problem& problem = problem_for(failed.failure);
+    context().flags |= problem.flags;
+    if (detached()) {
+        discard_response();
+        return;
+    }
+    // An error in the rest of an upload does not change a response that the client already has.
+    if (!client_->response_finished() && !delivery_.ended_early) {
+        request_->ending.error = failed.failure;
+        request_->ending.cut = client_->response_started();
+    }
+    if (http::is_server_error(failed.status.value_or(problem.status))) drain_if_application_is_down();
+    respond_with_problem(problem, failed);
+}
+
+void Exchange::respond_with_problem(const Problem& problem, const Failed& failed) {
+    const int status = failed.status.value_or(problem.status);
+    const std::string_view detail = failed.detail.empty() ? problem.detail : std::string_view(failed.detail);
+    const std::string_view settings = problem_for(failed.failure).hint.settings;
+    // 421 is for the sidecar that forwarded the request, not for its client.
+    if (context().grpc && status != 421) {
+        std::string message(detail);
+        if (request_->attempts == 0 && !settings.empty()) message += " (see " + std::string(settings) + ")";
+        fail_grpc(problem, status, message, failed.retry_after);
+        return;
+    }
+    if (client_->response_started()) {
+        client_->abort();
+        return;
+    }  // the client must see truncation
+    ProblemDocument document{
+        .type = problem.type, .status = status, .detail = detail, .request_id = context().request_id};
+    document.with_error = context().key != nullptr || request_->head().find("Idempotency-Key") != nullptr;
+    document.settings = settings;
+    std::string digest;
+    std::string link;
+    filters::Additions& fields = context().response_fields;
+    const bool as_page =
+        context().key != nullptr && context().key->from_content && problem.status == 409 &&
+        request_->head().value_of(http::FieldId::kAccept).find("text/html") != std::string_view::npos;
+    if (!problem.type.empty() && !as_page) {  // link the idempotency policy
+        const std::string& url = context().keys()->policy_url;
+        document.policy = url.empty() ? std::string_view("urn:outrider:docs:idempotency") : url;
+        link = "<" + std::string(document.policy) + ">; rel=\"describedby\"; type=\"text/html\"";
+        fields.add("Link", link);
+        if (context().key) {
+            digest = context().key->digest.hex();
+            document.key = digest;
+        }
+    }
+    const std::string body = as_page ? refused_copy_html(detail) : problem_json(document);
+    const std::string proxy_status_value = proxy_status(context().node->name, problem.proxy_status, detail);
+    fields.add("Content-Type", as_page ? "text/html; charset=utf-8" : "application/problem+json");
+    fields.add("Proxy-Status", proxy_status_value);
+    const auto seconds =
+        static_cast<std::int64_t>(std::ceil(seconds_of(failed.retry_after.value_or(Duration(0)))));
+    const std::string retry_text = std::to_string(std::max<std::int64_t>(1, seconds));
+    if (problem.retry_after) fields.add("Retry-After", retry_text);
+    if (problem.status == 409 && !problem.retry_after) fields.add("X-Should-Retry", "false");
+    allow_origin(context());
+    send_local_response(status, body);
+}
+
+void Exchange::on_local_response(const filters::LocalResponse& response) {
+    if (detached()) {
+        discard_response();
+        return;
+    }
+    request_->ending.by_route = true;
+    const std::string proxy_status_value = proxy_status(context().node->name, {}, {});
+    filters::Additions& fields = context().response_fields;
+    if (!response.location.empty()) fields.add("Location", response.location);
+    if (!response.content_type.empty()) fields.add("Content-Type", response.content_type);
+    fields.add("Proxy-Status", proxy_status_value);
+    send_local_response(response.status, response.body);
+}
+
+// Sends a complete, locally generated response.
+void Exchange::send_local_response(int status, std::string_view body, http::Framing framing) {
+    request_->head_wait = worker_.loop().now() - request_->last_received;
+    request_->body.start_discarding();
+    context().response = nullptr;
+    context().status = status;
+    worker_.chain().on_response(context());
+    const filters::Additions& fields = context().response_fields;
+    client_->start_response(status, http::reason_phrase(status), framing, body.size(), fields.bytes(),
+                            [&](http::HeadWriter& out) {
+                                for (const http::Field& field : fields.all())
+                                    out.field(field.name, field.value);
+                            });
+    client_->write_body({&body, 1}, /*stable=*/false);
+    client_->finish();
+}
+
+}  // namespace outrider::proxy
