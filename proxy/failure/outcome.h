@@ -1,8 +1,9 @@
-// Holds the one definition of a failed request. The page, `outrider top`, the alerts, the metric
-// outrider_http_failures_total and the judge of a rollout all read counts that outcome_of() has sorted. Pure.
+// Defines which requests count as failed. The admin page, `outrider top`, the alerts, the metric
+// outrider_http_failures_total and the judge of a rollout all use this one definition. The
+// functions are pure.
 //
-// A request counts once, by what its client got. An attempt that a retry has hidden counts only for its
-// endpoint.
+// A request counts once, by the response that its client got. A failed attempt that was retried counts only
+// against its endpoint.
 #pragma once
 
 #include <compare>
@@ -17,36 +18,53 @@ namespace outrider::proxy {
 enum class RequestOutcome : std::uint8_t {
     kSuccess,
     kRedirect,   // 3xx other than 304
-    kRejection,  // the client's own doing
+    kRejection,  // caused by the client
     kFailure,    // the operator must act
 };
 
-// Describes how a request ended. It has few values, so it serves as the key of counts.
+// Describes how a request ended. Few combinations of the members occur, so an Ending serves as the key in
+// tables of counts.
 struct Ending {
+    // Says whether the client waited for the whole response.
     enum class Client : std::uint8_t {
         kStayed,
-        kLeft,     // at once, or during the response
+        kLeft,     // early, or during the response
         kGaveUp,   // after kWaitMin without a response
         kTooSlow,  // outrider ended the response
     };
+
     // A client that leaves sooner probably never wanted the response.
     static constexpr Duration kWaitMin = std::chrono::milliseconds(250);
 
-    int status = 0;  // for gRPC, that of its code
+    // This is the status of the response head, or 0 without a head. A gRPC call has the HTTP status that its
+    // `code` maps to.
+    int status = 0;
+
     grpc::Code code = grpc::Code::kOk;
-    std::optional<Failure> error{};  // outrider's own
-    bool cut = false;                // `error` followed the response's head
-    bool by_route = false;           // `respond` or `redirect`
+
+    // This is set if outrider itself reported an error.
+    std::optional<Failure> error{};
+
+    // True if `error` came after the response head, so that the client got a truncated response.
+    bool cut = false;
+
+    // True if the route's `respond` or `redirect` produced the response.
+    bool by_route = false;
+
     Client client = Client::kStayed;
 
     friend auto operator<=>(const Ending&, const Ending&) = default;
 };
 
+// Classifies a request. A 5xx is a failure, and a 4xx or a client that left is a rejection. For outrider's
+// own errors, Hint::is_rejection decides instead of the status.
 RequestOutcome outcome_of(const Ending& ending);
 
-// Returns a phrase such as "429 by outrider: the rate limit was exceeded". It has no text from outside.
+// Returns a phrase such as "429 by outrider: the rate limit was exceeded". The phrase quotes neither the
+// client nor the upstream.
 std::string describe(const Ending& ending);
-// Adds the settings that help with outrider's own error to describe().
+
+// Returns describe(), followed by the settings that affect the error if there are any.
 std::string explain(const Ending& ending);
 
 }  // namespace outrider::proxy

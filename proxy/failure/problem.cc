@@ -26,10 +26,12 @@ constexpr std::string_view kCheckTls = "Compare the TLS settings of both ends.";
 constexpr std::string_view kListLeaders = "Run `outrider ctl leadership list`.";
 constexpr std::string_view kResolveKeys = "Run `outrider keys list --state unknown`, and resolve the keys.";
 
+// Explains an error that counts as a failed request.
 constexpr Hint hint(std::string_view cause, std::string_view settings, std::string_view advice) {
     return {.cause = cause, .settings = settings, .advice = advice};
 }
 
+// Explains an error that needs no action from the operator.
 constexpr Hint rejection(std::string_view cause, std::string_view settings = {}) {
     return {.cause = cause, .settings = settings, .is_rejection = true};
 }
@@ -298,8 +300,10 @@ constexpr bool has_each_failure_in_order() {
     }
     return std::size(kProblems) == kFailureCount;
 }
+
 static_assert(has_each_failure_in_order());
 }  // namespace table
+
 }  // namespace
 
 const Problem& problem_for(Failure failure) {
@@ -359,7 +363,7 @@ std::string refused_copy_html(std::string_view detail) {
 
 namespace {
 
-// sf-string (RFC 8941 section 3.3.3): printable ASCII, quotes and backslashes escaped.
+// Appends `text` as a quoted string (RFC 8941 section 3.3.3), and skips control characters.
 void append_sf_string(std::string& out, std::string_view text) {
     out += '"';
     for (const char c : text) {
@@ -385,14 +389,17 @@ std::string proxy_status(std::string_view node, std::string_view error, std::str
     } else {
         append_sf_string(out, node);
     }
+
     if (!error.empty()) {
         out += "; error=";
         out += error;
     }
+
     if (!details.empty()) {
         out += "; details=";
         append_sf_string(out, details);
     }
+
     return out;
 }
 

@@ -1,5 +1,5 @@
-// Maps every locally generated failure, in ONE place, to its status, Proxy-Status error (RFC 9209), log flag,
-// detail and hint.
+// Lists every error that outrider itself reports to a client. One table in problem.cc gives each error its
+// status, its Proxy-Status error (RFC 9209), its flag in the access log, and its texts.
 #pragma once
 
 #include <cstddef>
@@ -13,6 +13,7 @@
 
 namespace outrider::proxy {
 
+// The table in problem.cc has one row for each value, in the same order.
 enum class Failure : std::uint8_t {
     kNoRoute,
     kNoVersion,   // the sidecar is suspended
@@ -51,7 +52,7 @@ enum class Failure : std::uint8_t {
     kHeadTooLarge,  // for the upstream
     kRetryRefused,  // an earlier attempt possibly executed
     kInternal,      // an expect() failed
-    kStreamEnded,   // by a drain or a pause
+    kStreamEnded,   // by drain or pause
     kPausedTooLong,
     kOtherService,      // Outrider-Service names another one
     kOnlyOtherService,  // no endpoint left after refusals
@@ -79,13 +80,15 @@ enum class Failure : std::uint8_t {
     kKeyUnknownAborted,  // the upstream's connection broke off
     kKeyUnknownLost,     // the first request's sidecar died
     kKeyBodyTooLarge,
-    kKeyBodiesHeld,  // too many bytes are held
+    kKeyBodiesHeld,  // the memory budget is full
     kKeyStoreFull,
-    kKeyStoreFailed,  // stays the last one
+    kKeyStoreFailed,  // must stay last
 };
+
 inline constexpr std::size_t kFailureCount = static_cast<std::size_t>(Failure::kKeyStoreFailed) + 1;
 
-// Returns the failure for the status with which a parser has refused a request.
+// Returns the failure for the status with which a parser has refused a request. A status without a failure of
+// its own gives kBadRequest.
 Failure failure_for_bad_request(int status);
 
 inline bool is_tls_failure(Failure failure) {
@@ -93,55 +96,73 @@ inline bool is_tls_failure(Failure failure) {
            failure == Failure::kTlsAlert;
 }
 
-// True for a failure that tells the client that no upstream has executed its request.
+// Returns true if the response for `failure` invites a retry, or says that the request could not be sent. A
+// client concludes from such a response that its request had no effect.
 bool says_not_executed(Failure failure);
 
-// True for a response that the next proxy has written itself (RFC 9209), and that has Retry-After.
+// Returns true if the next proxy has generated this response (RFC 9209), and has added Retry-After.
 bool proxy_asks_for_retry(const http::ResponseHead& head);
 
-// Says whose fault a failure is, and which settings help.
+// Explains a failure to the operator, on the admin page and in alerts.
 struct Hint {
     std::string_view cause;  // completes "503 by outrider: "
-    // Holds keys of the configuration, such as "route.rate_limit.rate", separated by ", ". It is empty only
-    // if no setting has a part in the error.
+
+    // Lists the configuration keys that affect the error, such as "route.rate_limit.rate", separated by ", ".
+    // The list may be empty.
     std::string_view settings{};
+
     std::string_view advice{};  // for the operator
-    // True if the client caused the error, or if the error is a normal step that the client handles.
+
+    // True if the client caused the error, or handles the error as a normal step. The request then does not
+    // count as failed (outcome.h).
     bool is_rejection = false;
 };
 
+// Describes the response that a client gets for one failure.
 struct Problem {
     Failure failure;
     int status = 500;
     std::string_view proxy_status;  // RFC 9209 section 2.3
     std::string_view detail;        // one sentence for people
     filters::Flags flags;
+
+    // True if the response has a Retry-After field.
     bool retry_after = false;
+
     std::string_view type{};           // a URI; idempotency keys only
     std::optional<grpc::Code> code{};  // default: derived from the status
     Hint hint;
 };
 
+// Returns the failure's row of the table. The row and its texts are static.
 const Problem& problem_for(Failure failure);
 
-// The body of a failure: application/problem+json (RFC 9457). Empty members are left out.
+// Holds the members of an application/problem+json body (RFC 9457). The caller owns the texts.
 struct ProblemDocument {
     std::string_view type{};  // empty: about:blank
     int status = 500;
     std::string_view detail{};
     std::string_view request_id{};
     std::string_view policy{};  // URL of the idempotency policy
-    std::string_view key{};     // as /idempotency/{store}/{key} takes it
+
+    // This is the digest of the idempotency key in hex, as /idempotency/{store}/{key} takes it.
+    std::string_view key{};
+
     // Adds the member "error". Stripe's Node library takes any JSON body without it for a success.
     bool with_error = false;
+
     std::string_view settings{};  // see Hint
 };
+
+// Returns the document as one line of JSON. An empty `request_id`, `policy`, `key` or `settings` is left out.
 std::string problem_json(const ProblemDocument& document);
 
-// Returns the page that a browser gets for a refused copy. `detail` must have no markup.
+// Returns the page that a browser gets when content mode refuses a duplicate request. `detail` is not
+// escaped, so it must contain no markup.
 std::string refused_copy_html(std::string_view detail);
 
-// "node; error=token; details=\"…\"" with the node as a token or a quoted string (RFC 9209 section 2).
+// Returns a value for Proxy-Status (RFC 9209 section 2), such as `node; error=token; details="text"`. An
+// empty `error` or `details` is left out.
 std::string proxy_status(std::string_view node, std::string_view error, std::string_view details);
 
 }  // namespace outrider::proxy

@@ -60,6 +60,7 @@ void BatchLayer::Batch::begin() {
     for (const Slot& slot : slots_) {
         if (deadline_of_part(*slot.request) > deadline_of_part(*head_owner_)) head_owner_ = slot.request;
     }
+
     request_ = layer_->worker_.new_request();
     request_->begin_batch(*head_owner_);
     write_head();
@@ -69,6 +70,7 @@ void BatchLayer::Batch::begin() {
         group_->calls.push_back(&request_->endpoint);
         request_->batch_calls = &group_->calls;
     }
+
     const config::RouteSettings& route = *request_->route->settings;
     request_->no_implicit_retry = !route.safe || request_->owns_key();
     if (const auto left = request_->time_left(began_); left || route.timeout != Duration(0))
@@ -77,8 +79,8 @@ void BatchLayer::Batch::begin() {
     call_->start();
 }
 
-// Drops the fields that belong to one part. An idempotency key covers only its own request, and this layer
-// must be able to read the response to a shared call or to an unproven target.
+// Turns the head of one part into the head of the batch. An idempotency key is dropped, because it covers
+// only its own request. Accept-Encoding is dropped where this layer must be able to read the response.
 void BatchLayer::Batch::write_head() {
     const config::BatchSettings& settings = layer_->settings_;
     const auto& idempotency = request_->route->settings->idempotency;
@@ -96,11 +98,13 @@ void BatchLayer::Batch::write_head() {
         field.dropped |=
             describes_transfer || type_changes || drops_codings || encoding_changes || carries_key;
     }
+
     filters::Context& context = request_->context;
     if (!settings.keeps_format()) {
         const bool ndjson = settings.format == BatchFormat::kNdjson;
         context.edits.added.add("Content-Type", ndjson ? "application/x-ndjson" : "application/json");
     }
+
     if (!settings.path.empty())
         context.target = request_->arena.join({settings.path, head.query().empty() ? "" : "?", head.query()});
     if (!passes_through())
@@ -161,6 +165,7 @@ void BatchLayer::Batch::abandon(const Part& part) {
         end_call();
         return;
     }
+
     if (request_->sent) {
         // The part that left may have reported an unknown outcome to its store.
         request_->repeatable = false;
@@ -169,11 +174,12 @@ void BatchLayer::Batch::abandon(const Part& part) {
         std::erase_if(slots_, has_left);
         compose_body();
     }
+
     expire_unless_awaited();
 }
 
-// A retry that is scheduled already still goes out with this part. The part's key is in flight, and its
-// outcome would otherwise stay unknown.
+// No new retry is decided after this. A retry that is already scheduled still includes the part, or the
+// outcome of the part's key would stay unknown.
 void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
     request_->late = true;
     copy_log_fields(*part.request);
@@ -265,6 +271,7 @@ void BatchLayer::Batch::on_head(http::ResponseHead& head) {
         only_part().sink().on_head(head);
         return;
     }
+
     for (const http::FieldRef& field : head.all()) {
         if (!field.dropped && field.id != http::FieldId::kTransferEncoding &&
             filters::is_for_every_client(head.name(field)))
@@ -282,6 +289,7 @@ void BatchLayer::Batch::on_body(std::span<const std::string_view> slices, SliceL
         only_part().sink().on_body(slices, valid);
         return;
     }
+
     for (const std::string_view slice : slices) {
         const bool fits = response_body_.size() + slice.size() <= kResponseMax;
         if (!fits && slots_.size() > 1 && request_->route->settings->safe) {
@@ -311,15 +319,17 @@ void BatchLayer::Batch::on_end(std::span<const http::Field> trailers) {
         only_part().end_response(trailers);
         return;
     }
+
     if (status_ / 100 != 2) {
         on_refused();
         return;
     }
+
     split_response();
 }
 
-// Formats a head as http::serialize_head() does. A part's own fields replace those of the call, and so does a
-// content type that is not empty.
+// Formats a head as http::serialize_head() does. The fields in `own`, and a `content_type` that is not empty,
+// replace those of the call's response.
 std::string BatchLayer::Batch::head_text(int status, std::string_view content_type, const Fields& own) const {
     std::string out(http::reason_phrase(status));
     out += "\r\n";
@@ -330,6 +340,7 @@ std::string BatchLayer::Batch::head_text(int status, std::string_view content_ty
         if (!has_field(own, name) && (content_type.empty() || !iequals(name, "Content-Type")))
             line(name, value);
     }
+
     for (const auto& [name, value] : own)
         line(name, value);
     if (!content_type.empty() && !has_field(own, "Content-Type")) line("Content-Type", content_type);
@@ -354,6 +365,7 @@ void BatchLayer::Batch::on_refused() {
         deliver_to_all({}, response_body_);
         return;
     }
+
     policy::SecondTry second_try = policy::SecondTry::kMayDouble;
     if (request_->route->settings->safe) {
         second_try = policy::SecondTry::kSafe;
@@ -380,6 +392,8 @@ void BatchLayer::Batch::on_refused() {
     }
 }
 
+// Returns the parts to the queue, which sends them in two smaller calls. Repeated halving isolates
+// a bad item.
 void BatchLayer::Batch::send_halves() {
     // InfluxDB has stored the good lines of a refused call.
     not_executed_ = !request_->other_attempt_sent && layer_->settings_.format != BatchFormat::kInflux;
@@ -390,10 +404,12 @@ void BatchLayer::Batch::send_halves() {
             members.push_back(slot.part->member());
             slot.part->wait_again();
         } else if (slot.part != nullptr) {
-            // No call begins for a late part, and the status may be another part's fault.
+            // A part whose client has timed out is not sent again. It does not get the status either, which
+            // another part may have caused.
             slot.part->fail_later({Failure::kRouteTimeout});
         }
     }
+
     group_->queue.return_in_halves(members);
 }
 
@@ -406,7 +422,8 @@ bool BatchLayer::Batch::inflate_response() {
     return true;
 }
 
-// This must directly follow the split, whose surplus it reads.
+// Records for each target whether its response could be split. Call this directly after
+// BatchSplitter::split(), which sets surplus().
 void BatchLayer::Batch::record_proof(bool split) {
     const policy::SplitProofs::Response response{.split = split,
                                                  .shared = slots_.size() > 1,
@@ -416,6 +433,7 @@ void BatchLayer::Batch::record_proof(bool split) {
         layer_->proofs_.record(slot.target, response, layer_->worker_.loop().now());
 }
 
+// Tries to split a response that has passed through, to learn whether its target can take batches.
 void BatchLayer::Batch::check_lone_response() {
     if (status_ / 100 != 2 || body_truncated_ || !inflate_response()) return;
     record_proof(layer_->splitter_.split(items(), response_body_).ok());
@@ -423,6 +441,7 @@ void BatchLayer::Batch::check_lone_response() {
 
 void BatchLayer::Batch::split_response() {
     const config::BatchSettings& settings = layer_->settings_;
+
     // A server that says 204 has done the work and has no results. A failure would make clients send again.
     const bool positional =
         settings.format == BatchFormat::kJsonArray || settings.format == BatchFormat::kNdjson;
@@ -430,6 +449,7 @@ void BatchLayer::Batch::split_response() {
         deliver_to_all({}, {});
         return;
     }
+
     inflate_response();
     const auto split = layer_->splitter_.split(items(), response_body_);
     if (settings.keeps_format()) {
@@ -440,11 +460,13 @@ void BatchLayer::Batch::split_response() {
             return;
         }
     }
+
     if (!split) {
         fail_all(
             {.failure = Failure::kBatchResponse, .detail = split.error().message, .may_have_executed = true});
         return;
     }
+
     for (std::size_t i = 0; i < slots_.size(); ++i) {
         if (slots_[i].part == nullptr) continue;
         Part& part = *slots_[i].part;

@@ -17,9 +17,11 @@ namespace {
 // No event tells a queue that a further endpoint has become usable.
 constexpr Duration kEndpointsCheckInterval = std::chrono::milliseconds(100);
 
-// Gives each request of this process a microsecond of its own. The random nanoseconds keep sidecars apart.
+// Returns a timestamp in nanoseconds, whose microsecond no other request of this process gets. The last three
+// digits are random, to keep sidecars apart.
 std::int64_t distinct_unix_nanos(WorkerContext& worker) {
-    constexpr std::int64_t kAheadMicrosMax = 60'000'000;  // more: the clock was set back
+    // If the last timestamp is further ahead than this, the clock was set back.
+    constexpr std::int64_t kAheadMicrosMax = 60'000'000;
     static std::atomic<std::int64_t> latest{0};
     const std::int64_t now = worker.loop().wall().unix_micros;
     std::int64_t last = latest.load();
@@ -99,6 +101,7 @@ policy::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
     const auto is_healthy = [](const Ref<Endpoint>& one) {
         return !one->address.health || one->address.health->usable();
     };
+
     // Unhealthy endpoints get calls in panic, and when only busy ones are left.
     bool uses_unhealthy = false;
     for (std::size_t i = 0; i < request.route->clusters.size(); ++i) {
@@ -112,6 +115,7 @@ policy::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
         uses_unhealthy |=
             cluster.panic() || (!cluster.no_endpoint() && std::ranges::none_of(cluster.all(), is_healthy));
     }
+
     if (usable == 0) return {};
     const auto is_stranded = [&](const Ref<Endpoint>* endpoint) {
         return *endpoint && ((*endpoint)->removed() || (!uses_unhealthy && !is_healthy(*endpoint)));
@@ -143,6 +147,7 @@ void BatchLayer::send_from(const Ref<Group>& group) {
                 part->skip_queue(BatchOutcome::kUnsplittable);
         }
     }
+
     group->changed = false;
     const Instant now = worker_.loop().now();
     policy::BatchQueue& queue = group->queue;
@@ -158,6 +163,7 @@ void BatchLayer::send_from(const Ref<Group>& group) {
         auto* const batch = new Batch(Ref<BatchLayer>(this), group, parts, outcome);
         batch->begin();
     }
+
     if (const std::optional<Instant> due = queue.next_deadline(); due || queue.waiting() != 0) {
         worker_.loop().timers().schedule(*this,
                                          std::min(deadline(), due.value_or(now + kEndpointsCheckInterval)));
@@ -196,6 +202,7 @@ void BatchLayer::Part::on_whole_body() {
         send_alone(BatchOutcome::kEncoding);
         return;
     }
+
     std::string timestamp;
     if (settings.format == BatchFormat::kInflux)
         timestamp = policy::influx_timestamp(context.target, distinct_unix_nanos(layer_->worker_));
@@ -205,10 +212,12 @@ void BatchLayer::Part::on_whole_body() {
         fail({Failure::kBatchMember, std::move(decision.reason)});
         return;
     }
+
     if (decision.fit == BatchFit::kBypass) {
         send_alone(decision.why_alone);
         return;
     }
+
     item = std::move(decision.item);
     if (member().bytes > settings.max_bytes || item.count > settings.max_items) {
         on_body_refused(/*too_large=*/true);
@@ -224,6 +233,7 @@ void BatchLayer::Part::on_whole_body() {
         send_alone(proof);
         return;
     }
+
     if (plain || (settings.keeps_format() && item.text != body)) {
         if (!request->reserve_bytes(item.text.size())) {
             on_body_refused(/*too_large=*/false);
@@ -231,10 +241,12 @@ void BatchLayer::Part::on_whole_body() {
         }
         item.received = body;
     }
+
     if (proof == BatchOutcome::kUnproven) {
         skip_queue(proof);
         return;
     }
+
     queue(decision.rest);
 }
 
@@ -252,21 +264,24 @@ void BatchLayer::Part::send_alone(BatchOutcome why) {
 }
 
 void BatchLayer::Part::queue(std::string_view rest) {
-    // The size keeps a field's value from imitating the rest of a body.
+    // The length prefix makes the key unambiguous: a header value cannot pass for a part of `rest`.
     group_ = layer_->group_for(
         std::to_string(rest.size()).append(":").append(rest).append(request->context.batch_group));
     if (!group_) {
         send_alone(BatchOutcome::kFull);
         return;
     }
+
     if (!group_->queue.arrive(member(), loop().now())) {
         on_body_refused(/*too_large=*/false);
         return;
     }
+
     layer_->mark_changed(group_);
     begin_waiting();
-    // The item replaces the body. A guarded request keeps its body, because it may have to go to another
-    // leader.
+
+    // The item replaces the body. A guarded request keeps its body, because it may have to go
+    // to another leader.
     if (request->branch != Request::Branch::kLeader) request->body.release_retry_buffer();
 }
 
@@ -274,7 +289,7 @@ void BatchLayer::Part::begin_waiting() {
     layer_->metrics_.waiting->add(1);
     group_->waiting.emplace(id_, this);
     request->waits_for = WaitsFor::kBatch;
-    // The route's timeout limits each wait to leave, also where that timeout is not total.
+    // Even a request without a total time limit waits in the queue for at most the route's timeout.
     if (const Duration limit = request->route->settings->timeout; limit != Duration(0))
         loop().schedule(queue_deadline_, limit);
     sink().on_progress(group_->stalled ? Progress::kWaiting : Progress::kSending);
@@ -299,6 +314,7 @@ void BatchLayer::Part::withdraw() {
         layer_->metrics_.waiting->add(-1);
         layer_->mark_changed(group_);
     }
+
     Batch* const batch = batch_;
     batch_ = nullptr;
     if (batch != nullptr) batch->abandon(*this);
@@ -354,6 +370,7 @@ void BatchLayer::Part::deliver(int status, const std::string& head, std::string_
               .may_have_executed = true});
         return;
     }
+
     deliver_stored(*this, stored, body, has_no_body(*request, status));
 }
 

@@ -1,18 +1,21 @@
-// Sends many small requests in one call (docs/explanations/batching.md). The layer buffers and joins their
-// bodies, and splits the response. filters/batch/batch_policy.h decides when a call is sent, batch_format.h
-// writes its body, and batch_response.h decides what follows a refusal.
+// Sends many small requests in one upstream call (docs/explanations/batching.md). The layer buffers and joins
+// their bodies, and splits the response. The decisions are in filters/batch/: batch_policy.h says when a call
+// is sent, batch_format.h writes its body, and batch_response.h says what follows a refusal.
 //
-// A batch is a Request of its own; its parts are the clients' requests. It has the head of the part that has
-// the most time left. A group is the set of requests that may share a call, and has one queue.
+// Terms:
+//   * A "part" is one client's request, and its "item" is what the part adds to the body of a call.
+//   * A "batch" is the Request for one call. It has the head of the part with the most time left.
+//   * A "group" is a set of parts that may share a call. Each group has one queue, which limits its
+//     calls in flight.
+//   * A "target" is a host, a path and a query.
 //
-// A part with a key stays in its call after its client's timeout, for the late response. A call that has only
-// such parts no longer holds up its queue.
+// Calls are sent at the end of the loop's turn, so that the requests of one turn share a call.
 //
-// Where a call has the format of a request, a target (host, path and query) must first prove that its 2xx can
-// be split. Until then each request is a batch of one, outside the queue. filters/batch/split_proofs.h says
-// what follows a 2xx that cannot be split.
+// A part with an idempotency key stays in its call after its client's timeout, so that its response can be
+// stored. A call that has only such parts no longer counts against its queue's limit.
 //
-// Calls are sent at the end of the turn, so that requests which arrive in one turn share one call.
+// In some formats, a batch looks like a single request. A target must then first prove that its 2xx responses
+// can be split (filters/batch/split_proofs.h). Until then each request is a batch of one, outside the queue.
 #pragma once
 
 #include <cstdint>
@@ -34,15 +37,20 @@ namespace outrider::proxy {
 
 class WorkerContext;
 
+// The timer makes the layer check all queues again, at the earliest deadline of any queue.
 class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
   public:
     static constexpr std::size_t kGroupsMax = 1024;                    // further groups are not batched
     static constexpr std::size_t kWaitingMax = 1024;                   // in one queue
     static constexpr std::size_t kResponseMax = std::size_t{8} << 20;  // bytes of a split response
 
+    // Copies `settings` and `metrics`. Batches and unbatched requests both go to `next`.
     BatchLayer(WorkerContext& worker, const config::BatchSettings& settings, const BatchMetrics& metrics,
                Ref<Layer> next);
+
     ~BatchLayer() override;
+
+    // Passes the request on unchanged if the filters have given it no batch group.
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
@@ -50,16 +58,24 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     struct Group;
     class Part;
     class Batch;
+
     void on_turn_end() override;
     void on_timeout(Instant now) override;
-    // Returns null if there are too many groups.
+
+    // Finds or creates the group. Returns null if a new group would exceed kGroupsMax.
     Ref<Group> group_for(std::string key);
+
+    // Schedules send_from() for the end of the turn.
     void mark_changed(const Ref<Group>& group);
+
+    // Sends the group's calls that are due, and removes the group if it is no longer needed.
     void send_from(const Ref<Group>& group);
+
     void count(policy::BatchOutcome outcome) const {
         metrics_.outcomes[static_cast<std::size_t>(outcome)]->add();
     }
-    // Returns kShared, kUnproven or kUnsplittable.
+
+    // Says whether the responses of `target` can be split: kShared (yes), kUnproven or kUnsplittable.
     policy::BatchOutcome proof_of(std::uint64_t target) const;
 
     WorkerContext& worker_;
@@ -68,11 +84,15 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     const Ref<Layer> next_;
     policy::BatchAdmission admission_;
     policy::BatchSplitter splitter_;
-    // Holds every group with a waiting part, a call in flight or a crowd. A key points into its group.
+
+    // Holds each group that has a waiting part, a call in flight or a deadline in its queue. Each map key
+    // points to Group::key.
     std::unordered_map<std::string_view, Ref<Group>> groups_;
+
     policy::SplitProofs proofs_;
     std::uint64_t next_id_ = 1;
-    // The end of the turn looks at these groups, and fails these parts.
+
+    // on_turn_end() sends from these groups, and fails these parts.
     std::vector<Ref<Group>> changed_;
     List<Part> failing_;
 };

@@ -1,4 +1,5 @@
-// Declares the inner classes of BatchLayer, for batch_layer.cc (queues and parts) and batch_call.cc (calls).
+// Declares the inner classes of BatchLayer, whose header defines the terms. batch_layer.cc implements Group
+// and Part, and batch_call.cc implements Batch.
 #pragma once
 
 #include <string>
@@ -11,18 +12,28 @@
 
 namespace outrider::proxy {
 
+// Holds the queue of the parts that may share a call.
 struct BatchLayer::Group final : RefCounted {
     Group(std::string text, const policy::BatchLimits& limits) : key(std::move(text)), queue(limits) {}
-    // Tells the waiting parts whether they wait for an endpoint, as the call before them does.
+
+    // Records whether a call of the group waits for an endpoint or a connection. The waiting parts report the
+    // same progress to their sinks.
     void set_stalled(bool is_stalled);
-    // A part must be waiting.
+
+    // Counts the endpoints that can take the group's calls, and the calls at endpoints that are no longer
+    // usable. `waiting` must not be empty.
     policy::BatchQueue::Endpoints endpoints() const;
 
     const std::string key;
     policy::BatchQueue queue;
     std::unordered_map<policy::MemberId, Part*> waiting;
-    CallEndpoints calls;      // those that hold the queue
-    std::size_t batches = 0;  // their parts may still return
+
+    // Lists the endpoints of the calls that count against the queue's limit.
+    CallEndpoints calls;
+
+    // Counts the unfinished batches. The group must stay, because their parts may return to the queue.
+    std::size_t batches = 0;
+
     bool stalled = false;
     bool changed = false;  // is in changed_
 };
@@ -37,25 +48,43 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void read_enable() override;
     void expire() override;
 
+    // Describes the part to the queue. `item` must be set.
     policy::BatchQueue::Member member() const;
 
+    // Makes the part a member of `batch`. Only the first `outcome` of a part is counted in the metrics.
     void enter(Batch& batch, policy::BatchOutcome outcome);
+
     // Sends the item in a batch of one, outside the queue.
     void skip_queue(policy::BatchOutcome why);
-    // Must precede the response's head.
+
+    // Sets Request::other_attempt_sent. Call this before the sink gets the response head.
     void record_other_attempts();
-    // These five end the part's time in its call. `head` has the format of http::serialize_head().
+
+    // Leaves the batch, and gives the sink a whole response. `head` has the format of http::serialize_head();
+    // an invalid head fails the part.
     void deliver(int status, const std::string& head, std::string_view body);
+
+    // Leaves the batch, and ends a response that has passed through unchanged.
     void end_response(std::span<const http::Field> trailers);
-    void wait_again();  // the caller queues member()
+
+    // Leaves the batch, and waits for another one. The caller must put member() back into the queue.
+    void wait_again();
+
+    // Leaves the queue or the batch, and gives the sink `failed`. Sets may_have_executed if any call with
+    // this part may have been executed.
     void fail(Failed failed);
+
+    // Leaves the batch now, and fails at the end of the turn.
     void fail_later(const Failed& failed);
-    // The end of the turn calls this after fail_later().
+
+    // Delivers the failure that fail_later() has stored.
     void fail_now() { fail(failure_); }
 
     const Ref<Request> request;
-    policy::BatchItem item;    // moves into its batch
-    std::uint64_t target = 0;  // see proof_of()
+    policy::BatchItem item;  // moves into its batch
+
+    // This hash identifies the request's target for proof_of().
+    std::uint64_t target = 0;
 
   private:
     void cancel() override;
@@ -64,42 +93,67 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void detach_from_call();
     void on_queue_deadline() { fail({Failure::kRouteTimeout}); }
     std::string_view content_encoding() const { return request->head().value_of("Content-Encoding"); }
+
+    // Passes the request to the next layer as an ordinary one.
     void send_alone(policy::BatchOutcome why);
+
+    // Joins the queue. `rest` is the body without its items, and must be equal for all parts of a group.
     void queue(std::string_view rest);
+
     void begin_waiting();
+
     // Takes the part out of its queue or its call.
     void withdraw();
 
     const Ref<BatchLayer> layer_;
     WholeBody request_body_;
+
+    // Limits each wait in the queue to the route's timeout.
     MemberTimer<&Part::on_queue_deadline> queue_deadline_{*this};
+
     const policy::MemberId id_;
     Ref<Group> group_;
     Batch* batch_ = nullptr;
+
     // A part that does not fit a batch goes on as an ordinary request.
     ResponseHandle unbatched_call_;
+
     // True if an earlier call that contained this part may have been executed.
     bool sent_ = false;
+
     bool counted_ = false;
     Failed failure_;
 };
 
-// Holds one upstream call and its buffered response. If the call has one part and the format of a request,
-// the response passes through unchanged instead. The batch is freed after the event in which its call ends,
-// or in which its last part leaves.
+// Makes one upstream call for its parts, and buffers the response. If a batch of one has the format of a
+// single request, the response passes through unchanged instead.
+//
+// Create a batch with `new`. The loop frees it after the event in which its call ends or its
+// last part leaves.
 class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseSink {
   public:
-    // `group` is null for a batch of one that skips the queue.
+    // Takes over the items of `parts`, which must not be empty. `group` is null for a batch of one that skips
+    // the queue. `outcome` is counted for each part.
     Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<Part* const> parts,
           policy::BatchOutcome outcome);
 
+    // Builds the request, and starts the call. The call may fail before this function returns.
     void begin();
+
+    // Removes a part. Its item is removed too if the call was not sent yet. The last part to leave
+    // cancels the call.
     void abandon(const Part& part);
-    // Tells a part that its client's time is over. The call must have been sent.
+
+    // Gives the part's sink on_overdue(), and keeps the part in the call. The call must have been sent.
     void time_out(Part& part, const Failed& failed);
+
+    // These two apply backpressure, but only to a response that passes through.
     void read_disable();
     void read_enable();
+
+    // Returns true if the upstream may have executed the call.
     bool sent() const { return request_->sent && !not_executed_; }
+
     bool other_attempt_sent() const { return request_->other_attempt_sent; }
 
   private:
@@ -109,6 +163,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
         Ref<Request> request;
         policy::BatchItem item;
         std::uint64_t target;
+
         // True while a client waits for this part's response.
         bool awaited() const { return part != nullptr && !request->late; }
     };
@@ -132,7 +187,9 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     void expire_unless_awaited();
     void unblock_queue();
     void copy_log_fields(Request& to) const;
-    // The caller must then end the time in this call of each part that is left.
+
+    // Releases the call, and schedules the deletion of the batch. The caller must then make each
+    // remaining part leave.
     void end_call();
 
     using Fields = std::vector<std::pair<std::string, std::string>>;
@@ -149,19 +206,35 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     const Ref<BatchLayer> layer_;
     const Ref<Group> group_;
     std::vector<Slot> slots_;
-    // The call's head refers to fields that filters added to this request.
+
+    // Keeps alive the part's request into which the batch's head points.
     Ref<Request> head_owner_;
+
     Ref<Request> request_;
     ResponseHandle call_;
+
+    // Fires when the batch's time is over. That is at once when no client waits any more.
     MemberTimer<&Batch::on_call_deadline> call_deadline_{*this};
+
     const Instant began_;
-    std::size_t queued_size_;  // 0: not holding the queue
+
+    // This is the number of parts that the queue gave the call. It is 0 while the call does not count against
+    // the queue's limit.
+    std::size_t queued_size_;
+
+    // True if the response shows that the call had no effect.
     bool not_executed_ = false;
+
     int status_ = 0;
-    Fields fields_;  // those that every client gets
+
+    // Holds the response fields that every part gets.
+    Fields fields_;
+
     std::string content_encoding_;
     std::string response_body_;
-    bool body_truncated_ = false;  // only if it passes through
+
+    // True if `response_body_` lacks bytes of a response that has passed through.
+    bool body_truncated_ = false;
 };
 
 }  // namespace outrider::proxy

@@ -1,10 +1,11 @@
-// Collects the start of a request's body before the request leaves (`buffer_body`), so that a slow client
+// Buffers the start of a request's body before the request goes upstream (`buffer_body`). So a slow client
 // occupies no thread or process of the application.
 //
 // Invariants:
-//   * the layer refuses no request. The rest of a body streams once the route's limit or the memory bound is
-//     reached
-//   * a gRPC call and an upgrade pass at once, because their clients may wait for a response before they send
+//   * The layer refuses no request. At the route's limit, or when the memory budget is full, the request is
+//     sent and the rest of its body streams.
+//   * A gRPC call and an upgrade pass at once, because their clients may wait for a response before
+//     they send more.
 #pragma once
 
 #include <utility>

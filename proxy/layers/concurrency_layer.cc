@@ -7,6 +7,7 @@
 
 namespace outrider::proxy {
 
+// Holds the permit of one call, and measures the call's latency.
 class ConcurrencyLayer::LimitedRequest final : public Relay {
   public:
     LimitedRequest(ConcurrencyLayer& layer, const Ref<Request>& request, ResponseSink& sink)
@@ -65,6 +66,7 @@ class ConcurrencyLayer::LimitedRequest final : public Relay {
             outcome_ = Outcome::kSample;
         }
     }
+
     // Only a timeout shows overload. A local 503 for a missing endpoint says nothing about load.
     void release_permit_after(Failure failure) {
         const bool by_client = failure == Failure::kRouteTimeout && request_->client_set_deadline();

@@ -1,7 +1,9 @@
-// Applies [route.concurrency]: a call needs a permit of the route's adaptive limit, or its request is shed.
-// filters/limits/concurrency_limit.h computes the limit from the latencies that this layer reports.
+// Sheds load above the adaptive limit of [route.concurrency]. Each call needs a permit, and fails with
+// Failure::kShed if it gets none and may not wait. filters/limits/concurrency_limit.h computes the limit from
+// the latencies that this layer reports.
 //
-// Invariant: a call holds no permit while it waits in the cluster's queue, is late, is a tunnel or has ended.
+// Invariant: a call returns its permit when it waits in the cluster's queue, times out, becomes a
+// tunnel or ends.
 #pragma once
 
 #include <utility>
@@ -14,6 +16,7 @@ class ConcurrencyLayer final : public Layer {
   public:
     // `calls` must be the CallLayer, because a call asks only its own sink for admission.
     explicit ConcurrencyLayer(Ref<Layer> calls) : calls_(std::move(calls)) {}
+
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:

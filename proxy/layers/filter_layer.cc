@@ -32,6 +32,7 @@ Failure failure_for(filters::Refusal why) {
         case filters::Refusal::kFault:
             break;
     }
+
     return Failure::kFaultInjected;
 }
 
@@ -49,6 +50,7 @@ bool passes_key_on(const filters::Context& context) {
             return part.kind != config::Selector::Kind::kHeader || passes(part.name);
         });
     }
+
     const std::string_view method = head.method_text();
     if (method != "POST" && method != "PATCH" && method != "PUT" && method != "DELETE") return false;
     return keys ? keys->key_has_syntax() && passes(keys->key[0].name) : passes("Idempotency-Key");
@@ -56,6 +58,7 @@ bool passes_key_on(const filters::Context& context) {
 
 }  // namespace
 
+// Delivers a filter's refusal or response, or waits out a filter's delay.
 class FilterLayer::StoppedRequest final : public Relay {
   public:
     StoppedRequest(FilterLayer& layer, const Ref<Request>& request, ResponseSink& sink, Stop stop)
@@ -66,10 +69,12 @@ class FilterLayer::StoppedRequest final : public Relay {
             sink().on_failed(*failed);
             return;
         }
+
         if (const auto* local = std::get_if<filters::LocalResponse>(&stop_)) {
             sink().on_local_response(*local);
             return;
         }
+
         request_->policy_metrics().fault_delays->add();
         request_->waits_for = WaitsFor::kInjectedDelay;
         loop().schedule(delay_timer_, std::get<filters::Delay>(stop_).time);
@@ -104,36 +109,42 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
     void on_whole_body() override {
         stop_waiting();
         const std::string_view text = request_->body.text();
+
         // The parser frees its memory within this event, so the budget only needs room for it now.
         const std::size_t parser_bytes = request_->context.keys()->content() ? 0 : memory_to_read(text);
         if (!request_->reserve_bytes(parser_bytes)) {
             on_body_refused(/*too_large=*/false);
             return;
         }
+
         request_->release_bytes(parser_bytes);
         request_->context.body = &text;
         start_inner(layer_);
     }
     void on_body_refused(bool too_large) override {
         stop_waiting();
-        // The client has not asked for protection, so the request must not fail for lack of it.
+
+        // In content mode the client has not asked for protection, so the request goes on without a key.
         if (request_->context.keys()->content()) {
             request_->context.key_outcome = filters::KeyOutcome::kUnprotected;
             start_inner(layer_);
             return;
         }
+
         if (too_large && !request_->context.keys()->require) {
             request_->context.key_outcome = filters::KeyOutcome::kKeyless;
             request_->context.why_keyless = "the body is larger than max_request";
             start_inner(layer_);
             return;
         }
+
         request_->context.key_outcome =
             too_large ? filters::KeyOutcome::kTooLarge : filters::KeyOutcome::kStoreError;
         if (!too_large) {
             sink().on_failed({Failure::kKeyBodiesHeld});
             return;
         }
+
         sink().on_failed({Failure::kKeyBodyTooLarge,
                           "The body is larger than " + outrider::to_string(size_max()) +
                               ", this route's limit for a body that may hold an idempotency key."});
@@ -155,12 +166,14 @@ ResponseHandle FilterLayer::handle(const Ref<Request>& request, ResponseSink& si
             return ResponseHandle(new BufferingRequest(*this, request, sink));
         return ResponseHandle(new StoppedRequest(*this, request, sink, std::move(*stop)));
     }
+
     // The call of a batch carries no key, so the upstream could not recognise its retry.
     const filters::Context& context = request->context;
     if (context.route->upstream_deduplicates && context.batch_group.empty() && passes_key_on(context)) {
         request->repeatable = true;
         request->deduplicated = true;
     }
+
     sink.on_filters_passed();
     return next_->handle(request, sink);
 }
@@ -181,6 +194,7 @@ std::optional<FilterLayer::Stop> FilterLayer::run_filters(Request& request) {
                       .retry_after = refusal->retry_after,
                       .status = refusal->status};
     }
+
     // The timeout runs from the request head, so a filter's delay counts too.
     if (request.time_left(context.now).value_or(Duration::max()) <= Duration(0))
         return Failed{Failure::kRouteTimeout};

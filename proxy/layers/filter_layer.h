@@ -19,11 +19,15 @@ class WorkerContext;
 class FilterLayer final : public Layer {
   public:
     FilterLayer(WorkerContext& worker, Ref<Layer> next) : worker_(worker), next_(std::move(next)) {}
-    // Runs the filters, or the remaining ones after a delay.
+
+    // Runs the filters that the request has not passed yet. After a wait for a delay or for the body, the
+    // request comes through this function again.
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:
+    // Says why a request cannot go to the next layer now.
     using Stop = std::variant<Failed, filters::LocalResponse, filters::Delay, filters::NeedBody>;
+
     class StoppedRequest;
     class BufferingRequest;
 

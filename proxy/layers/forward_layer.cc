@@ -20,7 +20,8 @@ namespace outrider::proxy {
 
 namespace {
 
-// A safe request goes to at most this many further leaders, because it may be what makes them fail.
+// A safe request goes to at most this many further leaders, because the request itself may be
+// what crashes them.
 constexpr unsigned kLeaderRetriesMax = 2;
 
 // A waiting request checks this often whether its partition has a usable leader.
@@ -56,13 +57,17 @@ class ForwardLayer::Hooks final : public CallHooks {
         if (state_.hands_over() || (!is_probe_ && state_.refusals.recent(now()))) return true;
         return !leader() && !cluster_.no_endpoint();
     }
-    // Returns true if this request may ask a leader that has just refused one.
+
+    // After a refusal, single requests probe whether the leader accepts requests again. Returns true if this
+    // request becomes such a probe.
     bool take_probe() {
         is_probe_ = state_.refusals.recent(now()) && state_.refusals.take_probe(now());
         return is_probe_ && !waits_in_layer();
     }
     bool knows_leader() const { return !state_.leader().empty(); }
-    // Call this whenever the request waits.
+
+    // Starts to count the time against `hold`. Call this whenever the request waits. A planned hand-over
+    // resets the count.
     void count_wait() {
         if (state_.hands_over() || state_.refusals.planned(now())) {
             clock_.restart(now());
@@ -103,6 +108,7 @@ class ForwardLayer::Hooks final : public CallHooks {
             on_accepted();
             return {};
         }
+
         is_probe_ = false;
         if (why == kMemberInterrupted) return Failure::kMisdirected;
         if (why != kMemberRefused) {
@@ -110,6 +116,7 @@ class ForwardLayer::Hooks final : public CallHooks {
             if (why == kMemberHandsOver) clock_.restart(now());
             return Failure::kNotLeading;
         }
+
         if (state_.refusal_log.allows(now())) {
             log_error(
                 "{}: the leader at {} refused this sidecar's Outrider-Member: the leader has another secret "
@@ -117,6 +124,7 @@ class ForwardLayer::Hooks final : public CallHooks {
                 "group the same secret",
                 state_.group(), from.address.id);
         }
+
         return Failure::kWrongMember;
     }
 
@@ -141,6 +149,8 @@ class ForwardLayer::Hooks final : public CallHooks {
     bool is_probe_ = false;
 };
 
+// Alternates between waiting for a leader and calling that leader, until a response begins or
+// the request fails.
 class ForwardLayer::ForwardedRequest final : public Relay {
   public:
     ForwardedRequest(ForwardLayer& layer, const Ref<Request>& request, ResponseSink& sink)
@@ -203,10 +213,12 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
         start_inner(*layer_.next_);
         return;
     }
+
     if (left <= Duration(0)) {
         fail(Failure::kNoLeader);
         return;
     }
+
     if (!waiting_) {
         if (!cluster_.reserve_pending()) {
             cluster_.metrics().overflow_pending->add();
@@ -219,6 +231,7 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
         if (request_->attempts == 0) cluster_.metrics().held->add();
         sink().on_progress(Progress::kWaiting);
     }
+
     loop().schedule(leader_check_timer_, std::min(left, kLeaderCheckInterval));
 }
 
@@ -248,6 +261,8 @@ void ForwardLayer::ForwardedRequest::on_informational(http::ResponseHead& head) 
     request_->body.on_go_ahead();
 }
 
+// Returns true if the request gets another call after `failure`, and counts a retry that follows
+// a lost leader.
 bool ForwardLayer::ForwardedRequest::decide_retry(Failure failure) {
     if (response_began_ || !request_->body.replayable()) return false;
     if (failure == Failure::kNotLeading) return true;
@@ -266,10 +281,12 @@ void ForwardLayer::ForwardedRequest::on_failed(const Failed& failed) {
         fail(Failure::kNoLeader, kRefusedByLeader);
         return;
     }
+
     if (!decide_retry(failed.failure)) {
         fail(failed.failure, failed.detail);
         return;
     }
+
     if (debug_log_enabled())
         log_debug("request {}: the leader has changed or is unreachable; looking for the next one",
                   request_->context.request_id);

@@ -1,14 +1,15 @@
-// Sends a follower's request to the sidecar that leads the request's partition, over the same transport that
-// the client used. Until the group's `hold` is over, it waits for a leader and follows changes of leader.
+// Sends a follower's request to the sidecar that leads the request's partition (see leader_layer.h). The
+// connection uses TLS exactly if the client did. The request waits for a leader, and follows changes of
+// leader, for at most the group's `hold` time.
 //
-// While the group has no usable leader at all, the call waits in the cluster like any call. The request waits
-// in this layer while only other partitions have one, and while its leader refuses requests (refusals.h). The
-// cluster's max_pending bounds both kinds of waiting together.
+// While no partition has a usable leader, the call waits in the cluster's queue like any other call. The
+// request waits in this layer instead while only other partitions have a leader, or while its leader refuses
+// requests (proxy/snapshot/refusals.h). The cluster's max_pending limits both kinds of waiting together.
 //
 // Invariants:
-//   * a new call starts only if no leader took the last call's pending attempt, or if the request is safe
-//     and its leader was lost
-//   * `hold` counts only the time in which no leader has the request, outside planned hand-overs
+//   * Another call starts only if no leader has accepted the last attempt, or if the request is safe and its
+//     leader was lost.
+//   * `hold` counts only the time in which no leader has the request, and excludes planned hand-overs.
 #pragma once
 
 #include <utility>
@@ -22,6 +23,9 @@ class WorkerContext;
 class ForwardLayer final : public Layer {
   public:
     ForwardLayer(WorkerContext& worker, Ref<Layer> next) : worker_(worker), next_(std::move(next)) {}
+
+    // Most errors reach the sink as kLeaderLost if a leader may have executed the request, and
+    // otherwise as kNoLeader.
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:

@@ -1,3 +1,5 @@
+// Claims a request's idempotency key, and then forwards the request, replays a response or refuses.
+// idempotency_owner.cc follows a forwarded request to its end.
 #include "proxy/layers/idempotency_layer.h"
 
 #include <algorithm>
@@ -20,6 +22,7 @@ using filters::KeyOutcome;
 namespace {
 
 constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
+
 // A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
 constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
@@ -36,7 +39,8 @@ std::size_t whole_body_max(const filters::Context& context) {
                                        context.keys()->max_request.value);
 }
 
-// `body` is the whole body, or the start of an upload. A `spelling` that is not empty replaces the path.
+// Returns the digest that reveals a key's reuse for another request. `body` is the whole body, or the start
+// of an upload. A `spelling` that is not empty replaces the path.
 idempotency::Digest fingerprint_of(const filters::Context& context, std::string_view spelling,
                                    std::string_view range_key, std::string_view body) {
     if (context.keys()->webhook() || context.key->from_content) return idempotency::delivery_fingerprint();
@@ -44,7 +48,8 @@ idempotency::Digest fingerprint_of(const filters::Context& context, std::string_
     const std::optional<std::string_view> content_type = sent_content_type(head);
     std::string_view target = head.path_and_query();
     if (!spelling.empty()) target = context.arena->join({spelling, target.substr(head.path().size())});
-    // No target has a line break.
+
+    // A line break is a safe separator, because no target contains one.
     if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
     if (body.size() <= whole_body_max(context))
         return idempotency::request_fingerprint(head.method_text(), target, content_type, body);
@@ -78,7 +83,7 @@ std::string done_detail(std::uint16_t status) {
     return "The first request with this key " + what + ". Look the operation up; do not use a new key.";
 }
 
-// The sender of a copy knows nothing of keys.
+// Returns the error text for content mode, whose clients know nothing of keys.
 const char* refused_copy_detail(Failure failure) {
     if (failure == Failure::kKeyDone)
         return "This request was already sent and carried out, but its result cannot be shown again.";
@@ -98,7 +103,8 @@ IdempotentRequest::IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>
       layer_(layer),
       request_body_(*this, request, sink, whole_body_max(request->context)) {}
 
-// Outrider checks no signature, so the replay of a delivery must show nothing but the status.
+// Returns a response without fields and body. Outrider checks no webhook's signature, so a replay must reveal
+// nothing but the status.
 std::shared_ptr<const idempotency::StoredResponse> IdempotentRequest::status_only(int status) {
     return std::make_shared<const idempotency::StoredResponse>(
         idempotency::StoredResponse{std::string(http::reason_phrase(status)) + "\r\n", {}});
@@ -125,11 +131,13 @@ void IdempotentRequest::claim() {
         log_debug("request {}: idempotency key: waits for the store, and for a duplicate in flight",
                   request_->context.request_id);
     }
+
     const RouteIdempotency& route = *request_->route->idempotency;
     if (!key.from_content) {
         store().arrive(*this, keyed, route.policy, now());
         return;
     }
+
     keyed.person = key.person;
     keyed.label.key = key.person.hex();
     idempotency::IdempotencyPolicy policy = route.content_policy;
@@ -138,8 +146,9 @@ void IdempotentRequest::claim() {
     store().arrive(*this, keyed, policy, now());
 }
 
-// The stored response may be another guest's. This request replaces it, and so can have copies of its own. It
-// tries that only once, because many guests would otherwise be served one after the other.
+// Executes a duplicate because the stored response may belong to another guest. The request claims the key
+// again, so that its own duplicates are recognized. It tries that only once, or many guests would be served
+// one after the other.
 void IdempotentRequest::execute_copy() {
     if (request_->context.key->cookie_changed) {
         forward_unprotected();
@@ -172,6 +181,7 @@ void IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) 
         report(idempotency::Released{});
         return;
     }
+
     std::visit(Overloaded{
                    [&](const idempotency::Forward& allowed) { forward(allowed); },
                    [&](const idempotency::Replay& replay) { decode_and_replay(replay); },
@@ -216,6 +226,7 @@ void IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {
         replay_response({.status = stored.status, .response = *plain});
         return;
     }
+
     route.idempotency->store_metrics[layer_.worker_.index()].errors->add();
     route.idempotency->unreadable.record(
         route.settings->name,
@@ -224,6 +235,7 @@ void IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {
         forward_unprotected();
         return;
     }
+
     refuse(KeyOutcome::kConflict, Failure::kKeyDone,
            "The first request with this key completed, but its stored response cannot be read. Look the "
            "operation up; do not use a new key.");
@@ -235,6 +247,7 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
         on_conflict({idempotency::ConflictReason::kDoneNotReplayable, replay.status});
         return;
     }
+
     if (changes_cookie(stored.head())) {
         if (!filters::take_recipient(request_->context, stored.head(), waited)) {
             execute_copy();
@@ -243,9 +256,11 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
         // This guest now has the new cookie, so a later request with the old cookie is no copy.
         if (!client_left()) overtake_own_person();
     }
+
     request_->context.key_outcome = waited ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
     request_->context.flags.set(filters::Flag::kReplayed);
     request_->context.response_fields.add("Idempotent-Replayed", "true");
+
     // SDKs retry these statuses, but each retry would get the same replay.
     const bool futile = replay.status >= 500 || replay.status == 409;
     if (futile) request_->context.response_fields.add("X-Should-Retry", "false");
@@ -253,6 +268,7 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
         const std::string_view name = stored.head().name(field);
         field.dropped |= iequals(name, "Idempotent-Replayed") || (futile && iequals(name, "X-Should-Retry"));
     }
+
     deliver_stored(*this, stored, replay.response->body, has_no_body(*request_, replay.status));
 }
 
@@ -261,7 +277,8 @@ void IdempotentRequest::on_mismatch() {
         refuse(KeyOutcome::kMismatch, Failure::kKeyReused);
         return;
     }
-    // Before a reload gave the path this route, a wider route may have stored the path as it came.
+    // Before a reload, a wider route may have fingerprinted the path as the client spelled it. So the claim
+    // is repeated with that spelling.
     spelling_ = {};
     claim();
 }
@@ -273,16 +290,18 @@ void IdempotentRequest::on_conflict(const idempotency::Conflict& conflict) {
             refuse(KeyOutcome::kConflict, Failure::kKeyDeliveryOpen, {}, kConflictRetryAfter);
             return;
         }
-        // A sender repeats its delivery until it gets a 2xx. A key that an operator has resolved has no
-        // status.
+        // A sender repeats its delivery until it gets a 2xx. A key that an operator has resolved
+        // has no status.
         const std::uint16_t status = conflict.status / 100 == 2 ? conflict.status : 200;
         replay_response({status, status_only(status)});
         return;
     }
+
     if (done) {
         refuse(KeyOutcome::kConflict, Failure::kKeyDone, done_detail(conflict.status));
         return;
     }
+
     const bool timed_out = conflict.why == idempotency::ConflictReason::kWaitedTooLong;
     refuse(KeyOutcome::kConflict, timed_out ? Failure::kKeyWaitedTooLong : Failure::kKeyInFlight, {},
            kConflictRetryAfter);
@@ -293,11 +312,13 @@ void IdempotentRequest::on_unknown(const idempotency::OutcomeUnknown& unknown) {
         refuse(KeyOutcome::kUnknown, Failure::kKeyDeliveryOpen, {}, unknown.until - now());
         return;
     }
+
     // The first copy's sidecar was lost, and the application may be at work until the key expires.
     if (request_->context.key->from_content) {
         refuse(KeyOutcome::kUnknown, Failure::kKeyInFlight, {}, unknown.until - now());
         return;
     }
+
     const bool aborted = unknown.why == idempotency::UnknownReason::kAborted;
     refuse(KeyOutcome::kUnknown, aborted ? Failure::kKeyUnknownAborted : Failure::kKeyUnknownLost);
 }
@@ -305,13 +326,15 @@ void IdempotentRequest::on_unknown(const idempotency::OutcomeUnknown& unknown) {
 // on_store_error decides whether a client's key is refused, or is forwarded without protection.
 void IdempotentRequest::on_store_error(Failure failure, std::optional<Duration> retry_after) {
     if (request_->context.key->from_content) {
-        // The failed claim has overtaken nothing.
+        // The store has missed this write, and might still replay the person's
+        // earlier response (overtake_layer.h).
         request_->route->idempotency->store->missed_writes.add(request_->context.key->person, now());
         overtake_own_person();
     } else if (settings().on_store_error == config::OnStoreError::kReject) {
         refuse(KeyOutcome::kStoreError, failure, {}, retry_after);
         return;
     }
+
     request_->context.flags.set(filters::Flag::kStoreError);
     forward_unprotected();
 }

@@ -1,26 +1,25 @@
 // Executes a request at most once for each idempotency key (docs/explanations/idempotency.md). The layer
-// claims the key in the route's store, records the first request's response, and replays it to duplicates.
+// claims the key in the route's store. The request that gets the key is its "owner": it goes upstream, and
+// its outcome is reported to the store. A duplicate gets the stored response, or an error.
 //
-//     body -> claim --Forward--> owner --response, failure--> report --recorded--> the client's response
-//                   \--anything else--> the client's response
+//     body -> claim --granted--> upstream -> report to the store -> response
+//                   \--not granted--> replay or error
 //
-// The end of a response is sent when its record is durable. Until then the layer buffers the response. It
-// passes on the rest of one that exceeds max_response, or that has no length and lasts 100 ms. If the first
-// request's client disconnects, the request continues, and the layer still reports its outcome to the store.
-// Only a stream that is too large to store is then closed, because nobody can use its rest.
+// The layer buffers the owner's response until the store has recorded it. These cases differ:
+//   * A response streams if it exceeds max_response, or has no length and lasts 100 ms. Only its end waits
+//     for the store.
+//   * A response that frees the key, such as a refusal, is reported at its head. So a slow body cannot
+//     hold the key.
+//   * If the owner's client disconnects, the request continues and is reported. Only a stream that is too
+//     large to store is closed.
+//   * If the owner times out after it was sent, its client gets the error, and the request is "late". The
+//     attempt goes on until attempt_end, and its response is stored for the client's retry.
+//   * A body above max_request is an "upload": its start claims the key, and its rest streams. If the
+//     upload breaks off, the key's outcome is unknown. An early success is sent at once, and recorded when
+//     the upload ends.
 //
-// A body above max_request is an upload: its start claims the key, and its rest streams. If it breaks off,
-// the key is unknown. A success that ends before its upload is sent at once, and recorded when the upload
-// ends.
-//
-// A response that the key will not store, such as a refusal, is reported at its head. Its body cannot hold
-// the key, and goes on only for its client.
-//
-// If the first request times out after it was sent, its client gets the error, and the request is late: the
-// key stays in flight, and the attempt goes on until attempt_end. Its response is recorded for the retry.
-//
-// A request that is its own key is executed when in doubt: if the store fails, or if the stored response may
-// be another guest's (filters/content_copies.h).
+// In content mode, the key is derived from the request itself. Such a request is executed when in doubt: if
+// the store fails, or if the stored response may belong to another guest (filters/content_copies.h).
 #pragma once
 
 #include "filters/idempotency/store.h"
@@ -32,9 +31,11 @@ class WorkerContext;
 
 class IdempotencyLayer final : public Layer {
   public:
-    // `store` is null on a route without keys.
+    // `store` must outlive the layer's requests. It is null on a route without keys.
     IdempotencyLayer(WorkerContext& worker, idempotency::StoreClient* store, Ref<Layer> next)
         : worker_(worker), store_(store), next_(std::move(next)) {}
+
+    // Passes the request on unchanged if the filters have found no key.
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:

@@ -1,4 +1,5 @@
-// Follows a request that has claimed its key.
+// Follows a request that owns its idempotency key: buffers or streams the response, reports the outcome to
+// the store, and goes on if the client leaves. idempotency_layer.h has the rules.
 #include <algorithm>
 #include <array>
 
@@ -18,48 +19,52 @@ namespace {
 // A response of unknown length that ends within this time is sent whole, after its record.
 constexpr Duration kStreamAfter = std::chrono::milliseconds(100);
 
-// A stream that nobody can use gets this long to end by itself. Many ordinary responses have no length
-// either, and the result of a gRPC call comes only with its end.
+// A stream that has no client and cannot be stored gets this long to end by itself. Many ordinary responses
+// have no length either, and the result of a gRPC call comes only with its end.
 constexpr Duration kUnusedStreamGrace = std::chrono::seconds(1);
 
-// True if the next sidecar has responded in place of an attempt that may still go on. That sidecar guards the
-// key, and only a retry can fetch the response from there.
+// Returns true if the next sidecar says that an attempt with this key may still be running. That sidecar
+// guards the key, and only a retry can fetch its response.
 bool in_flight_upstream(const Request& request, const http::ResponseHead& head) {
     if (!request.deduplicated) return false;
     return (head.status == 409 && proxy_asks_for_retry(head)) ||
            (head.status == 504 && head.find("Proxy-Status") != nullptr);
 }
 
-// True if the application asks for the same request in another spelling, which must find the key free.
+// Returns true if the application redirects to another spelling of the same path. The redirected request has
+// the same key, and must find that key free.
 bool redirects_to_other_spelling(const Request& request, const http::ResponseHead& head) {
     if (head.status != 301 && head.status != 302 && head.status != 307 && head.status != 308) return false;
     const std::string_view path = request.head().path();
     const std::string wanted = spelling_of_redirect(path, head.value_of("Location"));
     if (wanted == path) return false;
     const std::string_view of_route = request.context.route_spelling;
-    // HTML forms get a 302 after their effect. So a 302 counts only if it adds or removes the route's last
-    // slash.
+
+    // HTML forms get a 302 after their effect. So a 302 counts only if it adds or removes the
+    // route's last slash.
     if (head.status == 302)
         return wanted == of_route && without_last_slash(wanted) == without_last_slash(path);
+
     // If the route matches both spellings as they are, only its `not_executed` decides.
     const config::MatchSettings& match = request.route->settings->match;
     return !of_route.empty() || !path_matches(match.path, match.path_prefix, wanted);
 }
 
 bool frees_key(const Request& request, const http::ResponseHead& head, std::optional<grpc::Code> code) {
-    // The key of a content has its exact target, so no redirect to another spelling meets that key.
+    // In content mode the key covers the exact target, so a redirected request has another key.
     if (request.context.key->from_content) return head.status >= 400;
     return request.not_executed(head.status, head.find("Retry-After") != nullptr, code) ||
            redirects_to_other_spelling(request, head);
 }
 
-// A response that says "not executed" says nothing about another attempt, and a replay would hide that
-// attempt.
+// Returns the report for a response that says "not executed". If an earlier attempt may have been executed,
+// the outcome is unknown all the same.
 idempotency::Report report_of_refusal(const Request& request) {
     if (request.other_attempt_sent) return idempotency::Aborted{};
     return idempotency::Released{};
 }
 
+// Counts and logs an application that has called outrider.mark() too `early`, or else not at all.
 void count_wrong_mark(const Request& request, WorkerContext& worker, bool early) {
     const RouteEntry& route = *request.route;
     const auto& counters = early ? route.idempotency->early_marks : route.idempotency->unmarked;
@@ -82,7 +87,9 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
     status_ = head.status;
     changes_cookie_ = changes_cookie(head);
     if (request_->context.grpc) code_ = grpc::code_of(head);
-    // A body that stalls, breaks off or is not read must not hold a key that will not store it.
+
+    // A response that will not be stored is reported now, so that a stalled or unread body cannot
+    // hold the key.
     if (in_flight_upstream(*request_, head)) {
         report_response(idempotency::Released{});
     } else if (frees_key(*request_, head, code_)) {
@@ -95,14 +102,17 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
         length_ = head.content_length;
         if (head.content_length <= settings().max_response.value) body_.reserve(head.content_length);
     }
+
     head_ = http::serialize_head(head);
     too_large_ = exceeds_max_response();
+
     // A response without a body is only its head, so the head waits for the record as a last byte would.
     if (code_ || has_no_body(*request_, head.status) || length_ == 0U) return;
     if (too_large_) {
         begin_streaming();
         return;
     }
+
     if (!length_ && has_sink()) loop().schedule(buffering_deadline_, kStreamAfter);
 }
 
@@ -120,10 +130,11 @@ void IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceL
         for (const std::string_view slice : slices)
             body_.append(slice);
     }
+
     if (streaming_) stream_body(slices);
 }
 
-// Passes on the head and the buffered bytes, unless that has happened.
+// Passes the head and the buffered bytes to the sink, unless the response already streams.
 void IdempotentRequest::begin_streaming() {
     const bool head_passed = streaming_;
     streaming_ = true;
@@ -131,12 +142,14 @@ void IdempotentRequest::begin_streaming() {
         limit_unused_stream();
         return;
     }
+
     if (head_passed) return;
     http::StoredHead stored;
     if (!stored.parse(head_, status_)) {
         fail_sink(unstorable_head());
         return;
     }
+
     stored.head().framing = length_ ? http::Framing::kLength : http::Framing::kUntilClose;
     stored.head().content_length = length_.value_or(0);
     client_has_head_ = !client_left();
@@ -184,10 +197,12 @@ void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
         http::append_trailers(head_, trailers);
         too_large_ |= exceeds_max_response();
     }
+
     if (streaming_) {
         for (const http::Field& field : trailers)
             trailers_.push_back({request_->arena.copy(field.name), request_->arena.copy(field.value)});
     }
+
     if (!length_) body_.shrink_to_fit();  // stored for the key's window
     record_ = std::make_shared<const idempotency::StoredResponse>(
         idempotency::StoredResponse{std::move(head_), std::move(body_)});
@@ -196,11 +211,12 @@ void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
     finish_if_ready();
 }
 
-// The store learns of the failure first. Only a client that already has a part of the response is aborted at
-// once.
+// The store learns of the failure first. Only a client that already has a part of the response is
+// aborted at once.
 void IdempotentRequest::on_failed(const Failed& failed) {
     failed_ = failed;
     ended_ = true;
+
     // An unsent upload may yet go to another leader, so the bytes that arrive during the report must be kept.
     if (!request_->body.complete()) release_inner();
     if (stage_ == Stage::kOwner)
@@ -210,6 +226,7 @@ void IdempotentRequest::on_failed(const Failed& failed) {
         fail_sink(failed);
         return;
     }
+
     finish_if_ready();
 }
 
@@ -227,15 +244,18 @@ idempotency::Report IdempotentRequest::report_at_end() const {
     // The code of a gRPC call may have come in the trailers.
     if (code_ && request_->not_executed(status_, /*retry_after=*/false, code_))
         return report_of_refusal(*request_);
+
     // A server's library sends these two codes while its handler may still be at work.
     if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled)
         return idempotency::Aborted{};
     const int counted = code_ ? grpc::status_for(*code_) : status_;
     const bool rejected = idempotency::is_rejection(counted);
-    // With a fence, the store would take a failed gRPC call's 200 for a success. After a release the
-    // application's mark decides.
+
+    // With on_unknown = "fence", the store would take the status 200 of a failed gRPC call for a success.
+    // After a release, the application's outrider.mark() decides instead.
     if (!request_->claim.empty() && counted != status_ && !rejected) return idempotency::Released{};
-    // A key without its response names no recipient, and would refuse other guests.
+
+    // Only a stored response names the guest who may get it. Without one, the key would refuse other guests.
     if (changes_cookie_ && too_large_) return idempotency::Released{};
     idempotency::Completion completion;
     if (settings().webhook()) {
@@ -244,6 +264,7 @@ idempotency::Report IdempotentRequest::report_at_end() const {
         completion.response = request_->route->idempotency->codec.encode(
             request_->context.key->digest, static_cast<std::uint16_t>(status_), response_to_store());
     }
+
     // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
     completion.status = static_cast<std::uint16_t>(completion.response ? status_ : counted);
     completion.rejected = rejected && !request_->other_attempt_sent;
@@ -259,14 +280,16 @@ void IdempotentRequest::report(idempotency::Report result) {
     stage_ = Stage::kReport;
     loop().cancel(unused_stream_timer_);
     request_->waits_for = WaitsFor::kStore;
-    // Only a 2xx or 3xx keeps the key of a content, even if its body breaks off. No operator resolves such
-    // keys.
+
+    // No operator resolves the keys of content mode, so their outcome must not be unknown. A 2xx or 3xx
+    // completes such a key even if its body breaks off, and anything else frees the key.
     if (request_->context.key->from_content && std::holds_alternative<idempotency::Aborted>(result)) {
         result = idempotency::Released{};
         if (status_ >= 200 && status_ < 400 && !changes_cookie_)
             result =
                 idempotency::Completed{{.status = static_cast<std::uint16_t>(status_), .response = nullptr}};
     }
+
     store().settle(*this, request_->context.key->digest, owner_, std::move(result));
 }
 
@@ -281,6 +304,7 @@ void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
         end_without_client();
         return;
     }
+
     finish_if_ready();
 }
 
@@ -304,8 +328,9 @@ void IdempotentRequest::finish_if_ready() {
 
 // ---- timeouts, and clients that leave ---------------------------------------------------------------------
 
-// As without a key, the default timeout cuts neither a stream nor an upload. But an upload sends bytes after
-// attempt_end only where no retry can then take its key.
+// Returns true if the request ignores its timeout. As without a key, the default timeout cuts neither a
+// stream nor an upload. An upload may then send bytes after attempt_end, which is safe only if no retry can
+// take over its key.
 bool IdempotentRequest::outlasts_timeout() const {
     if (request_->route->settings->timeout_given ||
         request_->context.time_left != request_->route->settings->timeout)
@@ -343,6 +368,7 @@ void IdempotentRequest::cancel() {
         Relay::cancel();
         return;
     }
+
     // The operation continues without its client.
     request_->outlives_client = true;
     layer_.worker_.detached_requests().push_back(owner_link());
@@ -350,10 +376,12 @@ void IdempotentRequest::cancel() {
         abandon_claim();
         return;
     }
+
     if (request_->body.complete()) {
         continue_without_client();
         return;
     }
+
     // The upload has broken off. An application may act on the part that it got.
     Relay::cancel();
     report(request_->sent ? idempotency::Report(idempotency::Aborted{}) : idempotency::Released{});
@@ -365,7 +393,7 @@ void IdempotentRequest::abandon_claim() {
     store().cancel_request(*this);
 }
 
-// Sets the timer for the request's timeout, or for attempt_end if the request is late.
+// Lets the owner go on until the request's timeout, or until attempt_end if the request is late.
 void IdempotentRequest::continue_without_client() {
     cancel_response_timers();
     limit_unused_stream();
@@ -374,20 +402,23 @@ void IdempotentRequest::continue_without_client() {
         if (const auto left = request_->time_left(now())) loop().schedule(request_deadline_, *left);
         return;
     }
+
     loop().schedule(attempt_deadline_, std::max(*request_->attempt_end - now(), Duration(0)));
+
     // The client's connection and the operator's metrics must not wait for a hung application.
     request_->stream_slot.reset();
     if (request_->client) request_->count();
 }
 
-// The client has gone. A response with a length ends by itself, and a webhook's record needs no body. A full
-// budget is no reason to interrupt the application.
+// Schedules the close of a stream that has no client and exceeds max_response. A response with a
+// length ends by itself, and a webhook's record needs no body. A full budget alone is no reason to
+// interrupt the application.
 void IdempotentRequest::limit_unused_stream() {
     if (stage_ != Stage::kOwner || !exceeds_max_response() || length_ || settings().webhook()) return;
     if (!unused_stream_timer_.scheduled()) loop().schedule(unused_stream_timer_, kUnusedStreamGrace);
 }
 
-// The key is done, as it would be at the stream's end. An unknown key would call the operator for each client
+// Reports the key as if the stream had ended. An unknown outcome would alert the operator for each client
 // that leaves, and `reexecute` would run the request again.
 void IdempotentRequest::close_unused_stream() {
     inner_.reset();
@@ -427,7 +458,7 @@ void IdempotentRequest::on_attempt_deadline() {
 // The store has made its last callback, and nobody needs the rest of the response.
 void IdempotentRequest::end_without_client() {
     Relay::cancel();
-    // A sink that has its error may still hold the handle, and is then the owner.
+    // If the sink still holds the handle, the release of that handle frees this object instead.
     if (owner_link().in_list()) loop().defer_delete(*this);
 }
 

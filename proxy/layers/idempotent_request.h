@@ -1,4 +1,8 @@
-// Declares the state of one request with an idempotency key.
+// Holds the state of one request with an idempotency key. idempotency_layer.h explains the course of such a
+// request, and defines the terms.
+//
+// idempotency_layer.cc claims the key, and responds to duplicates. idempotency_owner.cc takes over when the
+// request owns its key.
 #pragma once
 
 #include <cstdint>
@@ -15,10 +19,11 @@
 
 namespace outrider::proxy {
 
-// Represents one request with a key. If it is cancelled while the store needs it, the worker's list of
-// detached requests owns it until the store's last callback.
+// The sink may cancel the request while the store still needs it. WorkerContext::detached_requests() then
+// owns the object until the store's last callback.
 class IdempotentRequest final : public Relay, private WholeBody::Owner, private idempotency::Claimant {
   public:
+    // `request` must have a key.
     IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink);
 
     void start() override { request_body_.collect(); }
@@ -42,7 +47,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     static std::shared_ptr<const idempotency::StoredResponse> status_only(int status);
     Instant now() const { return loop().now(); }
 
-    // The claim.
+    // These claim the key, and act on the store's result.
     void on_whole_body() override { claim(); }
     void on_body_refused(bool too_large) override;
     void claim();
@@ -59,7 +64,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void fail_sink(const Failed& failed) { take_sink().on_failed(failed); }
     void forward_unprotected();
 
-    // Requests that are their own key.
+    // These serve content mode (filters/content_copies.h).
     bool changes_cookie(const http::ResponseHead& head) const {
         return request_->context.key->from_content &&
                filters::changes_cookie(request_->context, settings().cookies, head);
@@ -71,7 +76,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void execute_copy();
     std::shared_ptr<const idempotency::StoredResponse> response_to_store() const;
 
-    // The owner's response.
+    // These receive the owner's response, and buffer or stream it.
     void on_progress(Progress) override {}
     bool on_early_end(std::span<const http::Field> trailers) override;
     void on_head(http::ResponseHead& head) override;
@@ -85,14 +90,14 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void stream_body(std::span<const std::string_view> slices);
     void send_last_byte();
 
-    // The report.
+    // These report the owner's outcome to the store.
     idempotency::Report report_at_end() const;
     void report_response(idempotency::Report result);
     void report(idempotency::Report result);
     void on_settled(idempotency::Settled settled, bool durable) override;
     void finish_if_ready();
 
-    // Timeouts, and clients that leave.
+    // These handle timeouts, and clients that leave.
     bool outlasts_timeout() const;
     void on_overdue(const Failed& failed) override;
     void cancel() override;
@@ -112,12 +117,21 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     Stage stage_ = Stage::kBody;
     idempotency::Owner owner_;
     bool claim_abandoned_ = false;
+
     // A retry may spell the path in another way, so the fingerprint has the route's spelling.
     std::string_view spelling_ = request_->context.route_spelling;
+
+    // Starts to stream a response of unknown length that has not ended quickly.
     MemberTimer<&IdempotentRequest::on_buffering_deadline> buffering_deadline_{*this};
+
+    // Enforces the request's timeout after the client has left, in place of the exchange.
     MemberTimer<&IdempotentRequest::on_request_deadline> request_deadline_{*this};
+
+    // Aborts a late attempt at attempt_end.
     MemberTimer<&IdempotentRequest::on_attempt_deadline> attempt_deadline_{*this};
-    MemberTimer<&IdempotentRequest::close_unused_stream> unused_stream_timer_{*this};  // runs only in kOwner
+
+    // Closes a stream that has no client, and is too large to store. This timer runs only in Stage::kOwner.
+    MemberTimer<&IdempotentRequest::close_unused_stream> unused_stream_timer_{*this};
 
     // These hold the response until it has ended and the store has the report.
     int status_ = 0;
@@ -126,18 +140,30 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     std::string head_;                     // http::serialize_head()
     std::string body_;
     std::shared_ptr<const idempotency::StoredResponse> record_;  // head and body, once complete
+
     // True if the response exceeds max_response or the budget, so that it is not recorded.
     bool too_large_ = false;
+
     std::uint64_t body_bytes_ = 0;  // received so far
     bool changes_cookie_ = false;
-    // True once the head is passed on. The body follows as it comes, except for the last byte of a known
-    // length.
+
+    // True once the head is passed on. The body follows as it comes, except for the last byte of
+    // a known length.
     bool streaming_ = false;
-    bool client_has_head_ = false;       // before the report
-    std::optional<char> withheld_byte_;  // the withheld byte
+
+    // True if the client was still connected when the response began to stream.
+    bool client_has_head_ = false;
+
+    // Holds the latest byte of a streamed body of known length, so that the response cannot end
+    // before its record.
+    std::optional<char> withheld_byte_;
+
     // The trailers of a streamed response live in the request's arena.
     std::vector<http::Field> trailers_;
-    bool ended_ = false;            // completely, or with failed_
+
+    // True once the response is complete or has failed.
+    bool ended_ = false;
+
     std::optional<Failed> failed_;  // replaces the response
 };
 

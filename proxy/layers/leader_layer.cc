@@ -26,8 +26,8 @@ namespace {
 // A follower read that has no response yet checks this often whether its application is still healthy.
 constexpr Duration kFollowerCheckInterval = std::chrono::milliseconds(250);
 
-// Lets calls reach the application while the lease lasts. A follower read has an empty guard, which never
-// expires.
+// Lets calls reach the application while the lease lasts. A follower read has an empty guard,
+// which never expires.
 class LocalHooks final : public CallHooks {
   public:
     LocalHooks(const Request& request, LeaderState& state, const LeaseGuard& guard)
@@ -40,6 +40,7 @@ class LocalHooks final : public CallHooks {
     }
 
     std::optional<Failure> check_start(bool sent) const override { return fail_if(guard_.closed(), sent); }
+
     // If the lease expires during the request, the next leader's requests may take effect before this one.
     std::optional<Failure> check_continue(bool sent) const override {
         return fail_if(guard_.expired(), sent);
@@ -51,6 +52,7 @@ class LocalHooks final : public CallHooks {
         const bool ends = change.scope == AbortScope::kAdmitted || !call.sent || call.stream;
         return fail_if(ends || guard_.expired(), call.sent);
     }
+
     // A follower read does not wait for an endpoint: the leader serves it instead.
     std::optional<Instant> hold_until() const override {
         return guard_ ? std::nullopt : std::optional(began_);
@@ -74,6 +76,7 @@ class LocalHooks final : public CallHooks {
             state_.reads.on_applied(applied, state_.group(), floor_, response_to_);
             if (guard_ && !guard_.reported() && leadership::parse_position(applied)) guard_.on_reported();
         }
+
         if (http::FieldRef* const field = head.find(http::kFencingTokenField)) {
             field->dropped = true;
             const std::string_view text = head.value(*field);
@@ -82,6 +85,7 @@ class LocalHooks final : public CallHooks {
             if (guard_ && token > guard_.token() && token <= leadership::kReportedTokenMax)
                 state_.on_newer_token(token);
         }
+
         return {};
     }
 
@@ -106,13 +110,16 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
     const config::RouteSettings& route = *request.route->settings;
     const bool read = head.method == http::Method::kGet || head.method == http::Method::kHead;
     if (!reads.by_followers() || !read || head.upgrade || head.framing != http::Framing::kNone) return {};
+
     // A batch's response has no position for each of its requests.
     if (route.batch) return {};
-    // A response that a store records or replays cannot send its request to the leader after all.
+
+    // A store of idempotency keys would record a stale response before this layer could reject it.
     if (const auto& keys = request.context.keys()) {
         const auto is_read = [](const std::string& method) { return method == "GET" || method == "HEAD"; };
         if (std::any_of(keys->methods.begin(), keys->methods.end(), is_read)) return {};
     }
+
     const http::FieldRef* const field = head.find(http::kSessionField);
     const std::string_view session = field != nullptr ? head.value(*field) : std::string_view();
     return reads.min_position(field != nullptr ? &session : nullptr);
@@ -132,7 +139,8 @@ bool has_key(const Request& request) {
            contains(keys->methods, request.head().method_text());
 }
 
-// Returns how much of a body the leader may read, and then still refuse the request.
+// Returns how many body bytes the leader may read before it refuses the request. The retry buffer must
+// hold that many.
 std::size_t collected_body_max(const Request& request) {
     const config::RouteSettings& route = *request.route->settings;
     std::size_t bytes = RequestBody::kBeforeGoAhead;
@@ -153,6 +161,8 @@ bool is_unreachable(Failure failure) {
 
 }  // namespace
 
+// Chooses the branch for one request, and moves the request to the forward branch if the local one
+// cannot serve it.
 class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
   public:
     GuardedRequest(LeaderLayer& layer, const Ref<Request>& request, ResponseSink& sink)
@@ -190,12 +200,14 @@ class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
             log_debug("request {}: {}: {}", request_->context.request_id, state().group(), decision);
     }
     LeaderState& state() const { return *request_->route->leader_states[request_->partition]; }
+
     // Only a request with a key is worth another try after its client has gone.
     bool is_worth_retrying() const { return !request_->client || request_->context.key != nullptr; }
 
     LeaderLayer& layer_;
     MemberTimer<&GuardedRequest::check_follower_read> follower_check_timer_{*this};
     MemberTimer<&GuardedRequest::start_forwarding> forward_start_timer_{*this};
+
     // Holds the context from before the local branch's filters, while the request is on that branch.
     std::optional<filters::Context> unfiltered_;
     std::optional<leadership::Position> min_position_;  // of a follower read
@@ -219,21 +231,25 @@ void LeaderLayer::GuardedRequest::start() {
         if (route.partition_by->kind == config::Selector::Kind::kHeader)
             context.partition_field = request_->arena.copy(key);
     }
+
     if (const LeaseGuard guard(state()); guard) {
         log_decision("this sidecar leads");
         serve_locally(Request::Branch::kLeader, guard);
         return;
     }
+
     if (context.from_member) {
         refuse_member();
         return;
     }
+
     min_position_ = follower_read_position(*request_, state().reads);
     if (min_position_) {
         log_decision("this sidecar follows, and tries the read on its own application");
         serve_locally(Request::Branch::kFollower, {});
         return;
     }
+
     log_decision("this sidecar follows, and forwards the request to the leader");
     enter_forward_branch();
     start_forwarding();
@@ -248,8 +264,9 @@ void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const Le
     start_inner(*layer_.local_);
 }
 
-// A hand-over does not wait for a body that a layer still collects, for a key or a batch. No batch is joined
-// before the body is complete. An upload that claims its key must settle it before it changes its branch.
+// Gives up the local branch while a layer still buffers the body, so that a hand-over need not wait for a
+// slow client. Such a request is in no batch yet. An upload that has claimed its key stays, because it must
+// first report to the store.
 void LeaderLayer::GuardedRequest::on_leader_change(const LeaderChange& change) {
     const bool collects_body = unfiltered_ && !response_began_ && !request_->sent &&
                                !request_->body.complete() && !request_->claims_key;
@@ -272,7 +289,8 @@ void LeaderLayer::GuardedRequest::check_follower_read() {
     loop().schedule(follower_check_timer_, kFollowerCheckInterval);
 }
 
-// The member that forwarded the request looks for the leader again.
+// Responds with 421, so that the forwarding member looks for the leader again. `why` is one of the reasons in
+// members.h, or empty for the current state.
 void LeaderLayer::GuardedRequest::refuse_member(std::string_view why) {
     log_decision(
         "this sidecar does not lead, and responds with 421 to the member that forwarded the request");
@@ -297,6 +315,7 @@ void LeaderLayer::GuardedRequest::on_head(http::ResponseHead& head) {
         if (field != nullptr) field->dropped = true;
         if (applied) request_->context.response_fields.add(http::kSessionField, request_->arena.copy(text));
     }
+
     response_began_ = true;
     stop_waiting();
     sink().on_head(head);
@@ -339,11 +358,13 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
             }
         }
     }
+
     // The last call sent nothing, but an earlier batch with this request did.
     if (lead_lost && failed.may_have_executed && !request_->is_read_only()) {
         sink().on_failed({.failure = Failure::kLeaderLost, .may_have_executed = true});
         return;
     }
+
     sink().on_failed(failed);
 }
 

@@ -1,17 +1,19 @@
-// Guards a route: only the sidecar that leads the request's group or partition passes the request to its
-// application (docs/explanations/leadership.md). Any other member forwards the request to the leader's
-// sidecar.
+// Guards a route, so that only the leader's application gets its requests (docs/explanations/leadership.md).
+// The sidecars of a group are its "members". The member that leads the request's group or partition takes the
+// local branch. Any other member forwards the request to the leader's sidecar.
 //
 //     LeaderLayer -+- local:   FilterLayer -> [IdempotencyLayer, BatchLayer] -> Call
 //                  +- forward: FilterLayer -> ForwardLayer -> Call
 //
+// With reads = "followers", a follower first tries a read on its own application. Such a "follower read" goes
+// to the leader after all if that application lags or is unreachable.
+//
 // Invariants:
-//   * on the local branch, a request holds a LeaseGuard until its last call ends, unless it is a follower
-//     read
-//   * a request moves from the local branch to the forward branch only if it has had no effect or is safe,
-//     and never back
-//   * the forward branch sees none of the local branch's edits, because the leader runs the route's filters
-//   * a request that another member has forwarded is never forwarded again
+//   * On the local branch, each request except a follower read holds a LeaseGuard until its last call ends.
+//   * A request moves from the local branch to the forward branch only if it is safe or has had no effect. It
+//     never moves back.
+//   * The forward branch sees none of the local branch's edits, because the leader runs the route's filters.
+//   * A request that another member has forwarded is never forwarded again.
 #pragma once
 
 #include <utility>
@@ -24,8 +26,10 @@ class WorkerContext;
 
 class LeaderLayer final : public Layer {
   public:
+    // `local` and `forward` are the outermost layers of the two branches.
     LeaderLayer(WorkerContext& worker, Ref<Layer> local, Ref<Layer> forward)
         : worker_(worker), local_(std::move(local)), forward_(std::move(forward)) {}
+
     ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) override;
 
   private:

@@ -10,13 +10,14 @@
 #include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
-namespace {
 
 struct PersonInStore {
     idempotency::Digest person;
     const RouteEntry* route = nullptr;  // has the store
     bool recorded = false;
 };
+
+namespace {
 
 // True if the claim of this request, or the leader that gets the request, tells the route's store.
 bool store_learns_anyway(const Request& request, const RouteEntry& route, const idempotency::Digest& person) {
@@ -26,6 +27,9 @@ bool store_learns_anyway(const Request& request, const RouteEntry& route, const 
            request.route->idempotency->store == route.idempotency->store;
 }
 
+}  // namespace
+
+// Holds a write back until all stores have replied, or until the deadline.
 class OvertakingRequest final : public Relay {
   public:
     OvertakingRequest(Layer& next, const Ref<Request>& request, ResponseSink& sink,
@@ -42,10 +46,12 @@ class OvertakingRequest final : public Relay {
             if (request_->configuration->routes[entry.route->index].store->overtake(entry.person, on_reply))
                 ++outstanding_;
         }
+
         if (outstanding_ == 0) {
             send();
             return;
         }
+
         request_->waits_for = WaitsFor::kStore;
         const Duration time_left = request_->time_left(loop().now()).value_or(Duration::max());
         loop().schedule(reply_deadline_, std::clamp(time_left / 10, Duration(0), OvertakeLayer::kWaitMax));
@@ -72,8 +78,6 @@ class OvertakingRequest final : public Relay {
     CallbackScope replies_;
     MemberTimer<&OvertakingRequest::send> reply_deadline_{*this};
 };
-
-}  // namespace
 
 ResponseHandle OvertakeLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
     if (http::is_safe(request->head().method)) return next_->handle(request, sink);

@@ -1,13 +1,16 @@
-// Tells the stores of content mode about each write of a person, on any route of their listener. That write
-// overtakes the person's earlier one, so an equal request afterwards is executed
-// (filters/idempotency/rules/rules.h). A request that is its own key does the same by its claim.
+// Keeps content mode from mistaking a deliberate repetition for a duplicate. A person may add an
+// item, remove it, and add it again. The removal "overtakes" the first request, so that the third one
+// is executed (filters/idempotency/rules/rules.h).
 //
-// The write waits for the stores before it is sent. So they know of the write before its client can react.
+// This layer tells the stores of content mode about each write of a person, on any route of the listener. The
+// write waits for the stores before it is sent, so they know of it before the client can react. A request
+// that claims a key in content mode tells its store through that claim.
 //
-// Invariants
-//   * No request fails because of a store, or waits longer than kWaitMax and a tenth of its time limit.
-//   * A write that leaves without a store's confirmation is in that store's missed_writes.
-//   * A listener without content mode has no such layer.
+// Invariants:
+//   * No request fails because of a store.
+//   * A request waits at most kWaitMax, and at most a tenth of its remaining time.
+//   * A write that is sent without a store's confirmation is recorded in that store's missed_writes.
+//   * A listener without content mode does not have this layer.
 #pragma once
 
 #include <chrono>
@@ -19,7 +22,7 @@ namespace outrider::proxy {
 
 class OvertakeLayer final : public Layer {
   public:
-    // The promise is 100 ms, and a timer may be late.
+    // A write must not be delayed by more than 100 ms. This value leaves room for a timer that fires late.
     static constexpr Duration kWaitMax = std::chrono::milliseconds(80);
 
     explicit OvertakeLayer(Ref<Layer> next) : next_(std::move(next)) {}

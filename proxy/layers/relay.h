@@ -1,5 +1,6 @@
-// The base of a source that stands between a sink and an inner source. It passes every event on, so a
-// subclass overrides only the events that it acts on. Its timer lets it start the inner source later.
+// Relay is the base class for a layer's state for one request. A relay is the source for the sink above it,
+// and the sink for the "inner" source below it (proxy/request/response.h). It passes every event on, so a
+// subclass overrides only the events that it acts on.
 #pragma once
 
 #include "proxy/request/request.h"
@@ -18,14 +19,18 @@ class Relay : public ResponseSource, protected ResponseSink {
     void read_enable() override {
         if (inner_) inner_->read_enable();
     }
+
+    // Passes the timeout to the inner source. Without an inner source, the request fails with kRouteTimeout.
     void expire() override;
 
   protected:
     // Passes the request to `layer`, which may deliver the whole response at once.
     void start_inner(Layer& layer);
+
     // Releases the inner source, and keeps the body for the next one.
     void release_inner();
-    // Stops the timer, the wait and the inner source. An override must call this.
+
+    // Calls stop_waiting(), and releases the inner source. An override must call this function.
     void cancel() override;
 
     void on_filters_passed() override { sink().on_filters_passed(); }
@@ -48,11 +53,13 @@ class Relay : public ResponseSource, protected ResponseSink {
     std::size_t response_limit() const override { return sink().response_limit(); }
 
     const Ref<Request> request_;
+
+    // This is null before start_inner(), and after a release.
     ResponseHandle inner_;
 
   private:
-    // Ends whatever the relay waits for besides its timer. Called on a cancel, and when the request times out
-    // without an inner source.
+    // A subclass must cancel its timers and other waits here. This runs on a cancel, and when the request
+    // times out without an inner source.
     virtual void stop_waiting() {}
 };
 

@@ -12,6 +12,7 @@ void deliver_stored(ResponseSource& source, http::StoredHead& stored, std::strin
     } else if (body.empty() && head.find("grpc-status") != nullptr) {
         head.framing = http::Framing::kNone;  // Trailers-Only
     }
+
     head.content_length = body.size();
     source.sink().on_head(head);
     source.sink().on_body({&body, 1}, SliceLifetime::kReturn);

@@ -10,19 +10,22 @@
 
 namespace outrider::proxy {
 
-// True when the response has no body, though its head may say a length.
+// Returns true if a response with `status` to `request` has no body, even if its head states a length.
 inline bool has_no_body(const Request& request, int status) {
     return request.head().method == http::Method::kHead || status == 204 || status == 304;
 }
 
-// Fails a request whose response head has no stored form, for example because it has too many fields.
+// Returns the failure for a response head that http::StoredHead cannot parse, for example because it has
+// too many fields.
 inline Failed unstorable_head() {
     return {.failure = Failure::kUpstreamProtocol,
             .detail = "The head of the response cannot be stored or shared.",
             .may_have_executed = true};
 }
 
-// Delivers a whole response to the sink of `source`.
+// Gives the sink of `source` the head, the body and the end, and detaches that sink. The framing of
+// `stored` is adjusted to `body`, and both need to live only during the call. `bodiless` is the
+// result of has_no_body().
 void deliver_stored(ResponseSource& source, http::StoredHead& stored, std::string_view body, bool bodiless);
 
 }  // namespace outrider::proxy

@@ -14,6 +14,7 @@ void WholeBody::start() {
 void WholeBody::collect() {
     const http::RequestHead& head = request_->head();
     RequestBody& body = request_->body;
+
     // The field is gone if an outer layer has sent 100 Continue.
     http::FieldRef* const expect = head.find(http::FieldId::kExpect);
     if (expect != nullptr) expect->dropped = true;
@@ -21,16 +22,19 @@ void WholeBody::collect() {
         owner_.on_body_refused(/*too_large=*/true);
         return;
     }
+
     // Charges the bytes that arrived during a filter's pause, unless another layer has charged them already.
     if (body.size() > request_->reserved_bytes() &&
         !request_->reserve_bytes(body.size() - request_->reserved_bytes())) {
         owner_.on_body_refused(/*too_large=*/false);
         return;
     }
+
     if (body.complete()) {
         owner_.on_whole_body();
         return;
     }
+
     reading_ = true;
     request_->waits_for = WaitsFor::kRequestBody;
     body.set_reader(this);
@@ -39,6 +43,7 @@ void WholeBody::collect() {
         continue_head.status = 100;
         sink_.on_informational(continue_head);
     }
+
     body.read_enable();
 }
 

@@ -1,5 +1,5 @@
-// Buffers a request's whole body before the request goes upstream. The idempotency, batch and buffer layers
-// need this.
+// Buffers a request's body for a layer that needs the whole body before the request goes upstream. The bytes
+// collect in RequestBody::text(), and are charged to the memory budget.
 #pragma once
 
 #include <cstddef>
@@ -11,25 +11,34 @@ namespace outrider::proxy {
 
 class WholeBody final : private RequestBody::Reader {
   public:
+    // The owner gets one of these two calls, unless it calls stop() first. The call may come before start()
+    // or collect() returns.
     class Owner {
       public:
-        // The owner gets exactly one of these calls. A body is refused
-        // when it exceeds `max`, or when the workers already buffer too many bytes. The request keeps every
-        // byte that has arrived, so the owner may still send it.
+        // Reports that RequestBody::text() holds the complete body.
         virtual void on_whole_body() = 0;
+
+        // Reports that the body exceeds `max` if `too_large`, and otherwise that the budget is full. The
+        // request keeps every byte that has arrived, so the owner may still send it.
         virtual void on_body_refused(bool too_large) = 0;
 
       protected:
         ~Owner() = default;
     };
-    // `sink` gets "100 Continue" if the client expects it, because no upstream is involved yet.
+
+    // `max` is the limit in bytes. `sink` gets 100 Continue if the client expects it, because no upstream
+    // is involved yet.
     WholeBody(Owner& owner, const Ref<Request>& request, ResponseSink& sink, std::size_t max)
         : owner_(owner), request_(request), sink_(sink), max_(max) {}
 
+    // Begins to buffer. A body whose Content-Length exceeds `max` is refused at once, without a read.
     void start();
-    // Unlike start(), this buffers the first `max` bytes of a body that announces a greater length.
+
+    // Begins to buffer, and refuses a large body only when more than `max` bytes have arrived.
     void collect();
-    // The owner calls this when it is cancelled.
+
+    // Stops buffering without a callback. The owner must call this when it is cancelled. Further
+    // calls do nothing.
     void stop();
 
   private:

@@ -11,7 +11,7 @@ namespace outrider::proxy {
 
 namespace {
 
-// An older release sends no go-ahead. curl waits as long for a 100 Continue.
+// An older outrider sends no go-ahead, so the wait needs a limit. curl waits equally long for 100 Continue.
 constexpr Duration kGoAheadWaitMax = std::chrono::seconds(1);
 
 struct OutcomeMetric {
@@ -46,6 +46,7 @@ OutcomeMetric metric_for(const ClusterMetrics& metrics, AttemptOutcome outcome) 
         case AttemptOutcome::kReturned:
             return {metrics.pipeline.returned, "returned"};
     }
+
     return {metrics.canceled, "canceled"};
 }
 
@@ -58,7 +59,8 @@ bool has_cookie_pair(const http::RequestHead& request, std::string_view pair) {
     return false;
 }
 
-// A cookie that is only renewed reveals nothing to those who have sent that cookie.
+// Returns true if the response sets a cookie that the request did not carry. A renewed cookie reveals nothing
+// to the clients that already have that cookie.
 bool sets_new_cookie(const http::RequestHead& request, const http::ResponseHead& response) {
     return std::ranges::any_of(response.all(), [&](const http::FieldRef& field) {
         std::string_view value = response.value(field);
@@ -75,6 +77,7 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     endpoint_ = endpoint;
     uv::Loop& loop = call_.worker().loop();
     began_ = loop.now();
+
     latency_.reset();
     head_sent_ = false;
     go_ahead_due_ = false;
@@ -84,6 +87,7 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     occupies_endpoint_ = options.protocol == config::Protocol::kHttp1 && options.read_timeout != Duration(0);
     status_.reset();
     if (call_.request().context.trace != nullptr) span_ = filters::new_span_id(call_.worker().random());
+
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(per_try_timer_, per_try_timeout_);
     stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options, pipeline_group_);
@@ -115,6 +119,7 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
                                             .failed = failed || status_ == 429 || status_ >= 500});
         pipeline_group_ = policy::PipelineGroup::kNone;
     }
+
     // A late response must not clear the timeouts of an endpoint that is always too slow.
     failed |= late();
     LateAttempt::leave_list();
@@ -135,8 +140,9 @@ void Attempt::trace(AttemptOutcome outcome, bool failed) const {
     entry.outcome = metric_for(cluster_->metrics(), outcome).label;
     if (status_) entry.status = *status_;
     entry.failed = failed;
-    // A request reads the wall clock once. With a second reading an attempt could seem to begin before its
-    // request.
+
+    // A request reads the wall clock once. With a second reading an attempt could seem to begin
+    // before its request.
     entry.ended = {context.received.unix_micros +
                    (loop.now() - call_.request().began) / std::chrono::microseconds(1)};
     entry.duration = loop.now() - began_;
@@ -154,7 +160,8 @@ void Attempt::await_go_ahead() {
     call_.worker().loop().schedule(go_ahead_timer_, kGoAheadWaitMax);
 }
 
-// A retry may need the copy of a complete body. The client's next bytes may end the call.
+// Resumes the upload. A complete body keeps its retry buffer. The client's next bytes may end the call, so
+// the Event defers its deletion.
 void Attempt::go_ahead() {
     const uv::Loop::Event event(call_.worker().loop());
     if (RequestBody& body = call_.request().body; !body.complete()) body.on_go_ahead();
@@ -182,7 +189,8 @@ void Attempt::fail_invalid_response(const char* reason) {
 
 void Attempt::cancel(AttemptOutcome outcome, bool failed) {
     http::ClientStream& stream = *stream_;
-    // A canceled request may keep its connection, but no byte may leave after attempt_end.
+    // A cancelled request may keep its connection, but no byte may be sent after attempt_end. So a late
+    // attempt counts as a timeout, which abandons the stream.
     if (late() && outcome == AttemptOutcome::kCanceled) outcome = AttemptOutcome::kTimeout;
     end(outcome, failed);
     if (outcome == AttemptOutcome::kCanceled) {
@@ -202,7 +210,8 @@ void Attempt::record_status(int status) {
 void Attempt::record_result(int status) {
     status_ = status;
     healthy_status_ = !http::is_server_error(status);
-    // Otherwise a client with short deadlines could eject every endpoint.
+    // An error at the gRPC deadline does not count, or a client with short deadlines could
+    // eject every endpoint.
     if (!healthy_status_ && !late() && !call_.request().at_grpc_deadline(call_.worker().loop().now())) {
         cluster_->record_failure(*endpoint_, "status " + std::to_string(status),
                                  call_.worker().loop().wall());
@@ -212,9 +221,11 @@ void Attempt::record_result(int status) {
 void Attempt::on_connected() {
     call_.attempt_ready();
 }
+
 bool Attempt::waits_for_busy_server() {
     return !call_.leaves_busy_server();
 }
+
 void Attempt::on_response_head(http::ResponseHead& head) {
     if (!endpoint_->address.service.empty() && http::is_service_refusal(head)) {
         const std::string_view reason = http::service_refusal_reason(head);
@@ -223,38 +234,47 @@ void Attempt::on_response_head(http::ResponseHead& head) {
         call_.attempt_misdirected(reason);
         return;
     }
+
     const Request& request = call_.request();
     if (request.cluster().channel.mode == config::ChannelMode::kPipelined &&
         sets_new_cookie(request.head(), head))
         cluster_->record_new_cookie(request.pipeline_user());
+
     // Any other head shows that no refusal will come.
     if (go_ahead_timer_.scheduled()) call_.worker().loop().schedule(go_ahead_timer_, Duration(0));
     if (head.status == RequestBody::kGoAheadStatus && go_ahead_due_) {
         go_ahead_due_ = false;
         return;
     }
+
     call_.attempt_head(head);
 }
+
 void Attempt::on_response_body(std::span<const std::string_view> slices) {
     call_.sink().on_body(slices, SliceLifetime::kEventEnd);
 }
+
 bool Attempt::on_early_response_end(std::span<const http::Field> trailers) {
     return call_.attempt_early_end(trailers);
 }
+
 void Attempt::on_response_end(std::span<const http::Field> trailers) {
     call_.attempt_end(trailers);
 }
+
 void Attempt::on_request_blocked() {
     blocked_ = true;
     report_progress();
     call_.request().body.read_disable();
 }
+
 void Attempt::on_request_drained() {
     blocked_ = false;
     call_.attempt_drained();
     report_progress();
     call_.request().body.read_enable();
 }
+
 std::size_t Attempt::response_capacity() {
     return call_.sink().response_limit();
 }
@@ -268,6 +288,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
         call_.attempt_failed(failure);
         return;
     }
+
     const ErrorClass error = classify_error(failure.error);
     const bool local = failure.error == http::ClientError::kLocal;  // no endpoint's fault
     const WallTime wall = call_.worker().loop().wall();
@@ -280,6 +301,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     } else if (!local && is_endpoint_fault(failure)) {
         cluster_->record_failure(*endpoint_, error.text, wall);
     }
+
     // Even if this request cannot be resent, the probe's result makes later requests wait.
     if (failure.closed_new_connection) cluster_->request_probe(*endpoint_);
     const bool refused = failure.unprocessed && failure.error == http::ClientError::kReset;
@@ -287,7 +309,8 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     call_.attempt_failed(failure);
 }
 
-// The call decides whether the attempt of a key's owner ends.
+// Handles a timeout of the stream. Returns true if the stream must stay open, because the attempt may go on
+// as a late one.
 bool Attempt::on_stalled(const http::ClientFailure& failure) {
     if (!call_.request().continues_after_timeout) return false;
     uv::Loop& loop = call_.worker().loop();
@@ -297,6 +320,7 @@ bool Attempt::on_stalled(const http::ClientFailure& failure) {
         cluster_->release_soon();
         return true;
     }
+
     if (is_endpoint_fault(failure))
         cluster_->record_failure(*endpoint_, classify_error(failure.error).text, loop.wall());
     call_.attempt_failed(failure);
@@ -316,8 +340,9 @@ bool Attempt::is_endpoint_fault(const http::ClientFailure& failure) const {
            failure.error == http::ClientError::kReadTimeout;
 }
 
-// A sidecar of another service cannot refuse if the handshake of TLS or HTTP/2 fails. The last usable
-// endpoint stays, so that clients see the error.
+// Returns true if a failed handshake of TLS or HTTP/2 suggests that another service now has this address.
+// That service's sidecar cannot send its refusal without a handshake. The last usable endpoint is never
+// suspected, so that clients see the real error.
 bool Attempt::suggests_other_service(const http::ClientFailure& failure) const {
     const bool no_handshake =
         failure.is_tls_error() || (failure.unprocessed && failure.error == http::ClientError::kProtocol);
@@ -332,6 +357,7 @@ void Attempt::on_per_try_timeout() {
         call_.worker().loop().schedule(per_try_timer_, per_try_timeout_);
         return;
     }
+
     const WallTime wall = call_.worker().loop().wall();
     http::ClientFailure failure;
     failure.request_sent = head_sent_;
@@ -343,6 +369,7 @@ void Attempt::on_per_try_timeout() {
         failure.error = http::ClientError::kConnectTimeout;
         cluster_->record_connect_timeout(*endpoint_, "no connection within per_try_timeout", wall);
     }
+
     call_.attempt_failed(failure);
 }
 

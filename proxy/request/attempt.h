@@ -1,12 +1,14 @@
-// An attempt sends a call's request to one endpoint and receives the response. It counts its outcome and
-// updates the endpoint's health. The call decides what the outcome means for the request.
+// An attempt sends a call's request once, to one endpoint, and receives the response. The attempt updates
+// the metrics and the endpoint's health. Its Call (call.h) decides what follows, and reuses the object
+// for a retry.
+//
+// An attempt is "late" if it goes on after its client has got a timeout, so that the response can still be
+// stored for an idempotency key.
 //
 // Invariants:
-//   * an attempt is active() from start() until its response ends, it fails or it is canceled; then it is
-//     counted once
-//   * per_try_timeout runs from the start until the response head, and restarts when the whole request was
-//     sent
-//   * a late attempt has no timeout of its own, and no longer affects the endpoint's health
+//   * An attempt is active() from start() until it succeeds, fails or is cancelled. It is then counted once.
+//   * per_try_timeout runs until the response head arrives, and restarts when the whole request is sent.
+//   * A late attempt has no per_try_timeout, and no longer affects the endpoint's health.
 #pragma once
 
 #include <optional>
@@ -25,39 +27,55 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
   public:
     explicit Attempt(Call& call) : call_(call) {}
 
-    // The call gets attempt_ready() at once, or when the connection is established. `per_try_timeout`: 0 =
-    // none.
+    // Gets a stream to `endpoint`, for which `cluster` must just have admitted the request. The call gets
+    // attempt_ready() once the stream is connected, possibly before this function returns, or else
+    // attempt_failed(). A `per_try_timeout` of zero means no limit.
     void start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endpoint, const StreamOptions& options,
                Duration per_try_timeout);
 
     bool active() const { return stream_ != nullptr; }
     bool head_sent() const { return head_sent_; }
-    // True from the request's head until the attempt ends.
+
+    // Returns true if the attempt is active and has written its request head.
     bool in_flight() const { return active() && head_sent_; }
+
+    // The stream exists only while the attempt is active().
     http::ClientStream& stream() { return *stream_; }
     const http::ClientStream& stream() const { return *stream_; }
 
-    void begin_sending();  // before the head is written
-    // Makes the body wait for the endpoint's go-ahead (base/http/service_field.h), or for a timeout.
+    // Call this just before the request head is written.
+    void begin_sending();
+
+    // Expects a go-ahead from the endpoint (request_body.h). The body continues when any response head
+    // arrives, or after one second.
     void await_go_ahead();
+
     // Marks the whole request as sent. From now on, the attempt waits only for the endpoint.
     void request_sent();
+
+    // These describe the latest start(), also after the attempt has ended.
     const Ref<Endpoint>& endpoint() const override { return endpoint_; }
     Instant began() const { return began_; }
 
-    // The attempt goes on after its client's timeout, until it ends or the cluster needs its place.
+    // Lets the attempt go on after its client's timeout. The cluster may evict the attempt to
+    // admit another request.
     void make_late();
     bool late() const { return LateAttempt::in_list(); }
 
-    // The response is complete, and its connection returns to the pool.
+    // Ends the attempt after a complete response with any status.
     void succeeded();
-    // The response ended, but is invalid.
+
+    // Ends the attempt after a complete but invalid response. The call gets attempt_failed() with `reason`.
     void fail_invalid_response(const char* reason);
-    // Ends an active attempt and counts it as `outcome`. If `failed`, it counts against the endpoint.
+
+    // Ends an active attempt, gives up its stream, and counts `outcome`. With `failed`, the endpoint's count
+    // of failures grows too. The call gets no callback.
     void cancel(AttemptOutcome outcome, bool failed);
-    // Reports the status to the endpoint's health. Called once, with the response head. A good status counts
-    // only when the attempt ends, since the response may still be truncated.
+
+    // Records the latency and the status of the final response head. A server error affects the endpoint's
+    // health at once. Any other status counts when the attempt ends, since the response may still break off.
     void record_status(int status);
+
     // Replaces the head's status with the status that the trailers of a gRPC call map to.
     void record_result(int status);
 
@@ -65,6 +83,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     void go_ahead();
     void on_per_try_timeout();
 
+    // These implement http::ClientHandler.
     void on_connected() override;
     bool waits_for_busy_server() override;
     void on_response_head(http::ResponseHead& head) override;
@@ -76,8 +95,11 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     void on_request_blocked() override;
     void on_request_drained() override;
     std::size_t response_capacity() override;
+
+    // These implement LateAttempt.
     bool occupies_endpoint() const override { return occupies_endpoint_; }
     void evict() override;
+
     bool is_endpoint_fault(const http::ClientFailure& failure) const;
     bool suggests_other_service(const http::ClientFailure& failure) const;
     void end(AttemptOutcome outcome, bool failed);
@@ -95,12 +117,17 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     std::optional<Duration> latency_;  // until the response's head
     policy::PipelineGroup pipeline_group_ = policy::PipelineGroup::kNone;
     bool head_sent_ = false;
-    bool go_ahead_due_ = false;  // the next 102 is ours
+
+    // True if the next 102 response is the go-ahead, which the client must not get.
+    bool go_ahead_due_ = false;
+
     bool all_written_ = false;
     bool blocked_ = false;  // the upstream applies backpressure
     bool healthy_status_ = false;
-    // As in ClientConnection::leave(), an HTTP/1.1 endpoint counts as busy until read_timeout expires.
+
+    // An HTTP/1.1 endpoint is presumed to work on the request until read_timeout expires.
     bool occupies_endpoint_ = false;
+
     std::optional<int> status_;  // of the response
     filters::SpanId span_{};     // of a traced request's attempt
 };

@@ -1,5 +1,5 @@
-// Manages a call's attempts: the first one, retries, and the wait for an endpoint. call_streams.cc
-// moves the data between an attempt and the sink.
+// Starts and ends a call, and finds an endpoint for each attempt. call_streams.cc moves the data,
+// call_retry.cc handles failed attempts, and call_pause.cc handles `outrider pause`.
 #include "proxy/request/call.h"
 
 #include "base/expect.h"
@@ -18,8 +18,9 @@ constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 // A late attempt charges this to the budget, for the request state that no client connection accounts for.
 constexpr std::size_t kLateAttemptBytes = 16 * 1024;
 
-// This is the default of `max_request`. The next sidecar claims the key of a larger body before that body has
-// arrived, so a connection that breaks in between makes the key unknown.
+// Limits the retry buffer of a request that the upstream deduplicates, and equals the default of
+// `max_request`. The next sidecar claims the key of a larger body before the body is complete. A broken
+// connection then makes the key's outcome unknown, so a retry would not help.
 constexpr std::size_t kDeduplicatedBodyMax = 1024 * 1024;
 
 WaitsFor queued_for(Admission why, const RouteEntry& route) {
@@ -30,8 +31,8 @@ WaitsFor queued_for(Admission why, const RouteEntry& route) {
 }  // namespace
 
 ResponseHandle CallLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
-    return ResponseHandle(new (worker_.calls().take([] { return new WorkerContext::CallMemory; }))
-                              Call(worker_, request, sink));
+    void* const memory = worker_.calls().take([] { return new WorkerContext::CallMemory; });
+    return ResponseHandle(new (memory) Call(worker_, request, sink));
 }
 
 Call::Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sink)
@@ -52,35 +53,43 @@ void Call::destroy() {
 void Call::start() {
     request_->body.set_reader(this);
     worker_.open_calls().push_back(link_);
+
     filters::Context& context = request_->context;
     if (request_->route->pick) {
-        // A pinned client always draws the same cluster, where it is logged in.
+        // A client that has logged in with NTLM or Negotiate must always draw the same cluster.
         Random client_random(context.pin_id);
         Random& random = context.pin_id != 0 ? client_random : worker_.random();
         context.choice = static_cast<std::uint32_t>(request_->route->pick->draw(random));
     }
+
     cluster_ = request_->worker_cluster();
     if (const auto& key = request_->cluster().hash_key) {
         const std::string_view value = filters::select_key(*key, context);
         hash_ = value.empty() ? 0 : policy::key_hash(value);
     }
+
     protocol_ = request_->protocol(request_->cluster());
     history_.delivered = request_->sent ? 1 : 0;
+
     // An earlier call has forwarded this request, so the implicit retry must not start counting again.
     if (request_->sent && hooks_ && hooks_->pinned_endpoint().has_value()) history_.attempts = 1;
+
     if (!admitted_by_sink()) return;
     if (hooks_) held_until_ = hooks_->hold_until();
     body_is_buffered_ = (request_->no_implicit_retry || request_->is_batch) && request_->body.complete();
     const bool may_resend =
         request_->retryable() || request_->no_implicit_retry || protocol_ == config::Protocol::kHttp2;
+
     // The LeaderLayer has set the bound for a forwarded body.
     if (may_resend && !request_->route->forwards) request_->body.set_retry_buffer_limit(retry_buffer_limit());
-    // A pipelined request starts while the previous response ends. The connection with the login becomes idle
-    // only after that, so a pinned request waits for the loop's next turn.
+
+    // A pipelined request starts while the previous response is still ending. Until that end, the upstream
+    // connection with the client's login is busy. So a pinned request waits for the loop's next turn.
     if (context.pin_id != 0 && !request_->head().http2) {
         back_off(Duration(0));
         return;
     }
+
     begin_attempt();
 }
 
@@ -99,11 +108,13 @@ StreamOptions Call::stream_options(bool fresh) const {
     const config::ClusterSettings& cluster = request_->cluster();
     StreamOptions options;
     options.client = request_->downstream.get();
+
     // Another member's connection carries the requests of many clients, unless one of them has pinned it.
     options.last_of_client = !request_->head().keep_alive || (context.from_member && context.pin_id == 0);
     options.connect_timeout = cluster.connect_timeout;
     options.read_timeout = request_->read_timeout(cluster);
     options.protocol = protocol_;
+
     // A pinned client would lose its login with the old connection.
     if (request_->no_implicit_retry && context.pin_id == 0) options.idle_max = kIdleMaxWithoutRetry;
     if (fresh) options.idle_max = Duration(0);
@@ -128,13 +139,17 @@ void Call::begin_attempt(AttemptOptions options) {
         fail(Failure::kInternal);
         return;
     }
+
     if (const std::optional<Failure> why = why_forbidden()) {
         fail(*why);
         return;
     }
+
     if (!options.released && cluster_->waiting() != 0) cluster_->release_waiting();
+
     // A waiter that failed just now may have closed the connection that it shares with this request.
     if (!has_sink()) return;
+
     Ref<Endpoint> endpoint;
     Admission admission = admit(endpoint);
     const bool busy = admission == Admission::kRequestsBusy || admission == Admission::kConnectionsBusy;
@@ -145,14 +160,17 @@ void Call::begin_attempt(AttemptOptions options) {
         // Earlier waiters may need a whole connection, while this request only needs a stream.
         if (protocol_ == config::Protocol::kHttp2) cluster_->release_soon();
     }
+
     if (admission != Admission::kYes) {
         wait_for(admission);
         return;
     }
+
     if (was_paused_ && too_late_after_pause()) {
         fail(Failure::kPausedTooLong);
         return;
     }
+
     try_endpoint(endpoint, options.fresh);
 }
 
@@ -163,6 +181,7 @@ std::optional<Failure> Call::why_forbidden() const {
     return hooks_ ? hooks_->check_start(request_->sent) : std::nullopt;
 }
 
+// Fails the call and returns true if its hooks forbid it to continue.
 bool Call::abort_if_revoked() {
     const std::optional<Failure> why = hooks_ ? hooks_->check_continue(request_->sent) : std::nullopt;
     if (why) fail(*why);
@@ -171,6 +190,7 @@ bool Call::abort_if_revoked() {
 
 void Call::on_leader_change(const LeaderChange& change) {
     if (!hooks_) return;
+
     // A response that has begun ends or fails by itself, unless it is a stream.
     const bool waits = !responded() || response_ == Response::kTunnel ||
                        response_ == Response::kEventStream || request_->context.grpc;
@@ -185,6 +205,7 @@ void Call::on_leader_change(const LeaderChange& change) {
         end_stream();
         return;
     }
+
     fail(*why);
 }
 
@@ -206,9 +227,9 @@ Duration Call::per_try_timeout() const {
     return route().retry && request_->retryable() ? route().retry->per_try_timeout : Duration(0);
 }
 
-// Only a first attempt is pipelined: a retry must not wait behind other requests. A pipeline may return the
-// request for a second attempt, and cannot wait for a late response, so a key's owner stays out.
-// PipelinePool checks the method.
+// Only a first attempt is pipelined, because a retry must not wait behind other requests. A pipeline may
+// hand a request back for a second attempt, so the request must allow implicit retries. PipelinePool
+// checks the method.
 bool Call::can_pipeline() const {
     return request_->cluster().channel.mode == config::ChannelMode::kPipelined && history_.attempts == 1 &&
            request_->body.complete() && request_->body.replayable() && request_->retryable() &&
@@ -224,6 +245,7 @@ const Endpoint* Call::endpoint() const {
 // Queues or fails the request when no endpoint or no connection is available.
 void Call::wait_for(Admission why) {
     const Instant now = worker_.loop().now();
+
     // A request that was already held must not be refused when many waiters are released at once.
     const bool held = within_hold();
     if (why == Admission::kRequestsBusy && !held) {
@@ -231,11 +253,13 @@ void Call::wait_for(Admission why) {
         fail(Failure::kTooManyRequests);
         return;
     }
+
     const bool paused = why == Admission::kNoEndpoint && held_by_pause();
     if (paused && cluster_->pause() == ClusterPause::kRefusing) {
         fail(Failure::kPausedTooLong);
         return;
     }
+
     if (why == Admission::kNoEndpoint && !paused) {
         start_hold();
         if (!within_hold()) {
@@ -243,6 +267,7 @@ void Call::wait_for(Admission why) {
             return;
         }
     }
+
     // Safe requests must be able to pass those that a pause holds.
     const bool has_room = paused ? cluster_->reserve_pending() : cluster_->wait(*this, why);
     if (!has_room) {
@@ -250,6 +275,7 @@ void Call::wait_for(Admission why) {
         fail(Failure::kTooManyPending);
         return;
     }
+
     debug("waits for {} of cluster {}",
           std::string_view(why == Admission::kNoEndpoint ? "an endpoint" : "capacity"), cluster_->name());
     if (!was_held_) cluster_->metrics().held->add();
@@ -266,7 +292,8 @@ void Call::on_may_start() {
     if (admitted_by_sink()) begin_attempt({.released = true});
 }
 
-// A refused request waits if a pause or `hold` still holds it, and fails otherwise.
+// Returns true if the sink lets the call look for an endpoint. Otherwise the request waits during a pause or
+// within `hold`, or else fails.
 bool Call::admitted_by_sink() {
     const std::optional<Failed> refusal = sink().check_admission();
     if (!refusal) return true;
@@ -338,30 +365,34 @@ void Call::stop_work(bool failed) {
     request_->body.start_discarding();
 }
 
-// A missing response counts against the endpoint only if the endpoint had the whole request and most of the
-// route's timeout. A slow client, a short deadline or a long wait before the attempt is not its fault.
+// A missing response counts against the endpoint only if the endpoint had the whole request, and at least
+// half of the route's timeout. The endpoint is not to blame for a slow client, a short deadline or a wait
+// in our queue.
 void Call::expire() {
     if (attempt_.late()) return;
     uv::Loop& loop = worker_.loop();
-    if (attempt_.in_flight() && !responded() && request_->body.complete() &&
-        loop.now() - attempt_.began() >= route().timeout / 2 && !request_->client_set_deadline() &&
-        !attempt_.stream().behind_another())
+    const bool awaits_head = attempt_.in_flight() && !responded() && request_->body.complete();
+    const bool endpoint_at_fault = awaits_head && loop.now() - attempt_.began() >= route().timeout / 2 &&
+                                   !request_->client_set_deadline() && !attempt_.stream().behind_another();
+    if (endpoint_at_fault)
         cluster_->record_failure(*attempt_.endpoint(), "no response within the route's timeout", loop.wall());
     if (continue_late(Failure::kRouteTimeout)) return;
     stop_work(/*failed=*/true);
     fail(Failure::kRouteTimeout);
 }
 
-// Lets the sent attempt of a key's owner go on after a timeout. Returns false if the call must fail instead.
+// Lets a sent attempt go on after a timeout. Returns false if the call must fail instead.
 bool Call::continue_late(Failure timeout) {
     if (!request_->continues_after_timeout || !attempt_.in_flight() || response_ == Response::kTunnel ||
         upload_ == Upload::kOutlivesResponse)
         return false;
-    // The client's error ends its upload, so the upstream would wait in vain.
+
+    // A client stops its upload when it gets the error, so the upstream would wait in vain.
     if (!request_->body.complete()) return false;
     if (worker_.budget().above(Budget::Level::kStalled, kLateAttemptBytes) ||
         !request_->reserve_bytes(kLateAttemptBytes))
         return false;
+
     debug("times out; its attempt goes on, so that the response can be stored for its key");
     request_->late = true;
     if (!responded()) request_->upstream_time = worker_.loop().now() - attempt_.began();
@@ -370,7 +401,8 @@ bool Call::continue_late(Failure timeout) {
     return true;
 }
 
-// A slow client may keep an ended call for long, and a hand-over waits until its hooks are gone.
+// A hand-over of leadership waits until the call's hooks are released. That release must not wait for a slow
+// client, which may keep an ended call for long.
 void Call::unregister() {
     link_.leave_list();
     hooks_.reset();
@@ -380,12 +412,15 @@ void Call::unregister() {
 void Call::fail(Failure failure, std::string_view detail, std::optional<Duration> retry_after) {
     unregister();
     stop_work(/*failed=*/false);
-    // Only the upload is cut. But a key must not store a success for a part of a body.
+
+    // The response has already ended, so only the upload fails. But a layer must not record a success for
+    // an incomplete body.
     if (upload_ == Upload::kOutlivesResponse &&
         (!request_->response_is_recorded || request_->body.complete())) {
         sink().on_end({});
         return;
     }
+
     debug("fails: {}", problem_for(failure).detail);
     sink().on_failed({.failure = failure,
                       .detail = std::string(detail),

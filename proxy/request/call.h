@@ -1,18 +1,20 @@
-// A call gets one response, or one failure, from a cluster. It finds an endpoint or waits for one, and
-// makes attempts until one succeeds or no retry is allowed. It knows no client.
+// A call gets one response, or one failure, from a cluster. It is the innermost source of a route's layers
+// (response.h). The call finds an endpoint or waits for one, and makes attempts (attempt.h) until one
+// succeeds or no retry is allowed.
+//
+// The call knows neither clients nor features. The layers steer it through RequestSending (request.h) and
+// CallHooks. At level `debug`, it logs each decision with the request's id.
 //
 // Invariants:
-//   * a call has one attempt at a time, and accepts at most one response
-//   * a request is sent again only as policy::next_step decides or after a pause, and always with its whole
-//   body
-//   * a call never forgets an attempt that may have been executed: a "not executed" response clears only its
-//     own attempt
-//   * body bytes in either direction are written at once, or reads from their source are disabled
-//   * a timeout does not end a sent attempt of a whole request that owns a key; the attempt becomes late,
-//     and no further one begins
-//   * when a call ends, it cancels its attempt and leaves the cluster's queue
-//
-// At level `debug` a call logs each of its decisions with the request's id.
+//   * A call has one attempt at a time, and accepts at most one response.
+//   * A request is sent again only if policy::next_step says so, or after `outrider pause`. Each attempt
+//     sends the body from its first byte.
+//   * A call never forgets that an attempt may have been executed. A response that says "not executed"
+//     applies only to its own attempt.
+//   * Body bytes in either direction are written at once, or reads from their source are disabled.
+//   * With Request::continues_after_timeout, a sent attempt may outlast a timeout. No further
+//     attempt begins then.
+//   * When a call ends, it cancels its attempt and leaves the cluster's queue.
 #pragma once
 
 #include <optional>
@@ -40,6 +42,7 @@ struct AttemptOptions {
 
 class Call final : public ResponseSource, private RequestBody::Reader, private Waiter {
   public:
+    // Only CallLayer creates calls, because their memory returns to the worker's pool.
     Call(WorkerContext& worker, const Ref<Request>& request, ResponseSink& sink);
 
     void start() override;
@@ -53,35 +56,66 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
         Call& call;
     };
 
-    // These serve the visitors of WorkerContext::for_each_call().
+    // Returns the cluster that start() has chosen.
     const WorkerCluster& cluster() const { return *cluster_; }
-    // Returns null unless an attempt is active.
+
+    // Returns the endpoint of the active attempt, or null without one.
     const Endpoint* endpoint() const;
+
+    // Says whether the response may never end. Returns kNone unless an attempt is in flight.
     policy::StreamKind stream_kind() const;
+
+    // Returns true while a safe request receives a response that is expected to end by itself.
     bool is_download() const;
-    // Each of these may end the call.
+
+    // Fails a stream or an upload whose caller the new configuration no longer allows.
     void on_reload() { end_if_caller_removed(responded()); }
+
+    // Ends the call if its hooks forbid it to go on after `change`.
     void on_leader_change(const LeaderChange& change);
-    // Returns true if the pause must wait for this call.
+
+    // Applies a stage of `outrider pause`, which may end or recall the attempt (pause_policy.h). Returns true
+    // if the pause must still wait for this call.
     bool on_pause_stage(const policy::PauseStage& stage);
+
+    // Lets a request that the pause has held go on. Fails the request instead if the pause has timed out.
     void on_pause_ended();
+
     // Ends a call whose stream_kind() is not kNone, in the way that makes its client reconnect.
     void end_stream();
+
+    // Stops the call, and reports `failure` to the sink. An empty `detail` selects the default text. If the
+    // response has ended early and only the upload fails, the sink may get on_end() instead.
     void fail(Failure failure, std::string_view detail = {}, std::optional<Duration> retry_after = {});
 
-    // The call's attempt calls these.
-    // Returns true if the attempt should stop waiting for SETTINGS, so that another endpoint gets the
-    // request.
+    // Only the call's Attempt uses the remaining public functions.
+    //
+    // Returns true if the attempt should stop waiting for the server's HTTP/2 SETTINGS, so that another
+    // endpoint gets the request.
     bool leaves_busy_server();
+
+    // Reports that the stream is connected. The call then writes the request.
     void attempt_ready();
+
+    // Reports that the upstream's socket has taken all bytes written so far.
     void attempt_drained();
+
+    // Delivers an informational or final response head. The call may discard the response and retry.
     void attempt_head(http::ResponseHead& head);
+
+    // Reports that the response is complete before the request is. Returns true if the upload goes on.
     bool attempt_early_end(std::span<const http::Field> trailers);
+
+    // Reports that the accepted response is complete.
     void attempt_end(std::span<const http::Field> trailers);
-    // An attempt that has timed out may still be active.
+
+    // Reports an error, after which the call retries or fails. An attempt that has timed out may
+    // still be active.
     void attempt_failed(const http::ClientFailure& failure);
-    // A sidecar of another service has refused the attempt, which has ended.
+
+    // Reports that a sidecar of another service has refused the request. The attempt has already ended.
     void attempt_misdirected(std::string_view reason);
+
     WorkerContext& worker() const { return worker_; }
     Request& request() const { return *request_; }
 
@@ -89,21 +123,26 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     // Names what the call waits for while it has no active attempt.
     enum class Wait : std::uint8_t {
         kNone,
-        kQueue,     // in the cluster's pending queue
-        kPause,     // beside that queue, but counted
-        kRecalled,  // by a pause; not counted
-        kProbe,     // for a probe connection's result
-        kBackoff,   // before the next attempt
+        kQueue,  // in the cluster's pending queue
+        // A pause holds the request outside the queue. The request counts against max_pending.
+        kPause,
+        // A pause has cancelled the attempt. The request does not count against max_pending.
+        kRecalled,
+        kProbe,    // for a probe connection's result
+        kBackoff,  // before the next attempt
     };
+
     // Names the kind of the accepted response.
     enum class Response : std::uint8_t {
         kNone,  // no head was accepted yet
         kPlain,
         kEventStream,
         kTunnel,
-        kGrpc,     // the trailers bring grpc-status
-        kNotGrpc,  // likewise, despite another content type
+        kGrpc,  // the trailers bring grpc-status
+        // A gRPC call got status 200 with another content type. The trailers may still bring grpc-status.
+        kNotGrpc,
     };
+
     // Says whether the request's body may go on after the response has ended.
     enum class Upload : std::uint8_t { kEndsWithResponse, kMayOutliveResponse, kOutlivesResponse };
 
@@ -129,8 +168,10 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void wait_for(Admission why);
     bool within_hold() const;
     void start_hold();
-    // A key's owner is never sent twice, whatever its method. Neither is a batch, unless its route is safe.
+
+    // Returns true if a pause may cancel the request and send it again.
     bool is_safe() const { return request_->is_read_only() && !request_->no_implicit_retry; }
+
     void recall();
     void resend_recalled_soon();
     bool obeys_pause() const;
@@ -159,10 +200,13 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     std::size_t retry_buffer_limit() const;
     Duration per_try_timeout() const;
     bool can_pipeline() const;
+
+    // Records that the endpoint has not executed the latest attempt. Earlier attempts still count.
     void mark_not_delivered() {
         --history_.delivered;
         request_->sent = history_.delivered != 0;
     }
+
     void attempt_refused(Failure why);
     void resend_or_fail(const http::ClientFailure& failure, const policy::AttemptResult& result);
     bool discard_response(const http::ResponseHead& head);
@@ -201,17 +245,21 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     std::uint64_t hash_ = 0;              // picks the endpoint
     policy::CallHistory history_;
     config::Protocol protocol_{};
-    std::optional<Failure> last_connect_failure_;  // the last connect failure
+    std::optional<Failure> last_connect_failure_;
     Wait wait_ = Wait::kNone;
     Response response_ = Response::kNone;
     Upload upload_ = Upload::kEndsWithResponse;
-    bool body_is_buffered_ = false;  // a key or batch buffered it
-    bool was_held_ = false;          // was in the cluster's queue
-    bool was_paused_ = false;        // by `outrider pause`
-    bool fresh_ = false;             // next attempt connects afresh
+
+    // True if a layer has buffered the whole body, for an idempotency key or a batch.
+    bool body_is_buffered_ = false;
+
+    bool was_held_ = false;    // was in the cluster's queue
+    bool was_paused_ = false;  // by `outrider pause`
+    bool fresh_ = false;       // next attempt connects afresh
 };
 
-// The innermost layer. Its calls come from the worker's pool, so that a plain request allocates nothing.
+// Creates the calls, as the innermost layer of each route. Their memory comes from the worker's pool, so a
+// plain request allocates nothing.
 class CallLayer final : public Layer {
   public:
     explicit CallLayer(WorkerContext& worker) : worker_(worker) {}

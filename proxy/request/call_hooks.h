@@ -16,45 +16,57 @@ namespace outrider::proxy {
 
 struct LeaderChange;
 
-// Learns of changes of leader for a request that has no call yet, while it is in
-// WorkerContext::leader_observers().
+// Learns of changes of leader on behalf of a request that has no call yet. The observer must add
+// itself to WorkerContext::leader_observers().
 class LeaderObserver : public Linked {
   public:
-    // May cancel the observer.
+    // The observer may end its request, or leave the list, during this call.
     virtual void on_leader_change(const LeaderChange& change) = 0;
 
   protected:
     ~LeaderObserver() = default;
 };
 
+// Each check returns the failure with which the call must end, or no value to let the call go on. `sent` is
+// true if an attempt may have been executed (Request::sent).
 class CallHooks : public RefCounted {
   public:
     // Describes how far a call has come.
     struct CallState {
         bool sent = false;  // see Request::sent
-        // The endpoint that the call depends on. It is null once an ordinary response has begun.
+
+        // Points to the endpoint of the active attempt. It is null without an attempt, and once an ordinary
+        // response has begun.
         const Endpoint* awaited = nullptr;
+
         bool stream = false;  // see policy::is_lasting()
     };
 
-    // Returns why no attempt may start. A call asks before it connects, and again before it writes a head.
+    // Checks whether an attempt may start. A call asks before it connects, and again before it writes a head.
     virtual std::optional<Failure> check_start(bool sent) const = 0;
-    // Returns why the call must stop. A call asks before it writes body bytes, and before it accepts a head.
+
+    // Checks whether an attempt may go on. A call asks before it writes body bytes, and before it accepts
+    // a response head.
     virtual std::optional<Failure> check_continue(bool /*sent*/) const { return {}; }
-    // Returns the time on CLOCK_BOOTTIME from which no byte may leave.
+
+    // Returns the time on CLOCK_BOOTTIME from which no byte may be sent. Instant::max() means no limit.
     virtual Instant send_deadline() const { return Instant::max(); }
-    // Returns why the call must stop after this change. The worker asks for each call that has hooks.
+
+    // Checks whether the call may go on after a change of leader.
     virtual std::optional<Failure> check_change(const LeaderChange& change, CallState call) const = 0;
 
     // Returns the only endpoint that the call may use, which is null while that endpoint is unusable. Without
     // a value, the cluster's balancer picks.
     virtual std::optional<Ref<Endpoint>> pinned_endpoint() const { return {}; }
+
     // Returns when the call stops waiting for an endpoint. Without a value, the cluster's `hold` applies.
     virtual std::optional<Instant> hold_until() const = 0;
 
-    // Adds at most 328 bytes of fields to each attempt's head.
+    // Adds fields to the request head of each attempt. The call leaves room for at most 328 bytes.
     virtual void write_fields(http::HeadWriter& out) const = 0;
-    // Sees each final response head. A failure means that the endpoint executed nothing of this attempt.
+
+    // Inspects, and may edit, each final response head. A returned failure ends the call, and means that the
+    // endpoint `from` has not executed this attempt.
     virtual std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint& from) = 0;
 };
 

@@ -1,12 +1,15 @@
-// Does a call's part of `outrider pause` (pause_policy.h).
+// Holds, recalls and resumes a call during `outrider pause`. pause_policy.h defines the stages
+// and their terms.
 #include "proxy/request/call.h"
 #include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
 
 namespace {
-// The requests that a pause has held start a few at a time. They get this long for that, even without `hold`.
+// After a pause, the held requests start a few at a time. Each may wait this long for its turn,
+// even without `hold`.
 constexpr Duration kHoldAfterPauseMin = std::chrono::seconds(5);
+
 // Recalled requests are spread over this time, so that they do not overflow an accept queue.
 constexpr Duration kRecalledSpread = std::chrono::milliseconds(500);
 }  // namespace
@@ -25,9 +28,12 @@ bool Call::is_download() const {
 bool Call::on_pause_stage(const policy::PauseStage& stage) {
     if (!attempt_.active()) return false;
     if (is_download()) return stage.awaits_downloads;
+
     const policy::StreamKind kind = stream_kind();
     const bool safe = is_safe();
-    // A safe gRPC stream gets a download's time. It must end then, since a watch would keep its server alive.
+
+    // A safe gRPC stream may go on as long as a download. Then the stream must end, since a watch would keep
+    // its server from exiting.
     const bool safe_stream = safe && kind == policy::StreamKind::kStreamedResult;
     if (safe_stream && stage.awaits_downloads) return true;
     if (safe && !stage.holds_all) return false;
@@ -37,6 +43,7 @@ bool Call::on_pause_stage(const policy::PauseStage& stage) {
     } else if (safe && !responded() && request_->body.replayable() && !request_->head().upgrade) {
         recall();
     }
+
     return attempt_.active();
 }
 
@@ -54,8 +61,8 @@ void Call::recall() {
     sink().on_progress(Progress::kWaiting);
 }
 
-// The queue releases a request when an earlier one has a response. Long polls would stall it, so they go
-// last.
+// After a pause, the queue releases a request when an earlier one gets a response. Recalled requests are
+// often long polls, which would stall the queue, so they wait until the queue is empty.
 void Call::resend_recalled_soon() {
     worker_.loop().schedule(recall_timer_, uniform(kRecalledSpread / 10, kRecalledSpread, worker_.random()));
 }
@@ -68,7 +75,7 @@ void Call::resend_recalled() {
     }
 }
 
-// `hold` begins again, because the application's health checks have rested.
+// The `hold` time restarts, because the application's health checks were suspended during the pause.
 void Call::on_pause_ended() {
     const bool held = wait_ == Wait::kQueue || wait_ == Wait::kPause || wait_ == Wait::kRecalled;
     if (!held || !obeys_pause()) return;
@@ -76,6 +83,7 @@ void Call::on_pause_ended() {
         fail(Failure::kPausedTooLong);
         return;
     }
+
     was_paused_ = true;
     const Duration time = std::max(hold(), kHoldAfterPauseMin);
     held_until_ = worker_.loop().now() + time;
@@ -83,6 +91,7 @@ void Call::on_pause_ended() {
         resend_recalled_soon();
         return;
     }
+
     const bool outside_queue = wait_ == Wait::kPause;
     wait_ = Wait::kQueue;
     if (outside_queue) cluster_->wait_reserved(*this);

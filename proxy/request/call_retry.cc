@@ -1,4 +1,5 @@
-// Decides what follows a failed attempt.
+// Handles a call's failed attempts and error responses. policy::next_step (filters/retry/next_step.h) decides
+// whether the request is sent again, and this file carries the decision out.
 #include "filters/retry/next_step.h"
 #include "proxy/request/call.h"
 #include "proxy/request/classify.h"
@@ -15,7 +16,7 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
     resend_or_fail(failure, classify_failure(failure));
 }
 
-// The wait grows with each move, because all servers may need longer than connect_timeout.
+// The call waits longer at each further server, because all servers may need more than connect_timeout.
 bool Call::leaves_busy_server() {
     const Duration wait_min = history_.busy_servers * request_->cluster().connect_timeout;
     return history_.busy_servers < policy::kBusyServersMax &&
@@ -39,6 +40,7 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const policy::Atte
         if (step.action == policy::Step::Action::kFail && continue_late(error.failure)) return;
         attempt_.cancel(AttemptOutcome::kTimeout, /*failed=*/true);
     }
+
     if (step.action == policy::Step::Action::kAwaitProbe) {
         wait_ = Wait::kProbe;
         request_->waits_for = WaitsFor::kRetry;
@@ -46,6 +48,7 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const policy::Atte
         cluster_->await_probe(*attempt_.endpoint(), *this);
         return;
     }
+
     if (step.action == policy::Step::Action::kResend) {
         if (failure.is_connect_error() || result.probe == policy::Probe::kRefusing) {
             last_connect_failure_ =
@@ -55,10 +58,12 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const policy::Atte
         resend(step);
         return;
     }
+
     if (request_->at_grpc_deadline(now)) {
         fail(Failure::kRouteTimeout);
         return;
     }
+
     const bool has_detail = failure.unprocessed || failure.frozen || failure.is_tls_error() ||
                             failure.error == http::ClientError::kProtocol;
     fail(error.failure, has_detail ? failure.reason : "");
@@ -77,7 +82,7 @@ void Call::attempt_misdirected(std::string_view reason) {
     resend(step);
 }
 
-// Returns false if the response must be delivered.
+// Returns true if a retry or a failure replaces this response, and false if the sink must get the response.
 bool Call::discard_response(const http::ResponseHead& head) {
     const policy::AttemptResult result = classify_response(*request_, head, worker_.loop().wall());
     const policy::Step step = decide(result);

@@ -39,6 +39,7 @@ std::string_view authority_for(const filters::Context& context, const EndpointAd
     if (!context.authority.empty()) return context.authority;
     return endpoint.address.is_unix() ? "localhost" : std::string_view(endpoint.id);
 }
+
 }  // namespace
 
 // ---- the request ------------------------------------------------------------------------------------------
@@ -49,11 +50,13 @@ void Call::attempt_ready() {
         fail(*why);
         return;
     }
+
     if (end_if_caller_removed(/*response_flows=*/false)) return;
     if (!expect(request_->body.replayable(), "an attempt sends the body from its first byte")) {
         fail(Failure::kInternal);
         return;
     }
+
     request_->waits_for = WaitsFor::kResponseHead;
     attempt_.begin_sending();
     request_->sent = true;
@@ -67,6 +70,7 @@ void Call::attempt_ready() {
         body.on_text_sent();
         if (attempt_.stream().queued() == 0) attempt_drained();
     }
+
     if (body.complete()) {
         finish_request();
     } else {
@@ -74,13 +78,15 @@ void Call::attempt_ready() {
     }
 }
 
-// Only the first requests of a connection can meet another service, so later ones copy and wait for nothing.
-// Returns true if the body may be too large to keep, so that the attempt must ask for a go-ahead.
+// Keeps the body for a resend, in case a sidecar of another service refuses the request
+// (base/http/service_field.h). Only a new connection can lead to another service. Returns true if the body
+// may be too large to keep, so that the attempt must ask for a go-ahead.
 bool Call::keep_body_for_refusal() {
     // The ForwardLayer has its own go-ahead.
     if (body_is_buffered_ || request_->route->forwards) return false;
     RequestBody& body = request_->body;
     const bool may_be_refused = !attempt_.endpoint()->address.service.empty() && !attempt_.stream().reused();
+
     // A body that an earlier attempt has left waiting needs a go-ahead on any connection.
     if (!may_be_refused && !body.awaits_go_ahead()) return false;
     body.await_go_ahead();
@@ -92,8 +98,9 @@ bool Call::keep_body_for_refusal() {
     return true;
 }
 
-// A buffered body counts as memory until the upstream's socket has taken it. After that only a key or a batch
-// keeps a whole body. Any other exchange may go on for hours without it.
+// A buffered body counts against the budget until the upstream's socket has taken it. Afterwards only
+// a request with a key and a batch keep their body. Any other exchange may last for hours, and must
+// not stay charged.
 void Call::attempt_drained() {
     // The reserved bytes include a response that is buffered for its key.
     if (body_is_buffered_ || (request_->response_is_recorded && responded())) return;
@@ -130,7 +137,8 @@ void Call::write_head(bool asks_go_ahead) {
                            fields_bytes_max, write_fields);
 }
 
-// Output is batched, so the lease may end between the call's check and the system call.
+// Returns the stream for a write. Writes are deferred, so the stream checks the leader's lease again just
+// before the system call.
 http::ClientStream& Call::output() {
     if (hooks_) attempt_.stream().send_before(hooks_->send_deadline());
     return attempt_.stream();
@@ -178,10 +186,12 @@ void Call::attempt_head(http::ResponseHead& head) {
         begin_tunnel(head);
         return;
     }
+
     if (head.status < 200) {
         sink().on_informational(head);
         return;
     }
+
     if (hooks_) {
         if (const auto refusal = hooks_->on_head(head, *attempt_.endpoint())) {
             attempt_refused(*refusal);
@@ -190,12 +200,15 @@ void Call::attempt_head(http::ResponseHead& head) {
         // The head itself may show that the application must not lead.
         if (abort_if_revoked()) return;
     }
+
     if (!expect(!responded() && history_.delivered != 0, "a call accepts one response, to a sent request")) {
         fail(Failure::kInternal);
         return;
     }
+
     const int status = effective_status(*request_, head);
     attempt_.record_status(status);
+
     // No rule discards a response below 400, so the usual response needs no decision.
     if ((head.status >= 400 || status >= 400) && discard_response(head)) return;
     accept(kind_of(head), head.status);
@@ -224,13 +237,16 @@ void Call::accept(Response kind, int status) {
 }
 
 void Call::begin_tunnel(http::ResponseHead& head) {
-    if (!request_->body.complete()) {  // its rest would be tunneled
+    // The rest of the request's body would be taken for tunnel data.
+    if (!request_->body.complete()) {
         attempt_.cancel(AttemptOutcome::kProtocolError, /*failed=*/true);
         fail(Failure::kUpstreamProtocol, "the upstream switched protocols before the request had ended");
         return;
     }
+
     attempt_.record_status(101);
     accept(Response::kTunnel, 101);
+
     // The client's first bytes arrive within on_head().
     request_->body.begin_tunnel();
     sink().on_head(head);
@@ -250,6 +266,7 @@ void Call::attempt_end(std::span<const http::Field> trailers) {
         fail(Failure::kInternal);
         return;
     }
+
     if (awaits_grpc_status()) {
         const std::optional<grpc::Code> code = grpc::code_of(trailers);
         if (!code && response_ == Response::kGrpc) {
@@ -263,6 +280,7 @@ void Call::attempt_end(std::span<const http::Field> trailers) {
         }
         attempt_.record_result(grpc::status_for(*code));
     }
+
     unregister();
     request_->body.start_discarding();
     if (response_ == Response::kTunnel) {
@@ -271,6 +289,7 @@ void Call::attempt_end(std::span<const http::Field> trailers) {
     } else {
         attempt_.succeeded();
     }
+
     sink().on_end(trailers);
 }
 
@@ -297,9 +316,11 @@ void Call::end_stream() {
     sink().on_end({});
 }
 
-// Ends a call in which a caller could go on sending or receiving after a reload has removed that caller. A
-// whole request that awaits its response continues, since a 403 would deny that the request was executed. So
-// does a whole request with a key, whose outcome would become unknown.
+// Fails the call, and returns true, if a reload has removed its caller while that caller can still send or
+// receive. `response_flows` says that the response has begun.
+//
+// A complete request that awaits its response continues, since a 403 would wrongly deny its execution. A
+// complete request with `runs_to_completion` continues too.
 bool Call::end_if_caller_removed(bool response_flows) {
     if (request_->configuration == worker_.snapshot()) [[likely]]
         return false;

@@ -46,11 +46,13 @@ ErrorClass classify_error(http::ClientError error) {
         case http::ClientError::kWriteTimeout:
             return {End::kTimeout, Failure::kWriteTimeout, Outcome::kTimeout, "request not taken in time"};
     }
+
     return {End::kOther, Failure::kUpstreamReset, Outcome::kReset, "failed"};
 }
 
 policy::AttemptResult classify_failure(const http::ClientFailure& failure) {
-    // TLS 1.3 refuses our certificate after the request has left, but reads nothing of the request.
+    // A TLS 1.3 server refuses our certificate after we have sent the request, but reads nothing
+    // of that request.
     const bool sent = failure.request_sent && !failure.is_connect_error();
     policy::Delivery delivery = sent ? policy::Delivery::kMaybeExecuted : policy::Delivery::kNotSent;
     if (failure.unprocessed) delivery = policy::Delivery::kUnprocessed;
@@ -73,6 +75,7 @@ policy::AttemptResult classify_response(const Request& request, const http::Resp
     policy::AttemptResult result{.end = policy::AttemptEnd::kStatus,
                                  .status = effective_status(request, head)};
     result.proxy_refusal = (head.status == 503 || head.status == 429) && proxy_asks_for_retry(head);
+
     // RFC 9209 section 2.3 defines these errors.
     const std::string_view proxy_error = head.value_of("Proxy-Status");
     result.replica_down = proxy_error.find("; error=connection_refused") != std::string_view::npos ||
@@ -93,6 +96,7 @@ policy::AttemptResult classify_response(const Request& request, const http::Resp
     } else if (retry_after != nullptr) {
         result.retry_after = policy::parse_retry_after(head.value(*retry_after), now);
     }
+
     return result;
 }
 

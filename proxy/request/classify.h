@@ -1,5 +1,5 @@
-// Translates how an attempt ended, over HTTP/1.1, HTTP/2 or gRPC, for each of its readers: policy::next_step,
-// the client, the metrics and the endpoint's health.
+// Translates the end of an attempt into the terms of the retry policy (policy::next_step), of the client's
+// error and of the metrics. The same terms serve HTTP/1.1, HTTP/2 and gRPC.
 #pragma once
 
 #include <cstdint>
@@ -24,12 +24,13 @@ enum class AttemptOutcome : std::uint8_t {
     kProtocolError,
     kTimeout,
     kCanceled,     // client gone, or route timeout
-    kDiscarded,    // retried, or another attempt won
+    kDiscarded,    // response not passed on
     kRefused,      // HTTP/2 says "not processed"
     kMisdirected,  // refused by another service
     kReturned,     // pipelined, and got no response
 };
 
+// Says what one error of a connection or stream means to the retry policy, the client and the metrics.
 struct ErrorClass {
     policy::AttemptEnd end;
     Failure failure;  // what the client gets
@@ -37,13 +38,18 @@ struct ErrorClass {
     std::string_view text;  // for logs and health reports
 };
 
+// Returns the meaning of `error`. The text of the result is static.
 ErrorClass classify_error(http::ClientError error);
 
+// Describes a failed attempt to the retry policy, including whether the endpoint may have
+// executed the request.
 policy::AttemptResult classify_failure(const http::ClientFailure& failure);
 
-// Returns the head's status, or the status that the code in the head of a gRPC response maps to.
+// Returns the status of `head`. If the head of a gRPC response has grpc-status, returns the HTTP status for
+// that code instead.
 int effective_status(const Request& request, const http::ResponseHead& head);
 
+// Describes a final response head to the retry policy. `now` turns a date in Retry-After into a delay.
 policy::AttemptResult classify_response(const Request& request, const http::ResponseHead& head, WallTime now);
 
 }  // namespace outrider::proxy

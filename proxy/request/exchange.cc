@@ -42,15 +42,18 @@ void Exchange::prepare_context() {
     context.listener = request_->listener->settings;
     context.node = &request_->configuration->shared->settings.node;
     if (const auto& trace = request_->configuration->shared->settings.trace) context.tracing = &*trace;
+
     context.from_member = is_from_member(*request_->listener, request_->head());
     if (context.from_member) context.member_scheme = request_->head().value_of(http::kPassedField);
     context.grpc = grpc::is_call(request_->head());
     context.pin_id = request_->downstream->pin_id();
+
     // The address is copied, because the request may outlive the connection.
     context.peer_ip =
         request_->arena.copy(context.from_member ? forwarded_client(request_->head()) : client_->peer_ip());
     context.from_balancer = config::any_contains(context.listener->trusted_networks, context.peer_ip);
     if (context.listener->tls != tls::Mode::kOff) identify_caller();
+
     context.received = worker_.loop().wall();
     context.random = &worker_.random();
     context.arena = &request_->arena;
@@ -63,8 +66,8 @@ void Exchange::identify_caller() {
     const tls::Session* const session = client_->transport().tls_session();
     context().secured = session != nullptr;
     if (session == nullptr || context().listener->tls == tls::Mode::kPublic) return;
-    // A member speaks for its client. The password alone is not enough for that, since it may have travelled
-    // in plain text.
+    // Another member of the leadership group names its client's identity in a field. That field counts only
+    // with the member's certificate, since the password may have travelled in plain text.
     const bool forwarded = context().from_member && session->peer_has_own_identity();
     context().caller = request_->arena.copy(forwarded ? request_->head().value_of(http::kCallerField)
                                                       : std::string_view(session->caller()));
@@ -75,25 +78,32 @@ void Exchange::on_request() {
     request_->last_received = request_->began;
     request_->body.open(*client_);
     if (!client_->request_complete()) begin_upload_window();
-    // The fields go before the edits begin, so that no route, key or branch sees them.
+
+    // Outrider's service fields are removed before the head is copied for editing, so that no route, key or
+    // layer sees them.
     const http::NamedService named =
         http::take_named_service(client_->request(), request_->configuration->shared->settings.node.service);
     prepare_context();
     request_->is_poll = named.is_probe;
     request_->from_sidecar = named.match == http::NamedService::Match::kOwn;
-    // Any other error would reach the caller's client, although the right service could serve the request.
+
+    // This check comes first. Any other error would reach the caller's client, although the right service
+    // could serve the request.
     if (named.match == http::NamedService::Match::kOther) {
         refuse_other_service();
         return;
     }
+
     if (const std::optional<Failed> refusal = check_transport()) {
         fail(*refusal);
         return;
     }
+
     if (named.is_probe) {
         send_local_response(204, {});
         return;
     }
+
     if (named.wants_go_ahead) request_->body.send_go_ahead();
     if (context().from_member) {
         if (named.has_go_ahead_field) request_->body.owe_go_ahead(request_->head());
@@ -102,14 +112,17 @@ void Exchange::on_request() {
             return;
         }
     }
+
     if (const std::optional<Failed> refusal = check_head()) {
         fail(*refusal);
         return;
     }
+
     if (const std::optional<Failed> refusal = check_path()) {
         fail(*refusal);
         return;
     }
+
     route_request();
 }
 
@@ -125,7 +138,7 @@ void Exchange::refuse_other_service() {
     fail({Failure::kOtherService});
 }
 
-// The connection may be older than the listener's `tls`.
+// Each request is checked, because a reload may have changed the listener's `tls` since the connection began.
 std::optional<Failed> Exchange::check_transport() {
     const tls::Mode mode = context().listener->tls;
     if (mode == tls::Mode::kOff) return {};
@@ -153,7 +166,7 @@ std::optional<Failed> Exchange::check_head() {
     return {};
 }
 
-// Gives routes, keys and the application the same path.
+// Normalizes the path, so that routes, idempotency keys and the application all see the same one.
 std::optional<Failed> Exchange::check_path() {
     const Result<void> settled = settle_path(*request_->listener, request_->head(), request_->arena);
     if (!settled) {
@@ -169,6 +182,7 @@ void Exchange::route_request() {
         fail({Failure::kNoVersion});
         return;
     }
+
     const RouteChoice choice = find_route(*request_->listener, request_->head());
     const RouteEntry* const route = choice.route;
     if (route == nullptr) {
@@ -182,22 +196,26 @@ void Exchange::route_request() {
         fail({Failure::kNoRoute});
         return;
     }
+
     if (debug_log_enabled())
         log_debug("request {}: route {} matches", context().request_id, route->settings->name);
     request_->set_route(*route);
     worker_.open_requests().push_back(*request_);
     http::RequestHead& head = request_->head();
+
     // Servers that decline an upgrade may read its body as the next request.
     if (head.framing != http::Framing::kNone && !route->settings->upgrade_with_body) head.upgrade = false;
     if (!allows_caller(*route, context().caller)) {
         fail({Failure::kCallerNotAllowed});
         return;
     }
+
     if (choice.other_spelling) {
         const config::MatchSettings& match = route->settings->match;
         context().route_spelling =
             request_->arena.copy(spelling_of_route(match.path, match.path_prefix, head.path()));
     }
+
     if (!route->observed.empty()) request_->begin_observation();
     response_ = request_->configuration->routes[route->index].stack->handle(request_, *this);
     response_->start();
@@ -238,6 +256,7 @@ void Exchange::on_head(http::ResponseHead& head) {
         discard_response();
         return;
     }
+
     http::drop_service_field(head);
     request_->head_wait = worker_.loop().now() - request_->last_received;
     if (context().grpc) begin_grpc_response(head);
@@ -246,9 +265,11 @@ void Exchange::on_head(http::ResponseHead& head) {
     if (tunnel) worker_.loop().cancel(request_deadline_);
     if (!client_->request_complete() && accepts_upload(head) && !context().grpc)
         delivery_.keeps_receiving = client_->keep_receiving();
+
     context().response = &head;
     context().status = head.status;
     worker_.chain().on_response(context());
+
     const filters::Additions& added = context().response_fields;
     const auto write_fields = [&](http::HeadWriter& out) {
         out.fields(head);
@@ -263,6 +284,7 @@ void Exchange::on_head(http::ResponseHead& head) {
     client_->start_response(head.status, head.reason(), head.framing, head.content_length, fields_bytes_max,
                             write_fields);
     context().response = nullptr;  // the source owns the head
+
     // This must come last: it delivers the bytes that the client has already sent.
     if (tunnel) client_->start_tunnel();
 }
@@ -270,8 +292,8 @@ void Exchange::on_head(http::ResponseHead& head) {
 void Exchange::on_body(std::span<const std::string_view> slices, SliceLifetime valid) {
     if (detached()) return;
     client_->write_body(slices, valid == SliceLifetime::kEventEnd);
-    // The connection's first response learns of backpressure later (on_response_blocked). A response queued
-    // behind others knows now.
+    // The response that is being written learns of backpressure through on_response_blocked(). A response
+    // that is queued behind others must check now.
     if (client_->blocked()) response_->read_disable();
 }
 
@@ -282,14 +304,15 @@ bool Exchange::on_early_end(std::span<const http::Field> trailers) {
     return true;
 }
 
-// The upstream wants no more of the request, but the head has not announced a close. A client that finishes
-// its request soon keeps its connection, because a close could cross its next request.
+// Reads and discards the rest of an upload that the upstream no longer wants. The response head has announced
+// no close, so a close could collide with the client's next request.
 void Exchange::discard_upload(std::span<const http::Field> trailers) {
     if (!delivery_.ended_early) on_early_end(trailers);
     delivery_.discards_upload = true;
     request_->body.start_discarding();
     request_->body.read_enable();
-    // Many clients read only after their last byte, so a replay waits as long as the first upload could take.
+    // Many clients read the response only after their last byte. So the upload of a replayed request keeps
+    // its ordinary deadline.
     if (context().flags.has(filters::Flag::kReplayed)) return;
     worker_.loop().cancel(request_deadline_);
     worker_.loop().schedule(linger_deadline_, http::Linger::kMin);
@@ -304,6 +327,7 @@ void Exchange::on_end(std::span<const http::Field> trailers) {
         discard_response();
         return;
     }
+
     const http::RequestHead& head = request_->head();
     const bool worth_reading =
         (!head.http2 && head.keep_alive) || context().flags.has(filters::Flag::kReplayed);
@@ -311,6 +335,7 @@ void Exchange::on_end(std::span<const http::Field> trailers) {
         discard_upload(trailers);
         return;
     }
+
     if (context().grpc) record_grpc_code(grpc::code_of(trailers));
     client_->finish(trailers);
 }
@@ -320,26 +345,29 @@ void Exchange::on_failed(const Failed& failed) {
         discard_response();
         return;
     }
+
     if (failed.may_have_executed && says_not_executed(failed.failure) && !request_->is_read_only()) {
         // The failure is true of the last attempt only.
         context().flags |= problem_for(failed.failure).flags;
         fail({Failure::kRetryRefused});
         return;
     }
+
     fail(failed);
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------
 
-// True while the request waits for an endpoint, for a connection, or for the upstream's 100 Continue. No
-// limit on silence covers these waits.
+// Returns true while the request waits for an endpoint, a connection, or the upstream's 100 Continue. No idle
+// timeout covers these waits.
 bool Exchange::waits_to_be_sent() const {
     if (delivery_.progress == Progress::kWaiting) return true;
     return request_->head().expects_continue && !request_->body.complete() && !detached() &&
            client_->request_bytes() == 0 && !client_->response_started();
 }
 
-// The route's timeout limits each wait to leave, also where that timeout is not total.
+// Sets the request's deadline. Even a request without a total time limit waits at most the route's timeout
+// before it is sent.
 void Exchange::arm_timeout() {
     uv::Loop& loop = worker_.loop();
     std::optional<Duration> left = request_->time_left(loop.now());
@@ -357,11 +385,13 @@ void Exchange::on_request_deadline() {
         client_->finish();
         return;
     }
+
     const bool has_time = request_->time_left(worker_.loop().now()).value_or(Duration::max()) > Duration(0);
     if (has_time && !waits_to_be_sent()) {
         arm_timeout();
         return;
     }
+
     response_->expire();
 }
 
@@ -384,6 +414,7 @@ void Exchange::on_aborted(http::AbortReason reason) {
         delivery_.client_gone = reason != http::AbortReason::kShutdown;
         return;
     }
+
     delivery_.client_gone = reason == http::AbortReason::kClientGone;
     if (delivery_.client_gone || reason == http::AbortReason::kCanceled) {
         context().flags.set(filters::Flag::kClientClosed);
@@ -407,16 +438,19 @@ void Exchange::on_closed() {
     ClientOutcome& client = request_->client.emplace();
     client.head_status = client_->response_status();
     if (context().grpc) count_grpc(client);
+
     // A response that did not reach its client completely is no success, whatever its status.
     client.status = context().flags.has(filters::Flag::kClientClosed) ? 0 : client.head_status;
     client.bytes_in = client_->request_bytes();
     client.bytes_out = client_->response_bytes();
     client.took = worker_.loop().now() - client_->began();
     record_ending(client);
+
     // Only an HTTP/2 connection survives a canceled request. A gRPC call may fail as late as in its trailers.
     if (request_->downstream->speaks_http2() && (client.status == 0 || http::is_server_error(client.status)))
         drain_if_application_is_down();
     if (request_->route != nullptr) count_path(worker_, *request_);
+
     request_->body.close();
     if (!must_deliver()) response_.reset();
     if (!response_ && !request_->outlives_client) {
@@ -424,6 +458,7 @@ void Exchange::on_closed() {
     } else if (!request_->late) {
         request_->stream_slot = client_->hold_stream_slot();
     }
+
     // The stream is reused at once, but the request lives at least until the event ends.
     client_->release_head(request_->own_head(), request_->own_storage());
     client_ = nullptr;
@@ -431,6 +466,7 @@ void Exchange::on_closed() {
         release();
         return;
     }
+
     worker_.detached_exchanges().push_back(*this);
     schedule_drop();
 }

@@ -1,11 +1,11 @@
-// An exchange is the client's end of a request. It finds the route, passes the request to the route's
-// layers, and writes the response to the client. Exchanges come from their worker's pool.
+// An exchange serves one request on the client's side. It finds the route, passes the request to the route's
+// layers (response.h), and writes the response to the client. Exchanges come from their worker's pool.
 //
-// When the client closes its connection after a whole request, the exchange is detached: it outlives its
-// stream until the request is delivered (exchange_delivery.cc).
+// A client may close its connection right after a complete request. The exchange is then "detached": it
+// outlives the client's stream until the upstream has the request (exchange_delivery.cc).
 //
-// Invariant: every exchange produces exactly one access-log line and one count. Both are made when its stream
-// closes, or when a request that outlives its client ends. They do not wait for a late attempt.
+// Invariant: each exchange is counted and logged once, by Request::count(). That happens when the stream
+// closes, or when a request that outlives its client ends or times out.
 #pragma once
 
 #include <optional>
@@ -27,26 +27,37 @@ class Exchange final : public http::RequestHandler,
   public:
     explicit Exchange(WorkerContext& worker) : worker_(worker) {}
 
-    // `listener` belongs to `configuration`.
+    // Attaches the exchange to the stream `client`, which must live until on_closed(). `downstream` stands
+    // for the client's connection. `listener` must belong to `configuration`, which serves the whole request.
     void begin(http::ServerStream& client, Ref<Downstream> downstream,
                const Ref<WorkerSnapshot>& configuration, const ListenerEntry& listener);
-    // Ends an exchange whose stream is over. It returns to the pool after the event.
+
+    // Cancels the remaining work of an exchange whose stream has closed. The exchange returns to the pool
+    // after the current event.
     void release();
 
-    // These are for Uploads (uploads.cc). The exchange must not be detached.
+    // Uploads (uploads.h) uses the remaining public functions, which need an exchange that is not detached.
+    //
+    // Returns true until the response to the client begins.
     bool awaits_response() const { return !client_->response_started() && !client_->response_finished(); }
-    // Returns true if the body has made no progress for Uploads::kStalledAfter, even while reads are
-    // disabled.
+
+    // Returns true if the body has made no progress for Uploads::kStalledAfter, even if backpressure
+    // is the cause.
     bool upload_is_overdue() const;
+
+    // Returns when a stalled upload last made progress, or no value if the upload is not stalled.
     std::optional<Instant> stalled_since() const override;
+
+    // Records progress, so that the upload gets another Uploads::kStalledAfter.
     void begin_upload_window();
-    // Responds with 503, which may release this exchange.
+
+    // Ends a stalled upload with 503, which may release this exchange.
     void evict();
 
   private:
     void destroy() override;
 
-    // The client's side.
+    // These implement http::RequestHandler, and receive the events of the client's stream.
     void on_request() override;
     void on_request_body(std::span<const std::string_view> slices) override;
     void on_request_end(std::span<const http::Field> trailers) override;
@@ -62,11 +73,12 @@ class Exchange final : public http::RequestHandler,
     void on_response_drained() override {
         if (response_) response_->read_enable();
     }
-    // Fires at the time that arm_timeout() has chosen.
+
+    // The timers of the same names call these two.
     void on_request_deadline();
     void on_linger_deadline();
 
-    // The response.
+    // These implement ResponseSink, and receive the response from the route's layers.
     void on_filters_passed() override;
     void on_local_response(const filters::LocalResponse& response) override;
     void on_progress(Progress progress) override;
@@ -85,10 +97,12 @@ class Exchange final : public http::RequestHandler,
     void prepare_context();
     void identify_caller();
     void refuse_other_service();
-    // These three return why the request is refused.
+
+    // These three return why the request is refused, or no value if the request may go on.
     std::optional<Failed> check_transport();
     std::optional<Failed> check_head();
     std::optional<Failed> check_path();
+
     void route_request();
     void discard_upload(std::span<const http::Field> trailers);
     bool waits_to_be_sent() const;
@@ -100,24 +114,34 @@ class Exchange final : public http::RequestHandler,
     void send_local_response(int status, std::string_view body,
                              http::Framing framing = http::Framing::kLength);
 
-    // gRPC calls (exchange_grpc.cc).
+    // These handle gRPC calls (exchange_grpc.cc).
     void begin_grpc_response(http::ResponseHead& head);
     void record_grpc_code(std::optional<grpc::Code> code);
     void fail_grpc(const Problem& problem, int status, std::string_view detail,
                    std::optional<Duration> retry_after);
     void count_grpc(ClientOutcome& client);
 
-    // Requests whose client may have left (exchange_delivery.cc).
+    // Records how far the request and its response have come.
     struct Delivery {
         Progress progress = Progress::kSending;
         Instant sent_at{};
         bool filters_passed = false;
         bool client_gone = false;
-        bool response_discarded = false;  // while detached
-        bool keeps_receiving = false;     // after the response's head
-        bool ended_early = false;         // the client has its response
-        bool discards_upload = false;     // the source has ended
+
+        // True once the response has reached a detached exchange, which has no further work then.
+        bool response_discarded = false;
+
+        // True if the client's stream goes on reading the request after the response head.
+        bool keeps_receiving = false;
+
+        // True if the response has ended while the request is still being sent upstream.
+        bool ended_early = false;
+
+        // True if the response's source has ended, so that the rest of the upload is read and discarded.
+        bool discards_upload = false;
     };
+
+    // These handle a request whose client may have left (exchange_delivery.cc).
     bool detached() const { return client_ == nullptr; }
     Instant drop_time() const;
     bool must_deliver() const;
@@ -127,15 +151,24 @@ class Exchange final : public http::RequestHandler,
 
     WorkerContext& worker_;
     http::ServerStream* client_ = nullptr;  // null: detached
+
     // Records when the body last made progress, and how many of its bytes had arrived by then.
     struct UploadWindow {
         Instant began{};
         std::uint64_t bytes = 0;
     } upload_;
+
     Delivery delivery_;
+
+    // Fires at the route's timeout or the caller's deadline; see arm_timeout().
     MemberTimer<&Exchange::on_request_deadline> request_deadline_{*this};
+
+    // Limits the time for reading an upload that is being discarded.
     MemberTimer<&Exchange::on_linger_deadline> linger_deadline_{*this};
+
+    // Fires at drop_time(), and cancels a request whose client has left.
     MemberTimer<&Exchange::drop> drop_timer_{*this};
+
     Ref<Request> request_;
     ResponseHandle response_;
 };

@@ -1,10 +1,10 @@
-// Handles a request whose client closes the connection without waiting for the response. Such clients expect
-// the request to run, as it would without a proxy. The rules:
-//
-//   * a request with an idempotency key always continues
-//   * any other request is dropped when it has to wait for an endpoint or a connection
-//   * otherwise a request that arrived whole is sent, and the upstream has kUpstreamGrace to begin with it
-//   * after an early response, a request that arrived whole is sent to its end
+// Handles a request whose client closes the connection without waiting for the response. Such a client
+// expects the request to run, as it would without a proxy. These rules say when the request is dropped,
+// which means cancelled:
+//   * A request with an idempotency key always continues.
+//   * Any other request is dropped when it has to wait for an endpoint or a connection.
+//   * Otherwise a complete request is sent, and is dropped kUpstreamGrace later.
+//   * After an early response, a complete request is sent to its end.
 #include "proxy/request/exchange.h"
 #include "proxy/request/worker_context.h"
 
@@ -22,7 +22,7 @@ void Exchange::on_client_ended() {
 }
 
 void Exchange::on_progress(Progress progress) {
-    // Reads may be about to be enabled again, and the backpressure must not count against its client.
+    // The upload may resume now, and the time under backpressure must not count as a stall of the client.
     if (!detached() && in_list() && request_->body.read_disabled()) begin_upload_window();
     if (progress == delivery_.progress) return;
 
@@ -32,18 +32,20 @@ void Exchange::on_progress(Progress progress) {
     if (request_->client_ended || detached()) schedule_drop();
 }
 
-// Returns Instant::max() if the request continues for now.
+// Returns when to drop the request of a client that has closed its connection, or Instant::max() if the
+// request continues for now.
 Instant Exchange::drop_time() const {
     const Instant now = worker_.loop().now();
     if (delivery_.response_discarded) return now;
     if (request_->context.key || request_->forwards_key || delivery_.ended_early) return Instant::max();
     if (delivery_.progress == Progress::kWaiting) return now;
-    // Until the client is gone, its connection decides how long a response may take.
+    // A client that has only half-closed may still read, so its connection decides how long the
+    // response may take.
     const bool expires = delivery_.progress == Progress::kSent && delivery_.client_gone;
     return expires ? delivery_.sent_at + kUpstreamGrace : Instant::max();
 }
 
-// Called when the stream has closed.
+// Returns true if the request must go on although the client's stream has just closed.
 bool Exchange::must_deliver() const {
     return delivery_.client_gone && response_ && delivery_.filters_passed && request_->body.complete() &&
            (!client_->response_started() || delivery_.ended_early) && drop_time() > worker_.loop().now();

@@ -22,6 +22,7 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
         client_->abort();
         return;
     }
+
     request_->grpc_result = Request::GrpcResult{code, status};
     Arena& arena = request_->arena;
     const http::Field result[] = {{"grpc-status", grpc::code_text(code)},
@@ -35,11 +36,13 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
         }
         return;
     }
+
     filters::Additions& fields = context().response_fields;
     fields.add("Content-Type", grpc::kContentType);
     for (const http::Field& field : result)
         fields.add(field.name, field.value);
     fields.add("Proxy-Status", arena.copy(proxy_status(context().node->name, problem.proxy_status, {})));
+
     // Operators need the digest for /idempotency/{store}/{key}.
     if (context().key && !problem.type.empty())
         fields.add(http::kKeyField, arena.copy(context().key->digest.hex()));
@@ -47,6 +50,7 @@ void Exchange::fail_grpc(const Problem& problem, int status, std::string_view de
         const auto wait = std::chrono::ceil<std::chrono::milliseconds>(*retry_after);
         fields.add("grpc-retry-pushback-ms", arena.copy(std::to_string(wait.count())));
     }
+
     send_local_response(200, {}, http::Framing::kNone);
 }
 

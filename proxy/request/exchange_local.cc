@@ -1,4 +1,5 @@
-// Writes the responses that outrider makes itself.
+// Writes the responses that come from no upstream: outrider's own errors, and those of a route's
+// `respond` or `redirect`.
 #include <algorithm>
 #include <cmath>
 
@@ -33,9 +34,10 @@ void allow_origin(filters::Context& context) {
         if (iequals(context.request->name(field), "Origin")) origin = context.request->value(field);
         preflighted |= is_preflighted_key(context, context.request->name(field));
     }
+
     if (origin.empty() || !preflighted) return;
     const auto add = [&context](std::string_view name, std::string_view value) {
-        // A browser rejects a second line beside that of a header rule.
+        // A browser rejects a duplicate of these fields, so the route's header rules take precedence.
         const auto same = [name](const auto& rule) { return iequals(rule.first, name); };
         if (context.route == nullptr || std::ranges::none_of(context.route->response_headers.add, same))
             context.response_fields.add(name, value);
@@ -48,9 +50,9 @@ void allow_origin(filters::Context& context) {
 
 }  // namespace
 
-// A balancer that takes an unready replica out leaves its connections alone. Without a sidecar they would
-// have ended with the application. Call this for a failed or canceled request, if possible before its
-// response head.
+// Drains the client's connection while the application is down, so that the client moves to another replica.
+// A balancer leaves open connections alone, and without a sidecar they would have ended with the application.
+// Call this for a failed or cancelled request, if possible before the response head.
 void Exchange::drain_if_application_is_down() {
     if (worker_.loop().now() + kReadinessLag >= worker_.application_fails_at()) request_->downstream->drain();
 }
@@ -62,11 +64,13 @@ void Exchange::fail(const Failed& failed) {
         discard_response();
         return;
     }
+
     // An error in the rest of an upload does not change a response that the client already has.
     if (!client_->response_finished() && !delivery_.ended_early) {
         request_->ending.error = failed.failure;
         request_->ending.cut = client_->response_started();
     }
+
     if (http::is_server_error(failed.status.value_or(problem.status))) drain_if_application_is_down();
     respond_with_problem(problem, failed);
 }
@@ -75,6 +79,7 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
     const int status = failed.status.value_or(problem.status);
     const std::string_view detail = failed.detail.empty() ? problem.detail : std::string_view(failed.detail);
     const std::string_view settings = problem_for(failed.failure).hint.settings;
+
     // 421 is for the sidecar that forwarded the request, not for its client.
     if (context().grpc && status != 421) {
         std::string message(detail);
@@ -82,14 +87,17 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
         fail_grpc(problem, status, message, failed.retry_after);
         return;
     }
+
     if (client_->response_started()) {
-        client_->abort();
+        client_->abort();  // the client must see truncation
         return;
-    }  // the client must see truncation
+    }
+
     ProblemDocument document{
         .type = problem.type, .status = status, .detail = detail, .request_id = context().request_id};
     document.with_error = context().key != nullptr || request_->head().find("Idempotency-Key") != nullptr;
     document.settings = settings;
+
     std::string digest;
     std::string link;
     filters::Additions& fields = context().response_fields;
@@ -106,15 +114,18 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
             document.key = digest;
         }
     }
+
     const std::string body = as_page ? refused_copy_html(detail) : problem_json(document);
     const std::string proxy_status_value = proxy_status(context().node->name, problem.proxy_status, detail);
     fields.add("Content-Type", as_page ? "text/html; charset=utf-8" : "application/problem+json");
     fields.add("Proxy-Status", proxy_status_value);
+
     const auto seconds =
         static_cast<std::int64_t>(std::ceil(seconds_of(failed.retry_after.value_or(Duration(0)))));
     const std::string retry_text = std::to_string(std::max<std::int64_t>(1, seconds));
     if (problem.retry_after) fields.add("Retry-After", retry_text);
     if (problem.status == 409 && !problem.retry_after) fields.add("X-Should-Retry", "false");
+
     allow_origin(context());
     send_local_response(status, body);
 }
@@ -124,6 +135,7 @@ void Exchange::on_local_response(const filters::LocalResponse& response) {
         discard_response();
         return;
     }
+
     request_->ending.by_route = true;
     const std::string proxy_status_value = proxy_status(context().node->name, {}, {});
     filters::Additions& fields = context().response_fields;

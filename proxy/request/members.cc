@@ -33,6 +33,7 @@ std::string_view forwarded_client(const http::RequestHead& head) {
 std::optional<int> serve_member_poll(Request& request) {
     constexpr std::string_view kPath = "/leader/";
     const http::RequestHead& head = request.head();
+
     // Unlike a poll, a forwarded request has X-Forwarded-For.
     if (!head.path().starts_with(kPath) || head.find(http::FieldId::kXForwardedFor) != nullptr) return {};
     for (const std::shared_ptr<LeaderState>& leader_state : request.listener->leader_states) {
@@ -52,17 +53,20 @@ std::optional<int> serve_member_poll(Request& request) {
                                                 request.arena.copy(leadership::to_text(reported.highest)));
         return leads ? 200 : 503;
     }
+
     return {};
 }
 
 Failed refuse_wrong_member(Request& request, Instant now) {
     filters::Context& context = request.context;
+
     // A restarted leader gets its members' requests before it has read the secret from the Lease.
     for (const std::shared_ptr<LeaderState>& leader_state : request.listener->leader_states) {
         if (!leader_state->password().empty()) continue;
         context.response_fields.add(http::kMemberField, kMemberAside);
         return {Failure::kMisdirected};
     }
+
     static LogThrottle throttle;
     if (throttle.allows(now)) {
         log_warning(
@@ -71,6 +75,7 @@ Failed refuse_wrong_member(Request& request, Instant now) {
             "a group the same secret",
             context.listener->name, context.peer_ip);
     }
+
     context.response_fields.add(http::kMemberField, kMemberRefused);
     return {Failure::kWrongMember};
 }

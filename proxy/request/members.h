@@ -1,5 +1,6 @@
-// Recognizes the requests of other members of a [leadership] group. These checks precede routing, because
-// they decide whose address and forwarding fields count.
+// Recognizes requests from other members of a [leadership] group. A member is a sidecar, and sends the
+// group's password in Outrider-Member. These checks precede routing, because they decide whose address and
+// forwarding fields count.
 #pragma once
 
 #include <optional>
@@ -10,31 +11,35 @@
 
 namespace outrider::proxy {
 
-// A 421 gives its reason in Outrider-Member.
+// A sidecar that refuses a member's request responds with 421, and gives one of these
+// reasons in Outrider-Member.
 inline constexpr std::string_view kMemberRefused = "refused";          // the password is wrong
 inline constexpr std::string_view kMemberAside = "aside";              // admits no requests
-inline constexpr std::string_view kMemberHandsOver = "handing-over";   // as planned
+inline constexpr std::string_view kMemberHandsOver = "handing-over";   // a planned hand-over
 inline constexpr std::string_view kMemberInterrupted = "interrupted";  // aborted a safe request
 
-// True if the request may go to the next leader although a former one has worked on it. A request with an
-// idempotency key may not, because its key would be in flight or unknown.
+// Returns true if the request may go to the next leader although a former leader has worked on it. A request
+// with an idempotency key may not, because its key would be in flight or unknown.
 inline bool may_repeat_at_next_leader(const Request& request) {
     return request.is_read_only() && request.retryable() && request.context.key == nullptr &&
            !request.forwards_key;
 }
 
-// True when another member of one of the listener's groups sent the request.
+// Returns true if `head` carries the password of one of the listener's groups.
 bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head);
 
-// Returns the address of a forwarded request's client, as the other member saw it.
+// Returns the last address in X-Forwarded-For, which is the client that the forwarding member saw. The result
+// points into `head`, and is empty without that field.
 std::string_view forwarded_client(const http::RequestHead& head);
 
-// Serves another member's LeaderPoll, which asks for the last position. Adds the response's fields and
-// returns its status. Returns no value for any other request of a member.
+// Serves another member's poll of /leader/GROUP, which asks for the leader's latest position. Adds the
+// response fields to the request's context, and returns 200 if this sidecar leads, or else 503. Returns no
+// value if the request is not such a poll.
 std::optional<int> serve_member_poll(Request& request);
 
-// Refuses a request whose Outrider-Member matches no group. Its sender is a sidecar of another group, which
-// takes this one for its leader. While a group's secret is unknown, the sender is told to wait instead.
+// Returns the failure for a request whose Outrider-Member matches no group, and adds the reason to the
+// response fields. While this sidecar does not know a group's secret yet, the reason tells the sender
+// to try again.
 Failed refuse_wrong_member(Request& request, Instant now);
 
 }  // namespace outrider::proxy

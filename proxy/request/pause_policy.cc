@@ -13,6 +13,7 @@ PauseState after_release(PauseState state) {
     if (state == PauseState::kWaiting) return PauseState::kCanceled;
     return state == PauseState::kPaused ? PauseState::kResuming : state;
 }
+
 }  // namespace
 
 std::string_view to_string(PauseState state) {
@@ -34,6 +35,7 @@ std::string_view to_string(PauseState state) {
         case PauseState::kNoResponse:
             return "no_response";
     }
+
     return {};
 }
 
@@ -69,6 +71,7 @@ PauseState Pause::step(Instant now, PauseEvent event) {
             if (state_ == PauseState::kResuming) state_ = PauseState::kResumed;
             break;
     }
+
     return state_;
 }
 

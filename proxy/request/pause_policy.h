@@ -1,5 +1,5 @@
 // Decides the course of one `outrider pause`, in which the sidecar holds requests while a command restarts
-// the application. Pure: proxy/server/pause.h carries it out.
+// the application. The class is pure, and proxy/server/pause.h carries its decisions out.
 //
 //     waiting --emptied--> paused --released--> resuming --responded--> resumed
 //       |  |                  |                     |
@@ -8,14 +8,15 @@
 //       |
 //       released: canceled
 //
-// While it waits, a pause first holds only unsafe requests, so that the site stays readable. When those and
-// the downloads have ended, it holds all. Safe requests then get a second, and are recalled if they have no
-// response head. A recalled request is sent again after the pause.
+// In `waiting`, a pause first holds only new unsafe requests, so that the site stays readable. Once the
+// unsafe requests and the downloads in flight have ended, the pause holds all new requests. A "download" is
+// a safe request whose response has begun. Safe requests without a response head get one more second, and
+// are then "recalled": their attempt is cancelled, and they are sent again after the pause.
 //
 // Invariants:
 //   * the command may run only in `paused`, which begins in the first half of the timeout
 //   * a pause is over at its timeout, and its state never changes afterwards
-//   * a client that has not renewed the pause for kLease has released it
+//   * a pause that was not renewed for kLease counts as released
 #pragma once
 
 #include <cstdint>
@@ -27,6 +28,7 @@
 
 namespace outrider::policy {
 
+// The order matters: over() and refuses_held() compare these values.
 enum class PauseState : std::uint8_t {
     kWaiting,   // for the requests in flight
     kPaused,    // the command runs
@@ -39,13 +41,14 @@ enum class PauseState : std::uint8_t {
     kCommandTimeout,
     kNoResponse,
 };
+
 // Returns the name in the diagram above, which the admin interface uses too.
 std::string_view to_string(PauseState state);
 
 enum class PauseEvent : std::uint8_t {
     kTick,
-    kRenewed,      // the client is alive
-    kReleased,     // the client's command has ended
+    kRenewed,      // `outrider pause` still runs
+    kReleased,     // the command has ended
     kUnsafeEnded,  // the first stage is over
     kEmptied,      // no awaited request is left
     kResponded,    // every cluster has responded
@@ -53,30 +56,47 @@ enum class PauseEvent : std::uint8_t {
 
 // Says what a pause does to the requests in flight at one moment.
 struct PauseStage {
+    // True if new safe requests are held too, and not only unsafe ones.
     bool holds_all = false;
+
+    // True if safe requests without a response head are recalled.
     bool recalls = false;
+
+    // True while the pause waits for downloads to end.
     bool awaits_downloads = true;
+
+    // Streams of this kind, and of the kinds before it, must end now.
     StreamKind streams_to_end{};
 };
 
 class Pause {
   public:
+    // The `outrider pause` process must renew the pause within this time.
     static constexpr Duration kLease = std::chrono::seconds(5);
 
+    // Begins in kWaiting. `timeout` limits the whole pause.
     Pause(Instant now, Duration timeout)
         : began_(now), timeout_(timeout), deadline_(now + timeout), renewed_(now) {}
 
-    // A deadline that has passed takes effect before the event.
+    // Applies the deadlines that have passed, then `event`, and returns the new state. An event that does not
+    // fit the state leaves the state unchanged.
     PauseState step(Instant now, PauseEvent event);
+
     // Brings the timeout forward; a later `deadline` changes nothing.
     void end_by(Instant deadline);
 
     PauseState state() const { return state_; }
     Instant deadline() const { return deadline_; }
     bool over() const { return state_ >= PauseState::kResumed; }
+
+    // Returns true if the pause has timed out after its command began, so that the held requests must fail.
     bool refuses_held() const { return state_ >= PauseState::kCommandTimeout; }
-    // Streams of this kind, and of the kinds before it, must end now. The others may still end by themselves.
+
+    // Returns the last kind of stream that must end now. Subscriptions end at once, and streamed results
+    // after a quarter of the timeout.
     StreamKind streams_to_end(Instant now) const;
+
+    // Returns what the workers must now do with their requests in flight.
     PauseStage stage(Instant now) const;
 
   private:
@@ -90,8 +110,9 @@ class Pause {
     PauseState state_ = PauseState::kWaiting;
 };
 
-// Returns false if a pause has left a request with a key too little of its `timeout`. After a timeout the
-// client must wait for a late response, while a refused request can be sent again.
+// Returns true if a held request with an idempotency key still has half of its `timeout`, or five seconds.
+// Otherwise a refusal is better than an attempt: a refused request can be sent again at once, but a timeout
+// leaves its key in flight.
 bool has_time_after_pause(Duration time_left, Duration timeout);
 
 }  // namespace outrider::policy

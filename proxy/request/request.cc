@@ -88,7 +88,7 @@ void Request::begin_batch(const Request& part) {
 }
 
 bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const {
-    // A forgery gets such a status, and must not keep the key of the genuine delivery.
+    // A forged webhook gets a status other than 2xx, and must not occupy the key of the genuine delivery.
     if (route->settings->idempotency->webhook()) return status / 100 != 2;
     const std::vector<std::string>& listed = route->settings->idempotency->not_executed;
     if (!context.grpc) return idempotency::lists_status(listed, status, retry_after);
@@ -104,12 +104,14 @@ void Request::on_unused() {
         count();
         worker_.request_ended();
     }
+
     worker_.release_bytes(reserved_);
     context.clear();
     body.clear();
     arena.reset();
     storage_.clear_if_larger_than(kPooledHeadBytesMax);
-    // The hooks point into the configuration, so it must go last.
+
+    // The hooks point into the configuration, so the configuration is released last.
     const Ref<WorkerSnapshot> last = std::move(configuration);
     static_cast<RequestState&>(*this) = RequestState();
     worker_.requests().give(this);
@@ -123,6 +125,7 @@ void Request::count() {
     const unsigned worker = worker_.index();
     if (context.key_outcome != filters::KeyOutcome::kNone)
         route->idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();
+
     // Any stranger can send a request without a key. Only the application's 2xx shows that it was genuine.
     if (!context.why_keyless.empty() && client->head_status / 100 == 2)
         route->idempotency->keyless.record(route->settings->name, context.why_keyless, context.received);
@@ -134,17 +137,20 @@ void Request::count() {
     if (context.dropped_forwarding && !from_sidecar) [[unlikely]]
         listener->dropped_forwarding->record(listener->settings->name, context.peer_ip, context.received);
     if (context.range) route->range_requests[*context.range][worker]->add();
+
     metrics.requests->add(client->status);
     if (grpc_result) metrics.grpc->by_code[static_cast<std::size_t>(grpc_result->code)].add();
     metrics.duration->observe(client->took);
+
     RouteOutcomes& outcomes = route == nullptr ? *listener->unrouted_outcomes : *route->outcomes;
     if (outcomes.add(worker, ending, client->took) == RequestOutcome::kFailure) [[unlikely]]
         outcomes.remember(worker, as_failure());
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line(observed_repeat);
 }
 
-// Many people can be behind one certificate, or use the key that a route adds. So these separate users, but
-// leave a request anonymous. A listener counts because it may be closed to the clients of another one.
+// Many people can share one certificate, or a credential that the route adds. So those values change
+// the digest, but leave the request anonymous. The listener counts too, because it may be closed to
+// another listener's clients.
 policy::PipelineUser Request::pipeline_user() const {
     const std::uint64_t seed = configuration->shared->seed;
     policy::PipelineUser user{chained_hash(chained_hash(seed, context.listener->name), context.caller)};
@@ -201,20 +207,25 @@ void Request::log_line(bool observed_repeat) const {
     if (endpoint) entry.endpoint = endpoint->address.id;
     entry.request_id = context.request_id;
     entry.idempotency = filters::key_outcome_name(context.key_outcome);
+
     entry.client = context.peer_ip;
     if (context.from_balancer || listener->settings->trust_forwarded) {
         entry.client = filters::client_address(context);
         if (entry.client != context.peer_ip) entry.peer = context.peer_ip;
     }
+
     entry.host = head().authority();
+
     std::string key_id;
     if (context.key != nullptr) {
         key_id = context.key->digest.hex();
         entry.key_id = key_id;
         if (filters::is_stopped_repeat(context.key_outcome)) entry.repeat = "stopped";
     }
+
     if (observed_repeat) entry.repeat = "forwarded";
     entry.caller = context.caller;
+
     if (worker_.access_log() != nullptr) worker_.access_log()->append(entry, worker_.loop().now());
     if (context.trace == nullptr) return;
     entry.path = head().path();

@@ -1,10 +1,11 @@
-// A request holds its head, the filters' results, its body and the fields of its access-log line. The
-// exchange, the layers and the call share it by reference count. The line is written when the exchange ends.
-// For a request that outlives its client, it is written when the last reference is released, unless that
-// request is late.
+// A Request holds everything about one request: its head, its body, the filters' results, and the fields of
+// its line in the access log. The exchange, the layers and the call share it by reference count, on one
+// worker. It returns to the worker's pool with its last reference.
 //
-// Invariant: a request keeps the configuration under which it began. Nothing that it needs comes from a newer
-// one.
+// The structs below group the members by the code that writes them. A "batch" is a Request that the
+// BatchLayer makes from several clients' requests, and that has no client of its own.
+//
+// Invariant: a request keeps the configuration under which it began, and needs nothing from a newer one.
 #pragma once
 
 #include <optional>
@@ -33,14 +34,16 @@ struct WorkerSnapshot;
 
 // Describes the exchange from the client's point of view.
 struct ClientOutcome {
-    int status = 0;  // 0: no complete response
+    // This equals `head_status`, or is 0 if the client left before the response was complete.
+    int status = 0;
+
     int head_status = 0;
     std::uint64_t bytes_in = 0;
     std::uint64_t bytes_out = 0;
     Duration took{};
 };
 
-// Says where a request is routed. The call of a batch takes this over from one of its requests.
+// Says where a request is routed. A batch copies these members from one of its parts.
 struct RequestRouting {
     Ref<WorkerSnapshot> configuration;  // owns the entries below
     const ListenerEntry* listener = nullptr;
@@ -48,82 +51,119 @@ struct RequestRouting {
     Instant began{};                    // when its exchange started work
 };
 
-// The exchange writes this.
+// Describes the client's side of a request. The exchange writes these members.
 struct RequestClient {
     Ref<Downstream> downstream;   // a batch has none
     Ref<RefCounted> stream_slot;  // see ServerStream::hold_stream_slot()
+
     // True for another member's poll or a caller's probe, which is neither counted nor logged.
     bool is_poll = false;
-    bool from_sidecar = false;  // it named this service
-    bool observed = false;      // see Request::begin_observation()
-    bool client_ended = false;  // it sent a FIN
-    bool got_continue = false;  // the status 100
-    Instant last_received{};    // the client's latest bytes
-    // Runs from `last_received` until the client gets the head of its response.
+
+    // True if the request named this sidecar's service in Outrider-Service.
+    bool from_sidecar = false;
+
+    bool observed = false;  // see Request::begin_observation()
+
+    // True if the client has sent FIN, on a listener without `half_close`.
+    bool client_ended = false;
+
+    // True once 100 Continue was passed to the client.
+    bool got_continue = false;
+
+    // Records when the latest bytes of the request arrived.
+    Instant last_received{};
+
+    // Measures the time from `last_received` until the client got the response head.
     std::optional<Duration> head_wait;
+
     // Holds the code of a gRPC call and the HTTP status that the code counts as.
     struct GrpcResult {
         grpc::Code code;
         int status;
     };
+
     std::optional<GrpcResult> grpc_result;
-    // The exchange sets this when it ends. A batch has none.
+
+    // The exchange sets this when the client's stream closes. So a value also means that the client has gone.
     std::optional<ClientOutcome> client;
+
     Ending ending;  // complete once `client` is set
 };
 
-// The LeaderLayer writes this, on a guarded route.
+// The LeaderLayer writes these members on a guarded route (proxy/layers/leader_layer.h).
 struct RequestLeadership {
     std::uint32_t partition = 0;  // indexes route->leader_states
+
+    // Says whether this sidecar serves the request as the leader, serves it as a follower, or forwards it.
     enum class Branch : std::uint8_t { kNone, kLeader, kFollower, kForward };
     Branch branch = Branch::kNone;
+
     // True if the request goes to the leader's sidecar, which will claim its idempotency key.
     bool forwards_key = false;
 };
 
-// The layers say here how a call may send the request, and the call says what it has sent.
+// Through these members, the layers tell a call how to send the request, and the call reports what
+// it has sent.
 struct RequestSending {
     Ref<CallHooks> hooks;  // null for most requests
-    // The value of Outrider-Claim, in the arena. It is empty unless the route has on_unknown = "fence".
+
+    // Holds the value for Outrider-Claim, in the request's arena. The value is empty unless the route has
+    // on_unknown = "fence".
     std::string_view claim;
-    // A request that owns a key is never sent from this time on, when the store may admit another request
-    // with the same key.
+
+    // No attempt begins at or after this time, when the store may give the idempotency key to another
+    // request. Only a request that owns a key has a value.
     std::optional<Instant> attempt_end;
+
     // True if a sent attempt goes on after a timeout. The sink then gets on_overdue() instead of on_failed().
     bool continues_after_timeout = false;
+
     // True if a layer buffers the response, and records it as the outcome of the whole request.
     bool response_is_recorded = false;
+
     // True if a drain, a pause or a reload must let the call finish, even if its response is a stream.
     bool runs_to_completion = false;
-    // Overrides retryable(). If it is unset, the method decides.
+
+    // Says whether the request may be executed twice. Without a value, retryable() goes by the method.
     std::optional<bool> repeatable;
+
     // True if the upstream gets the request's key, and executes each key once (`upstream_deduplicates`).
     bool deduplicated = false;
-    // A batch avoids the endpoints of the other calls from its queue.
+
+    // A batch avoids these endpoints, which serve the other calls from its queue. Other requests have null.
     const CallEndpoints* batch_calls = nullptr;
     bool is_batch = false;  // the BatchLayer made the request
-    // True once the store was asked for the request's key. An upload is still incomplete then.
+
+    // True once the store was asked for the request's key. A large body may still be incomplete then.
     bool claims_key = false;
-    // True for a request with an idempotency key, and for a batch that is not safe. Only [route.retry]
-    // resends such a request, unless it is deduplicated. It uses only a connection that is known to be open.
+
+    // True for the owner of an idempotency key, and for a batch that is not safe. If such a request may have
+    // been executed, only [route.retry] or `deduplicated` allows a retry. The request also avoids idle
+    // connections that may be about to close.
     bool no_implicit_retry = false;
+
     // True if a store or a shared call goes on with the request after its source was cancelled.
     bool outlives_client = false;
-    // True once a client has timed out while the attempt goes on for its key. No further attempt begins.
+
+    // True once the client has got a timeout while the attempt goes on. No further attempt begins.
     bool late = false;
+
     // True if an attempt may have been executed: a byte was sent, and no response has said otherwise.
     bool sent = false;
-    // The same is true for an attempt other than the one whose response was accepted.
+
+    // True if an attempt before the one with the accepted response may have been executed.
     bool other_attempt_sent = false;
-    // Each part that makes the request wait sets this, for GET /requests.
+
+    // GET /requests shows this value. Any code that makes the request wait must set it.
     WaitsFor waits_for = WaitsFor::kRequestBody;
 };
 
-// The calls write this for the access log.
+// The call writes these members for the access log.
 struct RequestAttempts {
     Ref<Endpoint> endpoint;  // last tried
     std::uint32_t attempts = 0;
-    // Runs from the start of the last sent attempt until its response head or its end.
+
+    // Measures the last sent attempt, from its start until its response head or its failure.
     std::optional<Duration> upstream_time;
 };
 
@@ -136,8 +176,8 @@ struct RequestState : RequestRouting, RequestClient, RequestLeadership, RequestS
     bool counted_ = false;
 };
 
-// A new member belongs into a part of RequestState, unless it keeps memory for the next request.
-// Linked puts a routed request into WorkerContext::open_requests().
+// Add a new member to one of the bases of RequestState, unless the member keeps memory for the next request.
+// The base Linked puts a routed request into WorkerContext::open_requests().
 class Request final : public RefCounted, public Linked, public RequestState {
   public:
     explicit Request(WorkerContext& worker);
@@ -149,76 +189,116 @@ class Request final : public RefCounted, public Linked, public RequestState {
     BodyHash body_hash;  // only while `observed`
 
     uv::Loop& loop() const;
+
+    // Returns the head as the filters have edited it.
     http::RequestHead& head() { return *context.request; }
     const http::RequestHead& head() const { return *context.request; }
+
+    // Assigns the route, which must belong to `configuration`.
     void set_route(const RouteEntry& entry);
-    // Returns to an earlier context, and forgets all calls since. None of them may have had an effect.
+
+    // Restores the context `earlier`, and resets RequestSending. The calls since then must have
+    // had no effect.
     void restart_from(const filters::Context& earlier);
+
+    // These two return the cluster that was chosen among those of the route. The request must have a route
+    // with a cluster.
     const config::ClusterSettings& cluster() const;
     const Ref<WorkerCluster>& worker_cluster() const;
-    // The protocol in which the request goes to a cluster. gRPC needs HTTP/2, and an upgrade needs HTTP/1.1.
+
+    // Returns the protocol for sending the request to the cluster `to`. gRPC needs HTTP/2, and an
+    // upgrade needs HTTP/1.1.
     config::Protocol protocol(const config::ClusterSettings& to) const {
         if (context.grpc) return config::Protocol::kHttp2;
         return head().upgrade ? config::Protocol::kHttp1 : to.protocol;
     }
+
+    // Returns how long the cluster `to` may stay silent during this request. Zero means no limit.
     Duration read_timeout(const config::ClusterSettings& to) const {
         return context.skips_default_timeouts() && !to.read_timeout_given ? Duration(0) : to.read_timeout;
     }
-    // The counters of the route's policies. The request must have a route.
+
+    // Returns this worker's counters for the route's policies. The request must have a route.
     const PolicyMetrics& policy_metrics() const;
-    // Returns the time until the response must have ended, or no value without a limit.
+
+    // Returns the time until the response must have ended, which may be negative. Returns no value if there
+    // is no total limit.
     std::optional<Duration> time_left(Instant now) const {
         if (!context.time_left) return {};
         return *context.time_left - (now - began);
     }
-    // Returns the time that the deadline fields give the upstream. The response for a key is still useful
-    // after the client's timeout.
+
+    // Returns the time limit that the upstream is told. The owner of a key gets until `attempt_end`, because
+    // its response is still useful after the client's timeout.
     std::optional<Duration> upstream_time_left(Instant now) const {
         return attempt_end ? *attempt_end - now : time_left(now);
     }
-    // A gRPC server ends a call at the deadline that we sent, perhaps just before our own timer does. Servers
-    // round to milliseconds.
+
+    // Returns true if a gRPC call has reached the deadline that the upstream was told. Servers round to
+    // milliseconds, so they may end the call just before our own timer does.
     bool at_grpc_deadline(Instant now) const {
         constexpr Duration kRounding = std::chrono::milliseconds(2);
         return context.grpc && upstream_time_left(now).value_or(Duration::max()) < kRounding;
     }
-    // Any client may send grpc-timeout, so its end says nothing about the upstream's health or load.
+
+    // Returns true if a gRPC call's time limit is not the route's. Any client may send grpc-timeout, so such
+    // a timeout says nothing about the upstream's health or load.
     bool client_set_deadline() const { return context.grpc && context.time_left != route->settings->timeout; }
-    // The request has claimed an idempotency key, or is a batch with such a request.
+
+    // Returns true if the request has claimed an idempotency key, or is a batch with such a request.
     bool owns_key() const { return attempt_end.has_value(); }
-    // True if this response frees the request's key. The route must have [route.idempotency].
+
+    // Returns true if such a response means that the application did nothing, which frees the request's
+    // key. `retry_after` says whether the response has Retry-After, and `code` is its grpc-status. The
+    // route must have [route.idempotency].
     bool not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const;
+
+    // Returns true if the method is safe, or the route declares all its requests `safe`.
     bool is_read_only() const { return route->settings->safe || http::is_safe(head().method); }
-    // Upgrades are never retried: we cannot know what the tunnel does.
+
+    // Returns true if the request may be sent again although an attempt may have been executed. Upgrades are
+    // never retried, because we cannot know what the tunnel does.
     bool retryable() const {
         return !head().upgrade && repeatable.value_or(http::is_idempotent(head().method));
     }
 
+    // Identifies the sender by listener, certificate and credentials. Only requests with equal results may
+    // share a pipelined connection.
     policy::PipelineUser pipeline_user() const;
 
     // Charges `bytes` to the budget until they are released or the request ends. Returns false,
     // and charges nothing, if the budget is full.
     bool reserve_bytes(std::size_t bytes);
+
+    // Returns `bytes` to the budget. `bytes` must not exceed reserved_bytes().
     void release_bytes(std::size_t bytes);
     std::size_t reserved_bytes() const { return reserved_; }
+
     // Makes this request a batch, with the head, route and deadline of `part`. The texts of the head are not
     // copied, so `part` must outlive this request.
     void begin_batch(const Request& part);
 
-    // Marks a POST or PATCH as `observed`. The route must be an observed one.
+    // Marks a POST or PATCH as `observed`, and starts to hash its body for `observe_duplicates`. The route
+    // must be one that is observed.
     void begin_observation();
-    // Counts and logs the request, once. The exchange must have ended.
+
+    // Updates the metrics, and writes the access log and the trace. `client` must be set. Further
+    // calls do nothing.
     void count();
 
-    // An exchange that ends before its request moves the received head into these.
+    // The exchange moves the received head into these two when the client's stream closes, because the
+    // request lives longer.
     http::RequestHead& own_head() { return head_; }
     http::HeadStorage& own_storage() { return storage_; }
 
   private:
     void on_unused() override;
     void log_line(bool observed_repeat) const;
-    // Returns true if the application has got this request before.
+
+    // Records the request for `observe_duplicates`. Returns true if the application has received the
+    // same request before.
     bool end_observation();
+
     FailedRequest as_failure() const;
 
     WorkerContext& worker_;

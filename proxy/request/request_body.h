@@ -1,4 +1,15 @@
-// Buffers a request's body.
+// Passes a request's body from the client, which sends it once, to the attempts, which may send it several
+// times. The exchange writes the body, and a Reader (a call or a layer) consumes it.
+//
+// The "retry buffer" is a copy of the bytes that were sent upstream. It is discarded when it exceeds its
+// limit or the memory budget, and no retry is possible afterwards.
+//
+// A "go-ahead" is a 102 response with which the next sidecar says that it will not refuse the request with
+// 421. A body that awaits a go-ahead pauses after kBeforeGoAhead bytes. So a body of any size can be sent
+// elsewhere after a 421, and a small body costs no round trip.
+//
+// Invariant: bytes from the client go to the reader at once, or are buffered while reads from the
+// client are disabled.
 #pragma once
 
 #include <span>
@@ -17,6 +28,7 @@ namespace outrider::proxy {
 
 class RequestBody {
   public:
+    // The retry buffer is charged to `budget`, which must outlive the body.
     explicit RequestBody(Budget& budget) : budget_(budget) {}
 
     // Receives the client's body bytes as they arrive.
@@ -24,35 +36,53 @@ class RequestBody {
       public:
         // The slices stay valid until the current event ends.
         virtual void on_request_body(std::span<const std::string_view> slices) = 0;
+
+        // Reports that the body and its trailers are complete.
         virtual void on_request_end() = 0;
-        // Returns the size limit for the next read of a large body.
+
+        // Returns how many bytes the next read of a large body may bring.
         virtual std::size_t request_limit() const { return uv::TcpStream::kRead; }
 
       protected:
         ~Reader() = default;
     };
 
-    // The client's side.
+    // Attaches the client's stream, which must live until close().
     void open(http::ServerStream& client) {
         state_.client = &client;
         state_.complete = client.request_complete();
     }
     void close() { state_.client = nullptr; }
+
     // Returns null once the client's stream has closed.
     const http::ServerStream* client() const { return state_.client; }
+
+    // Passes bytes from the client to the reader, or buffers them while there is no reader.
     void write(std::span<const std::string_view> slices);
+
+    // Completes the body. Copies the trailers into `arena`, except those that the header rules of `route`
+    // control. `route` may be null.
     void end(std::span<const http::Field> trailers, Arena& arena, const config::RouteSettings* route);
+
+    // Returns how many bytes the next read from the client may bring.
     std::size_t read_limit() const {
         return state_.reader != nullptr ? state_.reader->request_limit() : uv::TcpStream::kRead;
     }
 
-    // The reader's side. Without a reader, the body buffers incoming bytes and pauses the client.
+    // Sets the receiver of further bytes, or removes it with null. A new reader finds the earlier
+    // bytes in text().
     void set_reader(Reader* reader) { state_.reader = reader; }
+
+    // Returns true once the client has sent the whole body.
     bool complete() const { return state_.complete; }
+
+    // Stops reading from the client. Calls do not nest.
     void read_disable() {
         state_.read_disabled = true;
         if (!state_.complete && state_.client != nullptr) state_.client->read_disable_request();
     }
+
+    // Resumes reading, unless the body is paused for a go-ahead. Sends the go-ahead that the client is owed.
     void read_enable() {
         state_.read_disabled = false;
         if (state_.complete || state_.client == nullptr || paused_for_go_ahead()) return;
@@ -60,31 +90,38 @@ class RequestBody {
             send_go_ahead();
         state_.client->read_enable_request();
     }
+
     bool read_disabled() const { return state_.read_disabled || paused_for_go_ahead(); }
     std::span<const http::Field> trailers() const { return trailers_; }
 
-    // Returns the unsent bytes, and the sent bytes that are kept for a retry.
+    // Returns the retry buffer, followed by the bytes that were not sent yet. Any change to the body
+    // invalidates the view.
     std::string_view text() const { return text_; }
     std::size_t size() const { return text_.size(); }
-    // Appends to text().
+
+    // Copies `slices` to the end of text(), without charging the budget.
     void append(std::span<const std::string_view> slices) {
         for (const std::string_view slice : slices)
             text_.append(slice);
     }
+
     // Replaces the client's body with the complete body of a batch.
     void replace(std::string text) {
         text_ = std::move(text);
         state_.complete = true;
     }
 
-    // Keeps a copy of a sent body of up to `bytes`, for a retry.
+    // Lets the retry buffer hold up to `bytes`. SIZE_MAX is for a body that a layer has already charged
+    // to the budget.
     void set_retry_buffer_limit(std::size_t bytes) { state_.retry_bytes_max = bytes; }
     bool has_retry_buffer() const { return state_.retry_bytes_max != 0; }
-    // text() has been sent.
+
+    // Reports that text() was sent upstream. The text stays as the retry buffer if it fits.
     void on_text_sent() {
         if (!reserve_retry_buffer(text_.size())) discard_retry_buffer();
     }
-    // `slices` have been sent.
+
+    // Reports that `slices` were sent upstream. They join the retry buffer if they fit.
     void on_slices_sent(std::span<const std::string_view> slices) {
         std::size_t total = text_.size();
         for (const std::string_view slice : slices)
@@ -96,7 +133,9 @@ class RequestBody {
         }
         if (paused_for_go_ahead() && state_.client != nullptr) state_.client->read_disable_request();
     }
-    // Frees the copy of the sent bytes, because no retry follows.
+
+    // Reports that no retry will follow. A complete body frees its buffer now, and an incomplete one with
+    // its next bytes.
     void release_retry_buffer() {
         state_.retry_bytes_max = 0;
         state_.awaits_go_ahead = false;
@@ -104,43 +143,54 @@ class RequestBody {
         std::string().swap(text_);
         retry_charge_.clear();
     }
-    // True if some bytes were sent and not kept, so that no retry can send this body.
+
+    // Returns true if an attempt can still send the body from its first byte.
     bool replayable() const { return !state_.sent_bytes_discarded; }
 
-    // A member that forwards a body stops after kBeforeGoAhead bytes, and keeps them. It goes on when the
-    // leader says 102 (Processing). So a body of any size survives a 421, and a small one costs no round
-    // trip.
+    // The top of this file explains the go-ahead.
     static constexpr std::size_t kBeforeGoAhead = 64 * 1024;
     static constexpr int kGoAheadStatus = 102;
-    // The member that forwards calls these two, and so does a caller that names a service.
+
+    // Makes the body keep its sent bytes, and pause after kBeforeGoAhead of them, until on_go_ahead().
     void await_go_ahead() { state_.awaits_go_ahead = true; }
+
+    // Resumes the body, and applies the ordinary limit to its retry buffer.
     void on_go_ahead();
     bool awaits_go_ahead() const { return state_.awaits_go_ahead; }
-    // The leader calls this. The first read_enable() then sends the go-ahead, because a reader wants the
-    // body.
+
+    // The leader calls this for a forwarded request. If the body may exceed kBeforeGoAhead, the next
+    // read_enable() sends the go-ahead.
     void owe_go_ahead(const http::RequestHead& head) {
         state_.owes_go_ahead = head.framing != http::Framing::kLength || head.content_length > kBeforeGoAhead;
     }
+
+    // Sends the go-ahead now, unless the response has begun. The client's stream must be open.
     void send_go_ahead();
 
-    // Discards all further bytes from the client.
+    // Marks all further bytes from the client as unwanted. A reader must check discarding() itself.
     void start_discarding() { state_.discarding = true; }
-    // Reverts drop() when another call takes over the unsent request.
+
+    // Keeps further bytes again, so that another call can take the request over.
     void stop_discarding() { state_.discarding = false; }
     bool discarding() const { return state_.discarding; }
-    // After a 101 the client's bytes come like a body, until it closes its direction.
+
+    // Reopens the body after a 101. The client's tunnel data then arrives as body bytes.
     void begin_tunnel() {
         state_.complete = false;
         state_.owes_go_ahead = false;
     }
 
+    // Resets the body for the next request.
     void clear();
 
   private:
     bool paused_for_go_ahead() const {
         return state_.awaits_go_ahead && !state_.complete && text_.size() > kBeforeGoAhead;
     }
+
+    // Returns false if a retry buffer of `bytes` exceeds its limit or the budget.
     bool reserve_retry_buffer(std::size_t bytes);
+
     void discard_retry_buffer() {
         retry_charge_.clear();
         state_.retry_bytes_max = 0;

@@ -1,4 +1,5 @@
-// Describes a request to the observer of repeats (proxy/telemetry/repeats.h), in the terms of content mode.
+// Describes a request for `observe_duplicates` (proxy/telemetry/repeats.h). Requests are compared as in
+// content mode, where equal requests of one person are duplicates (docs/recipes/double-clicks.md).
 #include <algorithm>
 #include <vector>
 
@@ -26,8 +27,8 @@ struct ObservedSender {
     std::string_view cookies{};
 };
 
-// Unless the route names the person, all cookies and credentials stand for the person. The remaining fields
-// go to `fields`.
+// Identifies the request's sender, and appends the digests of all other header fields to `fields`. Unless the
+// route says how to recognize a person, all cookies and credentials together identify the sender.
 ObservedSender observe_sender(const filters::Context& context, std::uint64_t seed,
                               std::vector<ObservedField>& fields) {
     const auto& keys = context.keys();
@@ -56,17 +57,21 @@ ObservedSender observe_sender(const filters::Context& context, std::uint64_t see
         if (!person || keys->cookies.empty())
             add({.name = "Cookie", .value = sender.cookies, .kind = filters::FieldKind::kCredential});
     }
+
     sender.is_person = route_names_people ? person.has_value() : has_credential || !sender.cookies.empty();
-    // Many guests have equal cookies, such as consent=yes. The addresses after the first are those of
-    // proxies.
+
+    // Many guests have equal cookies, such as consent=yes, so the client's address counts too. The addresses
+    // after the first belong to proxies.
     if (!sender.is_person || (!person && !has_credential)) {
         const std::string addresses = filters::claimed_address(context);
         sender.digest =
             chained_hash(sender.digest, std::string_view(addresses).substr(0, addresses.find(',')));
     }
+
     return sender;
 }
 
+// Returns why content mode would let a duplicate of this request pass, or kNone.
 PassReason pass_reason(const Request& request) {
     static const config::IdempotencySettings defaults;
     const filters::Context& context = request.context;
@@ -103,6 +108,7 @@ bool Request::end_observation() {
     if (seen.content_mode) seen.window = context.keys()->window;
     const bool known_key = context.key != nullptr && !context.key->from_content;
     const std::string_view key = known_key ? context.key->shared.raw() : head().value_of("Idempotency-Key");
+
     // A part of a batch has only the attempts of the batch's call.
     const bool forwarded = sent || (!context.batch_group.empty() && upstream_time);
     if (forwarded && !key.empty()) seen.key = chained_hash(route->seed, key);
@@ -121,6 +127,7 @@ bool Request::end_observation() {
         seen.cookies = sender.cookies;
         seen.reason = sender.is_person ? pass_reason(*this) : PassReason::kNoPerson;
     }
+
     const bool repeat = configuration->shared->repeats->record(seen);
     route->observed[worker_.index()][key.empty() ? 0 : 1][repeat ? 1 : 0]->add();
     return repeat;

@@ -1,9 +1,11 @@
-// The interfaces between an exchange, the layers of its route, and the call. A layer passes a request to the
-// next layer, and may store, share or replace the response:
+// Declares the interfaces between an exchange, the layers of its route, and the call. A request travels
+// down the layers. Its response travels up, from each "source" to the "sink" above it, and a layer may
+// store, share or replace that response:
 //
 //     Exchange <- LeaderLayer <- FilterLayer <- IdempotencyLayer <- BatchLayer <- ConcurrencyLayer <- Call
 //
 // The rule for lifetimes: an object on the request path is cancelled at once, and freed after the event.
+// An event is one callback from libuv.
 //   * A sink may release its ResponseHandle at any time, also inside a call from that source.
 //   * The release cancels the source. From then on its sink() ignores everything.
 //   * The source's memory, and its Request, stay valid until the event ends (uv::Loop::defer_delete).
@@ -30,59 +32,87 @@ namespace outrider::proxy {
 
 class Request;
 
+// Describes an error that replaces or truncates a response.
 struct Failed {
     Failure failure{};
     std::string detail{};  // empty: the default in problem.h
+
+    // Sets the value of Retry-After, for a failure whose response has that field.
     std::optional<Duration> retry_after{};
-    bool may_have_executed = false;  // request bytes were possibly sent
-    std::optional<int> status{};     // overrides the default in problem.h
+
+    // True if an upstream may have executed the request. False promises that the request had no effect, and
+    // frees its idempotency key.
+    bool may_have_executed = false;
+
+    std::optional<int> status{};  // overrides the default in problem.h
 };
 
-// How long the pieces of a body stay valid: until the current event ends, or only until the function returns.
+// Says how long the slices of a body stay valid: until the current event ends, or only until
+// the function returns.
 enum class SliceLifetime : std::uint8_t { kEventEnd, kReturn };
 
-// How far a request has come on its way to the upstream.
+// Says how far a request has come on its way to the upstream.
 enum class Progress : std::uint8_t {
     kSending,  // also the initial state
     kWaiting,  // for an endpoint or connection
     kSent,     // completely written upstream
 };
 
-// True if an upstream that sends this final head may still want the rest of the request (RFC 9112
-// section 9.5).
+// True if an upstream that sends this final head may still want the rest of the request (RFC
+// 9112 section 9.5).
 inline bool accepts_upload(const http::ResponseHead& head) {
     return head.status >= 200 && head.status < 300 && head.keep_alive;
 }
 
-// A sink receives one response: informational heads, one head, the body, and exactly one of on_end() and
-// on_failed(). A failure may come before or after the head.
+// A sink receives one response: informational heads, one final head, the body, and then on_end() or
+// on_failed(). A failure may come before or after the head. Heads and trailers are valid only during the call
+// that delivers them.
+//
+// A sink may release its source in any callback except the first four below.
 class ResponseSink {
   public:
-    // Unlike the other functions, these four must not release the source.
+    // Reports the request's progress. The same value may be reported several times.
     virtual void on_progress(Progress) {}
-    // Returns why the call may not look for an endpoint now. A call asks its own sink at its start, and
-    // whenever it leaves the cluster's queue.
+
+    // Returns why the call may not look for an endpoint now, or no value to admit the call. A call asks its
+    // direct sink at its start, and whenever it leaves the cluster's queue.
     virtual std::optional<Failed> check_admission() { return {}; }
+
     // Reports that the request's time limit is known. Only a sink above a FilterLayer gets this call.
     virtual void on_filters_passed() {}
-    // The response is complete, but its request is still being sent. Returns true if the sink has taken the
-    // trailers, and supplies the rest of the request. on_end() follows in either case.
+
+    // Reports that the response is complete while the request is still being sent. Returns true if the sink
+    // has taken the trailers, and will supply the rest of the request. on_end() follows in either case.
     virtual bool on_early_end(std::span<const http::Field>) { return false; }
 
-    // A filter responds instead of an upstream. Only a sink above a FilterLayer gets this call.
+    // Delivers the whole response of a filter, and is the last callback. Only a sink above a FilterLayer
+    // gets this call.
     virtual void on_local_response(const filters::LocalResponse&) {}
+
+    // Delivers a 1xx head other than 101.
     virtual void on_informational(http::ResponseHead& head) = 0;
-    // With status 101 a tunnel begins: on_body() brings bytes until on_end().
+
+    // Delivers the final head, which the sink may edit. With status 101 a tunnel begins, whose bytes
+    // arrive through on_body().
     virtual void on_head(http::ResponseHead& head) = 0;
+
+    // Delivers the next bytes of the body. The sink must take them all, even while it is blocked().
     virtual void on_body(std::span<const std::string_view> slices, SliceLifetime valid) = 0;
+
+    // Reports that the response is complete.
     virtual void on_end(std::span<const http::Field> trailers) = 0;
+
+    // Reports an error. After a head, the response is truncated, and the client must be able to see that.
     virtual void on_failed(const Failed& failed) = 0;
-    // The request has timed out after it was sent, and its client must get `failed`. The response goes on
-    // until the sink releases the source. Only the sink of a request that owns a key gets this call.
+
+    // Reports that a sent request has timed out, so that its client must get `failed`. The response goes on
+    // until the sink releases the source. This happens only with Request::continues_after_timeout.
     virtual void on_overdue(const Failed& /*failed*/) {}
+
     // True while the sink applies backpressure. Body bytes that still arrive are buffered in memory.
     virtual bool blocked() const = 0;
-    // Returns the size limit for the next read of a large response.
+
+    // Returns how many bytes the next read of a large response may bring.
     virtual std::size_t response_limit() const = 0;
 
   protected:
@@ -92,24 +122,31 @@ class ResponseSink {
 // A source delivers one response to one sink.
 class ResponseSource : public uv::DeferredDeletable {
   public:
-    // May deliver the whole response before it returns.
+    // Begins the work. Call this once, after storing the handle, because the sink may get the whole response
+    // before start() returns.
     virtual void start() = 0;
+
+    // These two pause and resume the response body, for backpressure.
     virtual void read_disable() = 0;
     virtual void read_enable() = 0;
+
     // Signals the request's timeout. The sink gets on_overdue() or on_failed() at once, or on_failed() after
     // a store has recorded the failure.
     virtual void expire() = 0;
 
-    // Returns a sink that ignores everything after a cancel or take_sink(). Do not keep the result.
+    // Returns the sink. After a cancel or take_sink(), the result ignores all calls. Do not keep the
+    // reference, since any callback may cancel the source.
     ResponseSink& sink() const { return sink_ != nullptr ? *sink_ : null_sink(); }
     bool has_sink() const { return sink_ != nullptr; }
-    // Returns the sink for its last call.
+
+    // Detaches the sink, and returns it for one last callback.
     ResponseSink& take_sink() {
         ResponseSink& last = sink();
         sink_ = nullptr;
         return last;
     }
 
+    // This deleter cancels the source at once, and frees it after the event.
     struct Cancel {
         void operator()(ResponseSource* source) const {
             source->sink_ = nullptr;
@@ -123,21 +160,25 @@ class ResponseSource : public uv::DeferredDeletable {
     uv::Loop& loop() const { return loop_; }
 
   private:
-    // Called once, when the sink releases its handle before or after the end. A source that must go on moves
-    // its owner_link() to WorkerContext::detached_requests(), and is then not freed.
+    // Runs once, when the sink releases its handle, whether or not the response has ended. A source that must
+    // go on moves its owner_link() to WorkerContext::detached_requests(), and is then not freed.
     virtual void cancel() = 0;
+
     static ResponseSink& null_sink();
 
     uv::Loop& loop_;
     ResponseSink* sink_;
 };
+
 // The sink owns its source.
 using ResponseHandle = std::unique_ptr<ResponseSource, ResponseSource::Cancel>;
 
 // A layer implements one feature of a route. There is one object for each route, worker and configuration.
 class Layer : public RefCounted {
   public:
-    // The sink must release the result before it dies. Nothing is sent or delivered before start().
+    // Returns the source of the response to `request`, which is never null. Nothing is sent or delivered
+    // before the source's start(), and errors go to `sink`. The sink must release the handle before the
+    // sink is destroyed.
     virtual ResponseHandle handle(const Ref<Request>& request, ResponseSink& sink) = 0;
 };
 

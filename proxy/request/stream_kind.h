@@ -1,4 +1,5 @@
-// Tells the responses that may never end from those that a drain or a pause can wait for. Pure.
+// Recognizes streams, which are responses that may never end. A drain, a pause or a hand-over of leadership
+// waits for ordinary responses, but must end streams. The functions are pure.
 #pragma once
 
 #include <cstdint>
@@ -9,15 +10,22 @@ namespace outrider::policy {
 
 // The kinds are ordered by the harm that an early end does.
 enum class StreamKind : std::uint8_t {
-    kSubscription,    // its client reconnects
-    kStreamedResult,  // gRPC, or a POST's events
+    // The response is a tunnel, or the event stream of a GET. Its client is expected to reconnect.
+    kSubscription,
+    // The response is a gRPC stream, or the event stream of another method. An early end loses a result.
+    kStreamedResult,
+    // The call is not treated as a stream.
     kNone,
 };
 
+// Describes a call whose request head was sent.
 struct StreamSituation {
     bool tunnel = false;
     bool event_stream = false;  // text/event-stream without a length
+
+    // True if the method is GET.
     bool get = false;
+
     bool grpc = false;
     bool request_complete = false;
     bool response_begun = false;
@@ -26,7 +34,7 @@ struct StreamSituation {
 
 constexpr StreamKind stream_kind(const StreamSituation& call) {
     if (call.tunnel) return StreamKind::kSubscription;
-    // An early end would make the key's outcome unknown, and the route's timeout bounds such a request.
+    // An early end would make the outcome of the request's idempotency key unknown.
     if (call.runs_to_completion) return StreamKind::kNone;
     if (call.event_stream) return call.get ? StreamKind::kSubscription : StreamKind::kStreamedResult;
     // Only the schema says whether a method streams. A unary call is in these two states only briefly.
@@ -34,8 +42,9 @@ constexpr StreamKind stream_kind(const StreamSituation& call) {
                                                                         : StreamKind::kNone;
 }
 
-// True if a hand-over ends this stream instead of waiting for it. A unary call and a short result look like
-// streams for a moment, so they get a second. `age` counts from when the call became a stream.
+// Returns true if a hand-over ends this stream instead of waiting for it. A unary call and a short
+// result look like streams for a moment, so they get one second to end. `age` is the time since the
+// call became a stream.
 constexpr bool is_lasting(StreamKind kind, Duration age) {
     return kind == StreamKind::kSubscription || (kind != StreamKind::kNone && age >= std::chrono::seconds(1));
 }

@@ -18,7 +18,8 @@ bool asks_for_stream(const Request& request, const http::ServerStream& client) {
                std::string_view::npos;
 }
 
-// An upload waits for the upstream instead if it lacks its 100 Continue, or if outrider has stopped reading.
+// Returns true if the request waits for more body bytes from its client. The client is not the cause while it
+// lacks its 100 Continue, or while outrider has stopped reading.
 bool awaits_upload(const Request& request, const http::ServerStream& client) {
     if (request.head().expects_continue && !request.got_continue && client.request_bytes() == 0) return false;
     return !client.request_complete() && !request.body.read_disabled();
@@ -35,7 +36,8 @@ PathRequest path_request(const Request& request, const http::ServerStream& clien
     const bool got_own_error = request.ending.error && !request.ending.cut;
     if (request.head_wait && !got_own_error) [[likely]] {
         out.wait = wait;
-        // The smaller time counts, because `upstream_time` includes the upload, and `wait` our own queues.
+        // Both times are too long: `upstream_time` includes the upload, and `wait` includes our own queues.
+        // So the smaller one counts.
         if (!http::is_server_error(client.response_status()))
             out.response_time = std::min(wait, request.upstream_time.value_or(Duration(0)));
     } else if (!asks_for_stream(request, client) && !awaits_upload(request, client)) {
@@ -44,11 +46,12 @@ PathRequest path_request(const Request& request, const http::ServerStream& clien
         out.may_be_stream =
             request.context.grpc && request.context.time_left.value_or(Duration::max()) > kUnaryDeadlineMax;
     }
+
     return out;
 }
 
-// The layers and the call say what they wait for. Only the client's stream knows when the client is the
-// cause.
+// The layers and the call say what they wait for. Only the client's stream knows when the client
+// is the cause.
 WaitsFor what_request_waits_for(const Request& request) {
     const http::ServerStream* const client = request.body.client();
     if (client == nullptr || request.waits_for == WaitsFor::kStream) return request.waits_for;
@@ -91,6 +94,7 @@ WorkerTraffic report_traffic(WorkerContext& worker) {
         ++seen;
         if (seen <= OpenRequest::kListedMax) traffic.oldest.push_back(open_request(request, now));
     }
+
     traffic.in_flight = streams + others;
     return traffic;
 }

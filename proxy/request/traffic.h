@@ -1,4 +1,5 @@
-// Reads a worker's requests for its table of paths, and for GET /requests. Runs on that worker's thread.
+// Collects a worker's statistics by path, and its open requests for GET /requests
+// (proxy/telemetry/traffic_report.h). Both functions must run on that worker's thread.
 #pragma once
 
 #include "proxy/telemetry/traffic_report.h"
@@ -8,11 +9,13 @@ namespace outrider::proxy {
 class Request;
 class WorkerContext;
 
-// Counts a routed request at the end of its exchange, while its client's stream is still attached. A keyed
-// request may go on for minutes afterwards, but the page must show at once that its client gave up.
+// Adds a routed request to the worker's table of paths. Call this at the end of the exchange, while the
+// client's stream is still attached. A request with a key may go on for minutes, but the admin page must show
+// at once that its client gave up.
 void count_path(WorkerContext& worker, const Request& request);
 
-// Visits each request in flight once, and copies only the oldest ones.
+// Returns a copy of the table of paths, and of the oldest open requests. Streams and other requests each have
+// at most OpenRequest::kListedMax entries. The cost is linear in the number of open requests.
 WorkerTraffic report_traffic(WorkerContext& worker);
 
 }  // namespace outrider::proxy

@@ -10,6 +10,7 @@ namespace outrider::proxy {
 namespace {
 // Each worker polls, because the requests of another worker may fill the budget.
 constexpr Duration kBudgetCheckInterval = std::chrono::milliseconds(250);
+
 // A stream releases its bytes only at the turn's end, so evicting all at once would overshoot.
 constexpr unsigned kEvictedPerTurnMax = 16;
 }  // namespace
@@ -41,8 +42,10 @@ void Uploads::on_timeout(Instant) {
         }
         record_evicted(1);
         stalled->evict();
-        loop_.delete_deferred();  // returns its bytes to the budget
+        // Freeing the request returns its bytes to the budget before the next check.
+        loop_.delete_deferred();
     }
+
     loop_.schedule(*this, std::chrono::milliseconds(1));
 }
 

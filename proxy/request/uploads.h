@@ -1,10 +1,10 @@
-// Lists a worker's exchanges that still wait for their request's body. While the budget (base/budget.h) is
-// full, it ends the stalled ones, longest stalled first. The protocol and the disabled timeouts do not
-// matter.
+// Keeps slow uploads from using up a worker's memory and sockets. Uploads lists the exchanges whose request
+// body is still arriving. While the budget (base/budget.h) is full, it ends the stalled ones, longest stalled
+// first. This applies to every protocol, even where timeouts are disabled.
 //
-// An upload is stalled when it has no response head, and its body has come slower than min_body_rate for
-// kStalledAfter. Ending it doubles nothing, because no upstream has the whole request.
-// An upload under backpressure is not stalled. It waits for its upstream, as a whole request does.
+// An upload is stalled if it has no response head, and has been slower than min_body_rate for kStalledAfter.
+// An upload under backpressure is not stalled, because it waits for its upstream. A client may safely retry
+// an ended upload, since no upstream has the whole request.
 #pragma once
 
 #include <atomic>
@@ -18,6 +18,7 @@ namespace outrider::proxy {
 
 class Exchange;
 
+// The timer starts the next check of the budget.
 class Uploads final : private Timer {
   public:
     // An honest client gets this long to recover from a few lost packets.
@@ -25,11 +26,14 @@ class Uploads final : private Timer {
 
     explicit Uploads(uv::Loop& loop) : loop_(loop) {}
 
-    // The upload has begun, or has made progress. The exchange unlinks itself.
+    // Reports that the upload has begun, or has made progress. The exchange must leave the list when
+    // its upload ends.
     void move_to_back(Exchange& exchange);
+
     // Counts and logs stalled requests that were ended to make room.
     void record_evicted(unsigned requests);
-    // Any thread may call this.
+
+    // Returns how many requests were ended so far. Any thread may call this.
     std::uint64_t evicted() const { return evicted_.load(std::memory_order_relaxed); }
 
   private:

@@ -27,15 +27,15 @@ namespace outrider::proxy {
 
 class Exchange;
 
-// A route as one worker serves it.
+// Holds one worker's state for a route.
 struct WorkerRoute {
     filters::RoutePolicies policies;
     std::shared_ptr<idempotency::StoreClient> store;  // null without keys
     Ref<Layer> stack;                                 // the outermost layer
 };
 
-// A snapshot as one worker uses it. Its reference count needs no atomics, and its names are resolved to this
-// worker's clusters. An exchange uses only the snapshot under which it began.
+// Adds one worker's clusters and layers to a snapshot of the configuration. Only that worker uses the object,
+// so its reference count needs no atomics.
 struct WorkerSnapshot final : RefCounted {
     std::shared_ptr<const Snapshot> shared;
     std::vector<Ref<WorkerCluster>> clusters;  // parallel to shared->clusters
@@ -48,57 +48,84 @@ class WorkerContext {
     uv::Loop& loop() { return loop_; }
     Random& random() { return random_; }
     const filters::Chain& chain() const { return chain_; }
+
+    // Returns the newest configuration. A request in flight may still use an older one.
     const Ref<WorkerSnapshot>& snapshot() const { return snapshot_; }
+
+    // Returns null when the access log is off.
     AccessLogWriter::Worker* access_log() { return access_log_; }
+
     TraceExporter::Buffer& traces() { return traces_; }
+
+    // These two maintain in_flight(). Only one thread writes the count, so it needs no atomic increment.
     void request_began() {
         in_flight_.store(in_flight_.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed);
     }
     void request_ended() {
         in_flight_.store(in_flight_.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
     }
+
+    // Provides the storage in which CallLayer constructs a Call.
     struct CallMemory {
         alignas(Call) std::byte bytes[sizeof(Call)];
     };
+
+    // Returns an empty request from the pool.
     Ref<Request> new_request() {
         return Ref<Request>(requests_.take([this] { return new Request(*this); }));
     }
+
+    // These pools keep unused objects for later requests.
     Pool<Request>& requests() { return requests_; }
     Pool<CallMemory>& calls() { return calls_; }
     Pool<Exchange>& exchanges() { return exchanges_; }
+
     // Owns the cancelled sources that still wait for their store.
     List<uv::DeferredDeletable::Link>& detached_requests() { return detached_requests_; }
-    // Exchanges that still deliver their request after the client connection has closed.
+
+    // Lists the exchanges that still deliver their request after the client's connection has closed.
     List<Exchange>& detached_exchanges() { return detached_exchanges_; }
+
     // Lists the routed requests in the order in which they began.
     List<Request>& open_requests() { return open_requests_; }
+
+    // Returns the statistics by path (traffic.h).
     PathTable& paths() { return paths_; }
+
+    // Lists the calls that have started and not ended. Use for_each_call() if a visit may end a call.
     List<Call::Link>& open_calls() { return open_calls_; }
+
+    // Lists the requests that must learn of a change of leader before they have a call.
     List<LeaderObserver>& leader_observers() { return leader_observers_; }
-    // Visits each open call once. `visit` may end any call. A call that starts meanwhile is not
-    // visited.
+
+    // Visits each open call once. `visit` may end any call. A call that starts meanwhile is not visited.
     void for_each_call(FunctionRef<void(Call&)> visit);
-    // Charges a buffered body to the budget. Returns false, and charges nothing, if the budget is full.
+
+    // Charges a buffered body to the budget, until release_bytes(). Returns false, and charges nothing, if
+    // the budget is full.
     bool reserve_bytes(std::size_t bytes);
     void release_bytes(std::size_t bytes) {
         if (bytes != 0) budget().release(bytes);
     }
 
-    // The main thread keeps this equal to policy::Readiness::application_fails_at().
+    // Returns the time from which the application counts as down, or Instant::max(). The main thread copies
+    // the value from policy::Readiness.
     Instant application_fails_at() const { return application_fails_at_.load(std::memory_order_relaxed); }
     void set_application_fails_at(Instant time) {
         application_fails_at_.store(time, std::memory_order_relaxed);
     }
 
-    // Any thread may read these counts.
+    // Any thread may read in_flight(), and the counters of the budget and of the uploads.
     std::int64_t in_flight() const { return in_flight_.load(std::memory_order_relaxed); }
     Budget& budget() { return loop_.budget(); }
     Uploads& uploads() { return uploads_; }
 
   protected:
-    // `access_log` is null when the log is off. All arguments outlive the context.
+    // `index` is the worker's number, from 0. `reserved_idle_max` is the limit of ReservedIdle. `access_log`
+    // is null when the log is off. All arguments must outlive the context.
     WorkerContext(unsigned index, const std::atomic<std::size_t>& reserved_idle_max,
                   AccessLogWriter::Worker* access_log, TraceExporter::Buffer& traces);
+
     ~WorkerContext();
 
     unsigned index_;

@@ -1,12 +1,16 @@
-// A Downstream is one client connection as the upstream pools see it: it knows the upstream connections that
-// serve this client alone. The client connection and its requests share it by count, so it may outlive the
-// connection. Other HTTP/2 connections belong to the client only while they are in use (http2_pool.h).
+// A Downstream represents one client connection to the upstream pools, and lists the upstream connections
+// that serve this client alone. The client connection and its requests share the object by reference count,
+// so it may outlive the connection.
+//
+// NTLM and Negotiate authenticate a connection instead of a request. A client that uses them is "pinned":
+// it shares no upstream connection in any mode. An unpinned client has an HTTP/2 connection only while
+// using it (http2_pool.h).
 //
 // Invariants:
-//   * an HTTP/1.1 or pinned connection that has served a Downstream alone never serves another client
-//   * such a connection closes with the client connection, or after its last request if that ends later
+//   * A pinned connection, or an HTTP/1.1 connection that belongs to one client, never serves another client.
+//   * Such a connection closes with the client connection, or after its last request if that ends later.
 //   * pin_id() never changes. Requests that began before a pin keep the old Downstream, so they cannot reach
-//     an authenticated connection
+//     an authenticated connection.
 #pragma once
 
 #include <atomic>
@@ -38,6 +42,7 @@ class Downstream final : public RefCounted {
         Downstream& client;
         const List<GoawayLink>* list = nullptr;  // stale unless in_list()
     };
+
     // One GOAWAY is enough to move a client, so it need not follow every connection of a large pool.
     static constexpr std::size_t kGoawayLinksMax = 16;
 
@@ -46,19 +51,26 @@ class Downstream final : public RefCounted {
         : connection_(&connection), pin_id_(pin_id), speaks_http2_(speaks_http2) {}
 
     bool speaks_http2() const { return speaks_http2_; }
-    // Ends the client connection in order: its requests go on, and later ones take a new connection. This
-    // never calls back.
+
+    // Closes the client connection gracefully: open requests go on, and later ones need a new connection.
+    // This function makes no callback, and does nothing after close().
     void drain();
-    // Joins the list, unless this client is in that list already, or in kGoawayLinksMax others. The list's
-    // owner must empty it before its end.
+
+    // Adds this client to `clients`, unless the client is already in that list or in kGoawayLinksMax others.
+    // The owner of the list must empty the list before destroying it.
     void follow_goaway(List<GoawayLink>& clients);
 
-    // Not 0 when the client has sent NTLM or Negotiate. It then shares no upstream connection in any mode.
+    // Returns the number that identifies a pinned client, or 0 if the client is not pinned.
     std::uint64_t pin_id() const { return pin_id_; }
-    // Returns the pinned successor, which takes over the idle connections. This object is closed.
+
+    // Closes this object, and returns a pinned replacement that takes over the idle HTTP/1.1 connections.
+    // `id` must not be 0.
     Ref<Downstream> pin_as(std::uint64_t id);
 
     bool closed() const { return connection_ == nullptr; }
+
+    // Reports that the client connection has ended. Closes the client's idle HTTP/1.1 connections, and gives
+    // up its HTTP/2 connections.
     void close();
 
     List<PoolLink<PooledConnection>> idle;  // HTTP/1.1, all clusters, newest first
@@ -73,14 +85,18 @@ class Downstream final : public RefCounted {
     const bool speaks_http2_;
 };
 
-// A worker's idle connections that belong to single clients. Without a bound, each idle client would hold a
-// second open file, and new connections would find none. At the bound the longest idle connection closes.
-// Pinned connections close last, because their clients would lose a login.
+// Limits a worker's idle upstream connections that belong to single clients. Without a limit, each idle
+// client would hold a second file descriptor. At the limit, the longest idle connection closes. Pinned
+// connections close last, because their clients would lose a login.
 class ReservedIdle {
   public:
+    // `max` must outlive this object. Another thread may change its value.
     explicit ReservedIdle(const std::atomic<std::size_t>& max) : max_(max) {}
 
+    // Adds an idle connection that has a client. Closes connections above the limit, possibly this one.
     void add(PooledConnection& connection);
+
+    // Removes an added connection when it is reused or closed.
     void remove(PooledConnection& connection);
 
   private:

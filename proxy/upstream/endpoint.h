@@ -1,5 +1,5 @@
-// An endpoint as one worker knows it. It lives as long as a connection or a request needs it, even after its
-// removal from the cluster.
+// Holds one worker's connections and counters for an endpoint, which is one address of a cluster. The object
+// lives as long as a connection or a request needs it, even after its removal from the cluster.
 #pragma once
 
 #include <cstddef>
@@ -29,28 +29,48 @@ class Endpoint final : public RefCounted {
     std::uint32_t connections = 0;  // of all pools
     std::uint64_t requests = 0;
     std::uint64_t failures = 0;
-    Instant last_sample{};
-    std::uint32_t generation = 0;    // follows EndpointHealth::generation()
-    std::uint32_t probes_ended = 0;  // before the last requested probe
 
-    // Each pool keeps its state for this endpoint in one of these, which no other class changes.
+    // Records when the balancer's average latency was last updated.
+    Instant last_sample{};
+
+    // Copies EndpointHealth::generation(). A connection from an earlier generation is not reused.
+    std::uint32_t generation = 0;
+
+    // Counts the health probes that had ended when this worker last requested one.
+    std::uint32_t probes_ended = 0;
+
+    // Each of the three pools keeps its state for this endpoint in one of the following structs. No other
+    // class changes that state.
     struct Http1 {
-        List<http::ClientConnection> idle;             // newest first; others time out
+        // Lists all idle connections, newest first. The newest are reused, so that surplus ones time out.
+        List<http::ClientConnection> idle;
+
         List<PoolLink<PooledConnection>> shared_idle;  // those without a client
         std::uint32_t idle_count = 0;
         std::uint32_t unproven = 0;  // see Http1Pool::unproven()
     } http1;
+
     struct Pipelines {
         std::vector<UpstreamPipeline*> connections;
         policy::PipelineSupport support;
         policy::PipelineSpeed speed;
-        Instant open_after{};      // none is opened before
-        bool after_break = false;  // the next one starts alone
+
+        // No pipelined connection opens before this time.
+        Instant open_after{};
+
+        // True if the next connection must start with a single request, because an earlier one broke.
+        bool after_break = false;
+
         std::uint64_t stalls = 0;
         std::uint64_t requests = 0;
-        std::uint64_t kept_apart = 0;  // pooled because of their user
-        double waited_ms = 0;          // by all requests, behind others
+
+        // Counts the requests that were not pipelined, to keep different users apart.
+        std::uint64_t kept_apart = 0;
+
+        // Sums the time that requests have waited behind others.
+        double waited_ms = 0;
     } pipelines;
+
     struct Http2 {
         std::vector<Http2Upstream*> connections;
         List<PoolLink<Http2Upstream>> idle;    // newest first

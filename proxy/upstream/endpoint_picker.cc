@@ -35,6 +35,7 @@ std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set)
     old.swap(endpoints_);
     std::vector<policy::EndpointLoad> old_loads;
     old_loads.swap(loads_);
+
     // Each duplicate of an address is an endpoint of its own.
     std::unordered_multimap<std::string_view, std::size_t> known(old.size());
     for (std::size_t i = old.size(); i != 0; --i)
@@ -58,6 +59,7 @@ std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set)
         endpoint->index = endpoints_.size();
         endpoints_.push_back(std::move(endpoint));
     }
+
     std::erase(old, Ref<Endpoint>());
     for (const Ref<Endpoint>& gone : old)
         gone->index = Endpoint::kRemoved;
@@ -99,6 +101,7 @@ Ref<Endpoint> EndpointPicker::pick(std::uint64_t hash, const Endpoint* avoid) {
         const auto index = balancer_->pick(hash, loads_, policy::Usable(other), random_);
         if (index) return endpoints_[*index];
     }
+
     const bool all_usable = usable_count_ == endpoints_.size();
     const auto index = balancer_->pick(
         hash, loads_, all_usable ? policy::Usable::all() : policy::Usable::bitmap(usable_.data()), random_);
@@ -115,6 +118,7 @@ Ref<Endpoint> EndpointPicker::pick_least_used(const CallEndpoints& calls, const 
             endpoint && endpoint->index < counts.size() && endpoints_[endpoint->index] == endpoint;
         if (in_cluster) ++counts[endpoint->index];
     }
+
     for (std::size_t i = 0; i < counts.size(); ++i)
         if (!is_usable(i) || endpoints_[i].get() == avoid) counts[i] = SIZE_MAX;
     const std::size_t fewest = std::ranges::min(counts);

@@ -1,7 +1,8 @@
 // Holds one worker's endpoints of a cluster, and picks one for a request by health and load.
 //
-// An endpoint is usable if it is healthy. In panic (too few are healthy) all endpoints are usable, except
-// those at which another service has refused a request.
+// An endpoint is "usable" if it is healthy. The cluster is in "panic" when too few endpoints are healthy. All
+// endpoints are usable then, except those at which another service has refused a request. If no endpoint is
+// left, those whose health says "busy" are usable.
 //
 // Invariant: all()[i]->index is i. An endpoint that has left the cluster is removed(), and never picked.
 #pragma once
@@ -20,39 +21,47 @@
 
 namespace outrider::proxy {
 
-// True for loopback and for a Unix socket.
+// Returns true for a loopback address, a wildcard address and a Unix socket.
 bool is_local_address(const uv::SocketAddress& address);
 
-// Points to the endpoint of each call that is to be spread. An endpoint is null before its call's first
-// attempt.
+// Points to Request::endpoint of several calls that should go to different endpoints. A call's endpoint is
+// null before its first attempt.
 using CallEndpoints = std::vector<const Ref<Endpoint>*>;
 
 class EndpointPicker {
   public:
     explicit EndpointPicker(Random& random) : random_(random) {}
 
+    // Applies the cluster's settings, and must precede the first pick. All workers share `health`.
     void configure(const config::ClusterSettings& settings, std::shared_ptr<ClusterHealth> health);
-    // Endpoints that stay keep their identity and load. Returns the endpoints that were removed.
+
+    // Replaces the endpoints, and returns those that were removed. An endpoint keeps its object and its load
+    // if its address, TLS options and service stay the same.
     std::vector<Ref<Endpoint>> set_endpoints(const EndpointSet& set);
 
-    // Picks the endpoint for a key hash (0: none), avoiding `avoid` if possible. Returns null if no endpoint
-    // is usable.
+    // Returns the balancer's choice, or null if no endpoint is usable. `hash` is the hash of the request's
+    // key, or 0 without a key. `avoid` may be null, and is chosen only if there is no alternative.
     Ref<Endpoint> pick(std::uint64_t hash, const Endpoint* avoid);
-    // Picks among the usable endpoints that have the fewest of these calls.
+
+    // Works like pick(), but only among the usable endpoints that have the fewest of `calls`.
     Ref<Endpoint> pick_least_used(const CallEndpoints& calls, const Endpoint* avoid);
+
+    // Applies any change of health, and returns the number of usable endpoints.
     std::size_t usable_count() {
         if (endpoints_.empty()) return 0;
         if (health_seen_ != health_->version()) [[unlikely]]
             refresh_usable();
         return usable_count_;
     }
+
     // These two tell the state at the last pick() or usable_count().
     bool is_usable(const Endpoint& endpoint) const {
         return !endpoint.removed() && is_usable(endpoint.index);
     }
     bool panic() const { return panic_; }
 
-    // These keep the load that the balancer compares. `latency` is unset if no response came.
+    // These two report the start and the end of an attempt, for the load that the balancer compares.
+    // `latency` is the time until the response head, and is unset after a failure.
     void record_begin(const Endpoint& endpoint) {
         if (!endpoint.removed()) ++loads_[endpoint.index].in_flight;
     }
@@ -60,6 +69,8 @@ class EndpointPicker {
 
     ClusterHealth& health() const { return *health_; }
     const std::vector<Ref<Endpoint>>& all() const { return endpoints_; }
+
+    // The endpoint must not be removed().
     const policy::EndpointLoad& load(const Endpoint& endpoint) const { return loads_[endpoint.index]; }
 
   private:

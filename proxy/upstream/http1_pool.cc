@@ -11,6 +11,7 @@ PooledConnection* newest_idle(Endpoint& endpoint, Downstream* owner) {
     }
     return nullptr;
 }
+
 }  // namespace
 
 http::ClientStream& Http1Pool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
@@ -18,8 +19,10 @@ http::ClientStream& Http1Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     Downstream* const owner = owner_for(*endpoint, options);
     PooledConnection* const idle = take_idle(*endpoint, owner, options);
     PooledConnection& connection = idle != nullptr ? *idle : open(endpoint, owner, options.connect_timeout);
-    // After a declined upgrade, the upstream may no longer read the connection as we do. Only a login by NTLM
-    // or Negotiate needs the connection again, and no other client ever gets that one.
+
+    // After a declined upgrade, the upstream may disagree with us on where the next request begins, so the
+    // connection closes. A login by NTLM or Negotiate is exempt: it needs the connection again, and no other
+    // client gets that connection.
     const bool logs_in = owner != nullptr && owner->pin_id() != 0 && head.framing == http::Framing::kNone;
     const bool last = http::has_unexpected_body(head) || (head.upgrade && !logs_in) ||
                       (owner != nullptr && options.last_of_client);
@@ -38,17 +41,20 @@ Downstream* Http1Pool::owner_for(const Endpoint& endpoint, const StreamOptions& 
 
 PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options) {
     PooledConnection* idle = newest_idle(endpoint, owner);
+
     // An exiting upstream closes all its connections, and the loop may not have noticed yet.
     while (idle != nullptr && options.sent_once && idle->end_arrived()) {
         idle->abandon();
         idle = newest_idle(endpoint, owner);
     }
+
     if (idle == nullptr) return nullptr;
     if (options.idle_max == Duration(0) || context_.loop.now() - idle->idle_since() > options.idle_max) {
         // A server with few workers might not accept the new connection while the old one is open.
         idle->abandon();
         return nullptr;
     }
+
     unlink(*idle);
     return idle;
 }
@@ -64,6 +70,7 @@ PooledConnection& Http1Pool::open(const Ref<Endpoint>& endpoint, Downstream* own
     connection->generation = endpoint->generation;
     connection->client = Ref<Downstream>(owner);
     connection->set_idle_timeout(context_.settings.idle_timeout);
+
     context_.take_slot();
     context_.count_opened(*endpoint);
     ++unproven_;
@@ -97,13 +104,15 @@ bool Http1Pool::evict_elsewhere(const Endpoint& wanted) {
         if (last != nullptr && (oldest == nullptr || last->idle_since() < oldest->idle_since()))
             oldest = last;
     }
+
     if (oldest == nullptr) {
-        // Otherwise a hanging endpoint would eventually hold every slot.
+        // Cancelled requests must give way too, or a hanging endpoint would eventually hold every slot.
         const auto elsewhere = std::find_if(canceled_.begin(), canceled_.end(),
                                             [&](const auto* c) { return c->endpoint.get() != &wanted; });
         if (elsewhere == canceled_.end()) return false;
         oldest = *elsewhere;
     }
+
     oldest->abandon();
     return true;
 }
@@ -149,6 +158,8 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
     auto& connection = static_cast<PooledConnection&>(idle);
     Endpoint& endpoint = *connection.endpoint;
     Downstream* const client = connection.client.get();
+
+    // A server that limits its connections accepts a waiting one only when another closes.
     const bool blocks_others = endpoint.http1.unproven != 0 && client == nullptr &&
                                endpoint.pipelines.speed.sheds_connections(context_.loop.now());
     if (blocks_others || context_.retired || endpoint.removed() ||
@@ -156,6 +167,7 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
         connection.abandon();
         return;
     }
+
     // A client keeps one connection to the endpoint, however many other clients there are.
     const bool spare = client == nullptr || newest_idle(endpoint, client) != nullptr;
     if (client != nullptr) {
@@ -164,12 +176,14 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
         endpoint.http1.shared_idle.push_front(connection.link);
         ++shared_idle_;
     }
+
     endpoint.http1.idle.push_front(connection);
     ++endpoint.http1.idle_count;
     ++idle_;
     context_.loop.budget().add_sockets(-1);
     if (spare && endpoint.http1.idle_count > kIdleKept)
         connection.close_when_idle_for(std::min(context_.settings.idle_timeout, kSurplusIdle));
+
     // This may close the connection, so the connection must be in all its other lists by now.
     if (client != nullptr) reserved_idle_.add(connection);
     if (context_.pending.size() != 0) [[unlikely]]

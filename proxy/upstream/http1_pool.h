@@ -1,7 +1,9 @@
-// A cluster's HTTP/1.1 connections that carry one request at a time.
+// Pools one worker's HTTP/1.1 connections to a cluster. Each connection carries one request at a time, and
+// takes one slot (pool_context.h).
 //
-// A connection is either shared by all clients, or belongs to one client connection (downstream.h).
-// Http1Pool::owner_for() decides which kind a request gets, and a connection never changes its kind.
+// A connection is either shared by all clients, or belongs to one client connection (downstream.h), and never
+// changes its kind. Pinned clients get their own connections. At a local endpoint all clients do, unless the
+// cluster is pipelined or has reuse = "always".
 #pragma once
 
 #include <cstddef>
@@ -15,35 +17,48 @@ namespace outrider::proxy {
 
 class Http1Pool final : private http::ClientOwner {
   public:
+    // Both arguments must outlive the pool.
     Http1Pool(PoolContext& context, ReservedIdle& reserved_idle)
         : context_(context), reserved_idle_(reserved_idle) {}
 
-    // Begins a request on an idle connection, or on a new one that is connecting.
+    // Returns a stream on an idle connection, or on a new one that is still connecting. The cluster must have
+    // admitted the request. The pool owns the stream, and `handler` gets its response or error.
     http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const http::RequestHead& head, const StreamOptions& options);
-    // Closing the connection would not stop the endpoint's work. So with max_connections it keeps its slot
-    // until the endpoint responds; otherwise abandoned requests would pile up at the endpoint.
+
+    // Gives up the connection's request. Closing the connection would not stop the endpoint's work. So with
+    // max_connections, the connection keeps its slot until the endpoint responds, and abandoned requests
+    // cannot pile up.
     void cancel(PooledConnection& connection);
 
-    // Returns a usable endpoint to which the pinned client has an idle connection, or null.
+    // Returns a usable endpoint other than `avoid` to which the pinned client has an idle
+    // connection, or null.
     Endpoint* pinned_endpoint(Downstream& client, const Endpoint* avoid) const;
+
     bool has_idle() const { return idle_ != 0; }
     bool has_shared_idle() const { return shared_idle_ != 0; }
     bool has_canceled() const { return !canceled_.empty(); }
+
     // Counts the connections that await their first response. The endpoint may not have accepted them yet.
     std::size_t unproven() const { return unproven_; }
 
     // Frees a slot by closing a connection to another endpoint than `wanted`: the longest idle one, or one
     // whose request was canceled. Returns false if there is none.
     bool evict_elsewhere(const Endpoint& wanted);
+
     // Frees a slot by closing the endpoint's longest idle connection. Returns false if there is none.
     static bool evict_idle(Endpoint& endpoint);
+
+    // Closes all idle connections to the endpoint.
     static void close_idle(Endpoint& endpoint);
+
+    // Closes the connections that cancel() has left open.
     void close_canceled();
 
   private:
     // Returns the client whose own connection the request needs, or null for a shared connection.
     Downstream* owner_for(const Endpoint& endpoint, const StreamOptions& options) const;
+
     PooledConnection* take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options);
     PooledConnection& open(const Ref<Endpoint>& endpoint, Downstream* owner, Duration connect_timeout);
     void unlink(PooledConnection& connection);
@@ -61,6 +76,7 @@ class Http1Pool final : private http::ClientOwner {
     std::unordered_set<PooledConnection*> canceled_;  // open until their endpoint responds
 };
 
+// Adds the pool's bookkeeping to a connection. The pool deletes the object when its socket has closed.
 class PooledConnection final : public http::ClientConnection {
   public:
     using ClientConnection::ClientConnection;

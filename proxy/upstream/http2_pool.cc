@@ -8,9 +8,11 @@
 
 namespace outrider::proxy {
 
-// A connection is in its endpoint's `connections` from its start until it closes. Its link says who may take
-// it: one client (Downstream::http2), any one client (Endpoint::Http2::idle), or the requests that share
-// (Endpoint::Http2::shared).
+// Adds the pool's bookkeeping to a connection. The connection is in its endpoint's `connections` until it
+// closes. A second list says who may use the connection:
+//   * In Downstream::http2, only that client may.
+//   * In Endpoint::Http2::idle, the next client may take the connection for itself.
+//   * In Endpoint::Http2::shared, all requests that share connections may.
 class Http2Upstream final : public http2::ClientConnection {
   public:
     using Peers = List<PoolLink<Http2Upstream>>;
@@ -33,7 +35,8 @@ class Http2Upstream final : public http2::ClientConnection {
 
     bool belongs_to(const Http2Pool& pool) const { return &pool == &pool_; }
     Endpoint* endpoint() const { return endpoint_.get(); }
-    // Null unless the connection is pinned.
+
+    // Returns null unless the connection is pinned.
     const Downstream* owner() const { return owner_.get(); }
 
     policy::Http2Load load() const {
@@ -45,7 +48,8 @@ class Http2Upstream final : public http2::ClientConnection {
                 .opening = !ready()};
     }
 
-    // Call this before a request begins. `peers` comes from Http2Pool::peers_of().
+    // Moves the connection to `peers`, the result of Http2Pool::peers_of(), before a request begins. A
+    // connection that is busy for another client becomes shared instead.
     void assign_to(Peers* peers) {
         if (owner_) return;
         const bool taken = requests() != 0 && peers != list_;
@@ -79,7 +83,9 @@ class Http2Upstream final : public http2::ClientConnection {
             link_.leave_list();
         }
     }
-    // A spare connection serves the next request, so it is no reason to refuse that request.
+
+    // A spare connection is ready for the next request. It does not count in the budget, which would
+    // otherwise refuse that very request.
     void set_spare(bool spare) {
         loop().budget().add_sockets(int{spare_} - int{spare});
         spare_ = spare;
@@ -106,6 +112,7 @@ class Http2Upstream final : public http2::ClientConnection {
         }
         pool_.context_.pending.release_soon();
     }
+
     // The last stream may last for hours, so a connection releases its slot when it retires. A pinned
     // connection keeps its slot until it is gone, because its client can retire it at will.
     void on_retired() override {
@@ -145,11 +152,13 @@ class Http2Upstream final : public http2::ClientConnection {
 };
 
 namespace {
-// No health check watches a removed endpoint, whose host is often gone.
+// Returns true if the endpoint's server may be frozen. A removed endpoint is always suspect, because no
+// health check watches it and its host is often gone.
 bool is_suspect(const Endpoint& endpoint) {
     return endpoint.removed() || (endpoint.address.health && endpoint.address.health->unhealthy() &&
                                   !endpoint.address.health->busy());
 }
+
 }  // namespace
 
 void Downstream::release_http2() {
@@ -178,8 +187,10 @@ http::ClientStream& Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
         if (!idle || !options.sent_once || !connection->peer_gone(true)) break;
         connection->retire();
     }
+
     if (connection == nullptr) connection = &open(endpoint, owner, options.connect_timeout);
     connection->assign_to(peers_of(*endpoint, options));
+
     // A member that forwards to its leader has no other replica to go to, and sets last_of_client.
     if (context_.local && options.client != nullptr && options.client->speaks_http2() &&
         !options.last_of_client)
@@ -208,10 +219,12 @@ Http2Pool::Choice Http2Pool::choose(Endpoint& endpoint, const StreamOptions& opt
             if (connection.endpoint() == &endpoint) choice.consider(connection, connection.load());
         }
     }
+
     for (const PoolLink<Http2Upstream>& link : endpoint.http2.idle) {
         if (choice.best() != nullptr || owner != nullptr) break;
         choice.consider(link.connection, link.connection.load());
     }
+
     // A displaced connection still counts here. Otherwise its slot would soon be taken and displaced again.
     const bool may_open =
         owner != nullptr ? has_slot(owner) : context_.slots_used + displaced_ < context_.slots_max;
@@ -283,6 +296,7 @@ bool Http2Pool::displace() {
             return true;
         }
     }
+
     return false;
 }
 

@@ -1,16 +1,17 @@
-// A cluster's HTTP/2 connections: which one a request takes, and how they count against max_connections.
+// Pools one worker's HTTP/2 connections to a cluster. Each connection takes one slot (pool_context.h).
 //
-// One request can end or stall a whole connection: nginx closes it for a large cookie, and an unread upload
-// uses up its window. So a connection carries the requests of one client connection (downstream.h) at a time,
-// and then returns to its endpoint's idle list. Clients share a connection only with reuse = "always", or
-// when no slot is free.
+// One request can end or stall a whole connection: nginx closes the connection for a large cookie, and an
+// unread upload uses up its window. So a connection serves one client connection at a time, and then
+// returns to its endpoint's idle list. Clients share a connection only with reuse = "always", or when no
+// slot is free.
 //
-// A pinned client keeps its connections for good. Those connections have their own max_connections slots. Any
-// client can pin itself, so with common slots one hanging request could keep all other clients waiting.
+// A pinned client (downstream.h) is the "owner" of its connections, and never returns them. Pinned
+// connections have a separate set of slots. Any client can pin itself, and could otherwise keep all
+// other clients waiting.
 //
-// A server sends GOAWAY so that its clients choose a replica again (gRFC A9). So the application's GOAWAY
-// drains the HTTP/2 clients that have used its connection. In other clusters this sidecar chooses the
-// replica. A GOAWAY with an error is not passed on, because one client can provoke it.
+// A server sends GOAWAY so that its clients choose a replica again (gRFC A9). So a GOAWAY from the local
+// application drains the HTTP/2 clients that have used that connection. For other clusters, this sidecar
+// chooses the replica itself. A GOAWAY with an error is not passed on, because one client can provoke it.
 #pragma once
 
 #include <cstdint>
@@ -30,33 +31,43 @@ class Http2Pool {
     explicit Http2Pool(PoolContext& context);
     ~Http2Pool();
 
-    // Returns the client if it is pinned, or null. The peer may be a sidecar, which passes the pin on to its
-    // application.
+    // Returns `client` if it is pinned, or else null. The pin matters over HTTP/2 too, because the peer may
+    // be a sidecar that passes the pin on to its application.
     static Downstream* owner_for(Downstream* client) {
         return client != nullptr && client->pin_id() != 0 ? client : nullptr;
     }
 
-    // Begins a request on a connection with a free stream, or on a new one.
+    // Returns a stream on an existing connection or on a new one. The cluster must have admitted the request.
+    // The connection owns the stream, and `handler` gets its response or error.
     http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const StreamOptions& options);
 
-    // Returns a usable endpoint to which the pinned client has a connection, or null.
+    // Returns a usable endpoint other than `avoid` to which the pinned client has a connection, or null.
     Endpoint* pinned_endpoint(Downstream& client, const Endpoint* avoid) const;
+
+    // Returns true if another connection may open. `owner` is the result of owner_for().
     bool has_slot(const Downstream* owner) const {
         return owner != nullptr ? pinned_slots_used_ < context_.slots_max : context_.has_slot();
     }
+
     // Returns true if the request can have a stream at the endpoint without a new connection.
     static bool has_stream(const Endpoint& endpoint, const Downstream* owner);
-    // The free stream may be on the connection of a pinned client, where no other client can use it.
+
+    // Returns true if any connection has a free stream, even a pinned connection that no other
+    // client can use.
     bool has_any_stream() const;
 
-    // Frees a slot by closing an idle connection, pinned or not. Returns false if there is none.
+    // Frees a slot by closing an idle connection. `pinned` selects the set of slots. Returns false if that
+    // set has no idle connection.
     bool evict_idle(bool pinned);
+
     // Frees a slot by retiring a busy connection whose endpoint has another one with free streams. Otherwise
     // a few clients with long streams could take all slots. Returns false if there is none.
     bool displace();
-    // The endpoint's connections take no more requests, and close after their last stream.
+
+    // Makes the endpoint's connections refuse new requests, and close after their last stream.
     static void retire(Endpoint& endpoint);
+
     // Tells the endpoint's connections whether their server may be frozen. Call it when the endpoint's health
     // changes, and when the endpoint is removed.
     static void supervise(const Endpoint& endpoint);
@@ -64,8 +75,11 @@ class Http2Pool {
   private:
     friend class Http2Upstream;
     using Choice = policy::Http2Choice<Http2Upstream>;
-    // Lists the busy connections that the request may join. Null: the request needs a connection of its own.
+
+    // Returns the busy connections that the request may join, or null if the request needs a connection
+    // of its own.
     List<PoolLink<Http2Upstream>>* peers_of(Endpoint& endpoint, const StreamOptions& options) const;
+
     Choice choose(Endpoint& endpoint, const StreamOptions& options) const;
     static Choice choose_at_limit(const Endpoint& endpoint, const Downstream* owner, bool fresh);
     Http2Upstream& open(const Ref<Endpoint>& endpoint, Downstream* owner, Duration connect_timeout);
@@ -73,7 +87,9 @@ class Http2Pool {
     PoolContext& context_;
     std::unique_ptr<http2::ClientScratch> scratch_;  // created on first use
     std::uint32_t pinned_slots_used_ = 0;
-    std::uint32_t displaced_ = 0;  // and not closed yet
+
+    // Counts the connections that displace() has retired, and that are still open.
+    std::uint32_t displaced_ = 0;
 };
 
 }  // namespace outrider::proxy

@@ -55,9 +55,10 @@ void PendingQueue::push_reserved(Waiter& waiter) {
 }
 
 void PendingQueue::release() {
-    // When the last endpoint goes, all waiters are released once. They rejoin the queue in order, or are
-    // refused.
+    // When the last endpoint goes, all waiters are released once. They rejoin the queue in order,
+    // or are refused.
     const bool release_all = waiting_for_connection_ != 0 && capacity_.no_endpoint();
+
     // A released waiter may rejoin at the end of the queue. The count keeps it from being visited twice.
     const std::size_t all = size();
     for (std::size_t released = 0; released != all && size() != 0; ++released) {

@@ -1,9 +1,10 @@
-// Holds one worker's requests that wait for a usable endpoint or a connection of a cluster.
+// Holds one worker's requests that wait for a usable endpoint or a connection of a cluster. To "release" a
+// waiter is to remove it from the queue and let it try again.
 //
 // Invariants:
-//   * waiters are released in the order of their arrival
-//   * a released waiter may fail or end at once, or join the queue again at its end
-//   * max_pending holds for all workers together (SharedCount)
+//   * Waiters are released in the order of their arrival.
+//   * A released waiter may fail or end at once, or join the end of the queue again.
+//   * max_pending applies to all workers together (SharedCount).
 #pragma once
 
 #include <cstddef>
@@ -20,12 +21,17 @@
 
 namespace outrider::proxy {
 
+// Represents a request that waits in a queue, or for a health probe.
 class Waiter : public Linked {
   public:
     virtual ~Waiter() = default;
 
+    // Reports that the queue has released the waiter. Nothing is reserved, so the waiter must ask
+    // for admission again.
     virtual void on_may_start() = 0;
-    // Ends WorkerCluster::await_probe(). `refusing`: the endpoint has closed or refused the probe.
+
+    // Ends the wait of WorkerCluster::await_probe(). `refusing` is true if the endpoint has closed or refused
+    // the probe's connection.
     virtual void on_probe_end(bool /*refusing*/) {}
 
   private:
@@ -39,44 +45,61 @@ class Waiter : public Linked {
 // Tells a queue whether a waiter could start.
 class ClusterCapacity : public RefCounted {
   public:
+    // Returns true if no endpoint is usable.
     virtual bool no_endpoint() = 0;
+
+    // Returns true if some request could get a connection or a stream, perhaps by an eviction.
     virtual bool connection_available() = 0;
+
     // True if one more request leaves at most `max` connections waiting for their first response.
     virtual bool within_unproven_connections(std::size_t max) const = 0;
 };
 
+// The timer runs the next release().
 class PendingQueue final : private Timer {
   public:
     PendingQueue(uv::Loop& loop, ClusterCapacity& capacity) : loop_(loop), capacity_(capacity) {}
 
+    // Takes the limit and the metrics from `entry`, and must precede the first push(). `worker` is
+    // this worker's index.
     void configure(const ClusterEntry& entry, unsigned worker);
 
-    // Returns false at max_pending. `for_connection` says that the waiter found an endpoint, but no
-    // connection.
+    // Appends `waiter`, which must live until it is released or removed. Returns false at max_pending.
+    // `for_connection` says that the waiter found an endpoint, but no connection.
     bool push(Waiter& waiter, bool for_connection);
+
+    // Removes `waiter` without a callback. Does nothing if the waiter was already released.
     void remove(Waiter& waiter);
+
     bool waits_for_connection() const { return waiting_for_connection_ != 0; }
+
+    // Counts this worker's waiters, without the reservations.
     std::size_t size() const { return count_.own() - reserved_; }
 
-    // Counts a request that waits outside the queue, so that it holds up no other. Returns false at
-    // max_pending.
+    // Counts a request against max_pending until unreserve(). The request waits outside the queue, so that it
+    // holds up no other. Returns false at max_pending.
     bool reserve();
     void unreserve();
-    // Moves such a request into the queue, as after an outage.
+
+    // Turns a reservation into a place at the end of the queue. The queue then releases slowly, as
+    // after an outage.
     void push_reserved(Waiter& waiter);
     std::size_t reserved() const { return reserved_; }
 
-    // Releases the waiters that can start now, a few at a time after an outage. When no endpoint is left,
-    // those that waited for a connection are released once, too. Each then decides how long to wait for an
-    // endpoint.
+    // Releases the waiters that can start now. After an outage only a few start at a time (recovery.h). If
+    // the last endpoint goes while a request waits for a connection, all waiters are released once. Each then
+    // decides how long to wait for an endpoint.
     void release();
+
     // Calls release() from the loop. Waiters must not start from within the teardown of another request.
     void release_soon() {
         if (size() != 0) [[unlikely]]
             loop_.schedule(*this, Duration(0));
     }
+
     // Reports that a waiter found no usable endpoint. The queue then releases slowly until it is empty.
     void record_outage() { recovery_.begin(loop_.now()); }
+
     // Reports a response head that arrived `latency` after its attempt began.
     void record_response(Duration latency) {
         if (size() == 0) [[likely]]

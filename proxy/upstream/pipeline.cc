@@ -73,6 +73,7 @@ Pipeline::Delivery Pipeline::response_head(ResponseHead head) {
         last_response_ = PipelineEnd::kEarlyResponse;
         hand_back(1, /*unprocessed=*/true, delivery.unfinished);  // later requests are still unsent
     }
+
     return delivery;
 }
 
@@ -111,6 +112,7 @@ Unfinished Pipeline::finish(PipelineEnd end) {
         ++unfinished_;
         first = 1;
     }
+
     unfinished.start_alone = queue_.size() > first && end != PipelineEnd::kClosed;
     hand_back(first, /*unprocessed=*/false, unfinished);
     queue_.clear();
@@ -130,6 +132,7 @@ void Pipeline::hand_back(std::size_t first, bool unprocessed, Unfinished& out) {
             out.resend.push_back({.id = entry.id, .repeated = entry.repeated || may_have_executed});
         }
     }
+
     queue_.resize(std::min(first, queue_.size()));
 }
 
@@ -144,6 +147,7 @@ std::string_view to_text(PipelineSupport::Unfit unfit) {
         case PipelineSupport::Unfit::kBreaks:
             return "its connections break whenever more than one request waits on them";
     }
+
     return "unknown";
 }
 
@@ -159,10 +163,12 @@ void PipelineSupport::proved() {
 }
 
 std::optional<PipelineSupport::Unfit> PipelineSupport::ended(const Pipeline& pipeline, Instant now) {
-    if (unfit_ && now < retry_at_) return std::nullopt;  // opened before that decision
+    // A pipeline that opened before the upstream was found unfit shows nothing new.
+    if (unfit_ && now < retry_at_) return std::nullopt;
     std::optional<Unfit> reason;
     const PipelineEnd end = pipeline.ended().value_or(PipelineEnd::kCanceled);
     if (end == PipelineEnd::kHttp10) reason = Unfit::kHttp10;
+
     // Servers send 408 before closing an idle connection. That is unsolicited too, but confuses no request.
     if (end == PipelineEnd::kUnsolicited && pipeline.unfinished() > 0) reason = Unfit::kUnsolicited;
     const bool broke = end == PipelineEnd::kBroke && pipeline.in_flight_peak() >= 2;
@@ -174,6 +180,7 @@ std::optional<PipelineSupport::Unfit> PipelineSupport::ended(const Pipeline& pip
             if (short_pipelines_ >= kEndsMax) reason = broke ? Unfit::kBreaks : Unfit::kCloses;
         }
     }
+
     if (!reason) return std::nullopt;
     if (unfit_) retry_after_ = std::min(2 * retry_after_, kRetryAfterMax);
     unfit_ = reason;

@@ -42,7 +42,7 @@
 
 namespace outrider::policy {
 
-// The caller's id for a request in flight. An id is never reused on one pipeline.
+// The caller identifies each request by such an id, and never reuses an id on one pipeline.
 enum class PipelineRequestId : std::uint64_t {};
 
 // Says on whose behalf a request is sent. The requests in flight on one pipeline have equal users.
@@ -52,10 +52,10 @@ struct PipelineUser {
     friend bool operator==(const PipelineUser&, const PipelineUser&) = default;
 };
 
-// Why a pipeline ended.
+// Says why a pipeline ended.
 enum class PipelineEnd : std::uint8_t {
     kBroke,          // unexpected reset or EOF
-    kClosed,         // its last response announced it
+    kClosed,         // a response announced the close
     kIdle,           // normal: RFC 9112 section 9.5
     kHttp10,         // its last response was HTTP/1.0
     kUnsolicited,    // unrequested response, or extra bytes
@@ -63,36 +63,49 @@ enum class PipelineEnd : std::uint8_t {
     kCanceled,       // drain, stall or timeout
 };
 
+// Names a request that is handed back, and that the caller must send on another connection.
 struct Resend {
     PipelineRequestId id{};
-    // The upstream may have executed the request, so resending it is a retry. Pass this flag to push().
+
+    // True if the upstream may have executed the request, so that sending it again is a retry. Pass this
+    // flag to push().
     bool repeated = false;
+
     friend bool operator==(const Resend&, const Resend&) = default;
 };
 
-// The requests that an ending pipeline leaves without a response, in order.
+// Lists the requests that an ending pipeline leaves without a complete response, in their order.
 struct Unfinished {
     std::vector<Resend> resend;
     std::vector<PipelineRequestId> failed;
-    // The replacement connection must start kAlone.
+
+    // True if the replacement connection must use Start::kAlone.
     bool start_alone = false;
 };
 
 class Pipeline {
   public:
+    // With kAlone, only one request is sent until the first response is complete.
     enum class Start : std::uint8_t { kTogether, kAlone };
+
+    // `depth` is the highest number of requests in flight.
     Pipeline(std::size_t depth, Start start) : depth_(depth), alone_(start == Start::kAlone) {}
 
     enum class Refusal : std::uint8_t { kNone, kEnded, kFull };
+
+    // Returns why no request can be pushed now, or kNone.
     Refusal refusal() const;
+
     // While this is true, the caller sends only the front request, and holds the others back.
     bool alone() const { return alone_; }
 
     // Appends a request that is or will be written. refusal() must be kNone. `repeated` comes from a Resend.
     void push(PipelineRequestId id, bool repeated);
+
     // These report that the request's first and last byte reached the kernel. Call each once, in order.
     void sending(PipelineRequestId id);
     void sent(PipelineRequestId id);
+
     // Reports that the client has gone. Returns true if the request was still unsent and is now removed: do
     // not write it. Otherwise its response will be dropped.
     bool cancel_request(PipelineRequestId id);
@@ -102,30 +115,47 @@ class Pipeline {
         bool keep_alive = true;  // false for close-delimited bodies too
     };
     struct Delivery {
-        // Nullopt means that the response is dropped: its client has left, or the pipeline has ended.
+        // Names the request that gets the response. Without a value the response is dropped, because its
+        // client has left or the pipeline has ended.
         std::optional<PipelineRequestId> to;
+
         Unfinished unfinished;  // requests after a closing response
     };
-    // A final response to the front request begins. If ended() afterwards, the response has no owner.
+
+    // Reports the head of a final response. If no request awaits a response, the pipeline
+    // ends with kUnsolicited.
     Delivery response_head(ResponseHead head);
-    // The response is complete according to its framing. `to` has the same meaning as at its head.
+
+    // Reports that the response is complete, and removes its request. This must follow response_head().
     Delivery response_end();
 
-    // These end the pipeline: bytes follow the last response, the connection broke, or the caller cancels.
+    // Ends the pipeline because the upstream has sent bytes that belong to no response.
     Unfinished extra_bytes() { return finish(PipelineEnd::kUnsolicited); }
+
+    // Ends the pipeline because the connection was closed or reset.
     Unfinished broke();
+
+    // Ends the pipeline at the caller's wish.
     Unfinished cancel() { return finish(PipelineEnd::kCanceled); }
+
     // Makes the front request's response the last, because it has stalled. Later requests are handed back.
     Unfinished release_behind();
 
+    // Returns the request whose response is next, or no value if nothing is in flight.
     std::optional<PipelineRequestId> front() const;
+
     std::size_t in_flight() const { return queue_.size(); }
+
+    // Returns why the pipeline has ended, or no value while it is open.
     std::optional<PipelineEnd> ended() const { return end_; }
+
     // These count all complete responses, and those that had other sent requests behind them.
     std::uint64_t completed() const { return completed_; }
     std::uint64_t completed_pipelined() const { return completed_pipelined_; }
+
     // Counts the requests that exited without a response.
     std::uint64_t unfinished() const { return unfinished_; }
+
     // Returns the highest number of sent requests in flight at once.
     std::size_t in_flight_peak() const { return in_flight_peak_; }
 
@@ -140,13 +170,17 @@ class Pipeline {
     Entry* find(PipelineRequestId id);
     std::optional<PipelineRequestId> front_client() const;
     Unfinished finish(PipelineEnd end);
+
     // Hands back the requests from `first` on. `unprocessed` means that the upstream promised to ignore them.
     void hand_back(std::size_t first, bool unprocessed, Unfinished& out);
 
     std::size_t depth_;
     std::deque<Entry> queue_;  // the front's response is next
     std::optional<PipelineEnd> end_;
-    std::optional<PipelineEnd> last_response_;  // set during the final response
+
+    // If this is set, the pipeline ends for this reason after the front request's response.
+    std::optional<PipelineEnd> last_response_;
+
     bool alone_;
     bool responding_ = false;
     std::uint64_t completed_ = 0;
@@ -155,8 +189,8 @@ class Pipeline {
     std::size_t in_flight_peak_ = 0;
 };
 
-// Learns from how its pipelines end whether an upstream supports pipelining. Each worker has one per
-// endpoint.
+// Learns from how its pipelines end whether an upstream supports pipelining. Each worker has
+// one per endpoint.
 //
 //   * HTTP/1.0 or an unsolicited response makes the upstream unfit at once.
 //   * So do kEndsMax consecutive pipelines with fewer than kResponsesMin responses, each closed by a response
@@ -173,17 +207,25 @@ class PipelineSupport {
     static constexpr Duration kRetryAfter = std::chrono::minutes(5);
     static constexpr Duration kRetryAfterMax = std::chrono::hours(1);
 
+    // Names the reasons against pipelining; to_text() explains each.
     enum class Unfit : std::uint8_t { kHttp10, kUnsolicited, kCloses, kBreaks };
 
-    // If this is false, use a pooled connection.
+    // Returns false while requests must take pooled connections, which carry one request at a time.
     bool can_pipeline(Instant now) const { return !unfit_ || now >= retry_at_; }
+
     // Returns the start mode of a new pipeline. `after_break` is Unfinished::start_alone.
     Pipeline::Start start(bool after_break) const;
 
-    // Call this once per pipeline, when completed_pipelined() reaches kResponsesMin.
+    // Marks the upstream as fit. Call this once for each pipeline, when its
+    // completed_pipelined() reaches kResponsesMin.
     void proved();
-    // Reports the end of a pipeline. A value means that the upstream is now unfit: log and count it.
+
+    // Reports the end of a pipeline. Returns a reason if this end makes the upstream unfit; the caller logs
+    // and counts that reason.
     std::optional<Unfit> ended(const Pipeline& pipeline, Instant now);
+
+    // Returns the last reason against pipelining. The reason stays until proved(), even while a new
+    // try is allowed.
     std::optional<Unfit> unfit() const { return unfit_; }
 
   private:
@@ -194,6 +236,7 @@ class PipelineSupport {
     Instant retry_at_{};
     Duration retry_after_ = kRetryAfter;
 };
+
 // Returns the end of a log sentence: "… takes pooled connections: it responds in HTTP/1.0".
 std::string_view to_text(PipelineSupport::Unfit unfit);
 

@@ -15,15 +15,22 @@ namespace outrider::proxy {
 
 class PipelineDriver;
 
+// Receives the events of the connections that it owns.
 class PipelineOwner {
   public:
-    // A request has left the pipeline: its response is complete, or it was abandoned.
+    // Reports that a response is complete, or that a request was cancelled.
     virtual void on_pipeline_progress(PipelineDriver& connection) = 0;
-    // The first response has stalled, and is the connection's last. The later requests have been returned.
+
+    // Reports that the front response has stalled, and will be the connection's last. The later requests have
+    // been handed back for a resend.
     virtual void on_pipeline_stalled(PipelineDriver& connection) = 0;
-    // If `start_alone`, the replacement connection must start with a single request.
+
+    // Reports that the connection has ended. If `start_alone`, its replacement must start with
+    // a single request.
     virtual void on_pipeline_gone(PipelineDriver& connection, bool start_alone) = 0;
-    virtual void on_pipeline_closed(PipelineDriver& connection) = 0;  // delete it
+
+    // Reports that the socket has closed. The owner must now delete the connection.
+    virtual void on_pipeline_closed(PipelineDriver& connection) = 0;
 
   protected:
     ~PipelineOwner() = default;
@@ -31,20 +38,29 @@ class PipelineOwner {
 
 class PipelineDriver : public http::PipelinedConnection {
   public:
+    // `owner`, `limits` and `scratch` must outlive the connection. policy::Pipeline explains
+    // `depth` and `start`.
     PipelineDriver(uv::Loop& loop, PipelineOwner& owner, const http::ParserLimits& limits,
                    http::ParserScratch& scratch, std::size_t depth, policy::Pipeline::Start start)
         : PipelinedConnection(loop, limits, scratch), owner_(owner), pipeline_(depth, start) {}
+
     ~PipelineDriver() override = default;
 
-    // Returns why a request cannot be pipelined now.
+    // Returns why no request can join now, or kNone.
     policy::Pipeline::Refusal refusal() const;
-    // Requires that refusal() is kNone. The caller must write the whole request next.
+
+    // Adds a request, and returns its stream. refusal() must be kNone, and the caller must write the whole
+    // request next. `head` is true for the method HEAD.
     http::ClientStream& join(http::ClientHandler& handler, bool head);
-    // In addition to the base class, this closes a retired connection when no handler awaits a response.
+
+    // Abandons a request. A retired connection closes if no other handler awaits a response.
     void cancel_request(Id id) override;
+
     // Refuses new requests, and closes the connection after its last response.
     void retire();
-    // Closes the connection as soon as a response is complete, and returns the later requests.
+
+    // Refuses new requests, and closes the connection after the next complete response. The later requests
+    // are then handed back.
     void end_after_response() {
         retired_ = true;
         ends_early_ = true;

@@ -9,12 +9,15 @@
 
 namespace outrider::proxy {
 
+// Adds the pool's bookkeeping to a pipelined connection.
 class UpstreamPipeline final : public PipelineDriver {
   public:
     using PipelineDriver::PipelineDriver;
 
     std::size_t depth() const { return pipeline().in_flight(); }
-    // An idle connection serves the next request, so it counts in the budget only while it has a depth.
+
+    // Updates the metrics and the budget after depth() has changed. An idle connection does not count in the
+    // budget, because it is ready for the next request.
     void count_depth() {
         const auto current = static_cast<std::int64_t>(depth());
         const std::chrono::duration<double, std::milli> passed = loop().now() - counted_at_;
@@ -45,8 +48,8 @@ namespace {
 constexpr Duration kOpenPause = std::chrono::seconds(1);
 constexpr std::string_view kSlowerWhenPipelined = "it responds slower to pipelined requests";
 
-// HEAD and requests with a body are left out for a further reason. An upstream that misjudges where these
-// messages end would send its next responses to the wrong clients.
+// HEAD and requests with a body are not pipelined, even if they are safe. An upstream that misjudges where
+// these messages end would send its next responses to the wrong clients.
 bool is_pipelinable(const http::RequestHead& head) {
     return (head.method == http::Method::kGet || head.method == http::Method::kOptions) &&
            head.framing == http::Framing::kNone && !head.upgrade && !head.expects_continue;
@@ -65,18 +68,21 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
         ++endpoint->pipelines.kept_apart;
         return nullptr;
     }
+
     policy::PipelineSpeed& speed = endpoint->pipelines.speed;
     const bool may_pool = compares_speed() && has_room_in_pool(*endpoint);
     if (compares_speed() && speed.prefers_pooled()) {
         group = policy::PipelineGroup::kPooled;
         if (may_pool) return nullptr;
     }
+
     UpstreamPipeline* const connection = choose(endpoint, user);
     if (connection == nullptr) return nullptr;
     if (may_pool && connection->depth() != 0) {
         group = speed.assign(context_.loop.now());
         if (group == policy::PipelineGroup::kSample) return nullptr;
     }
+
     connection->user = user;
     ++endpoint->pipelines.requests;
     http::ClientStream& stream = connection->join(handler, /*head=*/false);
@@ -85,8 +91,8 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
     return &stream;
 }
 
-// A wait for one of a few connections can be longer than a wait in a pipeline. So slots stay free for the
-// pipelines, and so does the last slot, without which the cluster admits no request.
+// Returns true if a request can take a pooled connection without making others wait. Slots stay free for the
+// pipelines that are not open yet. So does the last slot, without which the cluster admits no request.
 bool PipelinePool::has_room_in_pool(const Endpoint& endpoint) const {
     const std::size_t wanted = context_.settings.channel.connections;
     const std::size_t unopened = wanted - std::min(wanted, endpoint.pipelines.connections.size());
@@ -105,6 +111,7 @@ void PipelinePool::record(Endpoint& endpoint, policy::PipelineSpeed::Measurement
                  endpoint.address.id);
         return;
     }
+
     context_.metrics.pipeline.fallbacks->add();
     log_warning("cluster '{}': endpoint {} takes pooled connections: {} ({:.1f} ms instead of {:.1f} ms)",
                 context_.name, endpoint.address.id, kSlowerWhenPipelined,
@@ -126,6 +133,7 @@ UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, policy::Pi
             best = connection;
         }
     }
+
     const bool idle = best != nullptr && best->depth() == 0;
     if (!idle && may_open(*endpoint, active)) return &open(endpoint);
     if (best == nullptr && other_user) ++endpoint->pipelines.kept_apart;

@@ -1,16 +1,17 @@
-// A cluster's pipelined HTTP/1.1 connections ([cluster.channel]).
+// Manages one worker's pipelined HTTP/1.1 connections to a cluster ([cluster.channel]). A request that is not
+// pipelined takes a "pooled" connection of the Http1Pool instead.
 //
 // A request joins the endpoint's connection with the fewest requests, even one that is still connecting.
-// While none is idle, the pool opens another, up to `connections`. A connection that takes no more requests
-// (it has stalled, or is closing) does not count, so a new one replaces it.
+// While no connection is idle, the pool opens another, up to `connections`. A stalled or closing connection
+// does not count, so a new one replaces it.
 //
 // Only GET and OPTIONS without a body are pipelined. A request behind a stalled or broken response must be
-// sent again or fail, and a PUT that is sent again could undo a later write. On a connection of its own, a
-// write suffers neither because of another request.
+// sent again or fail, and a PUT that is sent again could undo a later write.
 //
-// A body that is shorter than its Content-Length continues with the next responses. So a connection carries
-// the requests of one user at a time. Anonymous requests count as one user, until one of them gets a cookie.
-// From then on none is pipelined, because even one client connection may come from a proxy with many users.
+// If a response body is shorter than its Content-Length, its client receives bytes of the following
+// responses. So a connection carries the requests of one user at a time. Anonymous requests count as one
+// user, until one of them gets a cookie. From then on no anonymous request is pipelined, because even one
+// client connection may come from a proxy with many users.
 #pragma once
 
 #include "proxy/upstream/pipeline_driver.h"
@@ -22,29 +23,41 @@ class PipelinePool final : private PipelineOwner {
   public:
     explicit PipelinePool(PoolContext& context) : context_(context) {}
 
-    // Begins a request, or returns null if it needs a connection of its own. That depends on the request, on
-    // the endpoint's support for pipelining (policy::PipelineSupport), on its speed (policy::PipelineSpeed),
-    // and on room within `depth`. If this function sets `group`, the caller must record() the request's
-    // latency, also after null.
+    // Returns a pipelined stream, or null if the request must take a pooled connection. That depends on the
+    // request, on policy::PipelineSupport, on policy::PipelineSpeed, and on the room within `depth`. If this
+    // function sets `group`, the caller must call record() when the request ends, even after a null result.
     http::ClientStream* begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const http::RequestHead& head, policy::PipelineUser user,
                               policy::PipelineGroup& group);
+
+    // Adds a request's latency to the comparison of pipelined and pooled requests, and logs
+    // a changed verdict.
     void record(Endpoint& endpoint, policy::PipelineSpeed::Measurement measurement);
-    // The endpoint's connections take no more requests, and close after their last response.
+
+    // Makes the endpoint's connections refuse new requests, and close after their last response.
     static void retire(Endpoint& endpoint);
+
+    // Counts the requests on all pipelined connections to the endpoint.
     static std::size_t in_flight(const Endpoint& endpoint);
-    // Says why all requests, or all anonymous ones, take pooled connections. Empty if neither is the case.
+
+    // Returns a static text that says why all requests, or all anonymous ones, take pooled connections. The
+    // text is empty while pipelining works.
     std::string_view why_pooled(const Endpoint& endpoint) const;
 
   private:
+    // Returns false once the cluster has set a new cookie for `user`. That user may stand for several people,
+    // who must not see each other's cookies.
     bool may_share(policy::PipelineUser user) const {
         const CookieUsers* const known = context_.cookie_users.get();
         if (known == nullptr) return true;
         const bool got_cookie = user.anonymous ? known->anonymous.load() : known->contains(user.digest);
         return !got_cookie;
     }
-    // A single connection promises one order of all requests, and a pooled request could overtake.
+
+    // With `connections = 1`, speeds are not compared. That setting promises one order of all requests, and a
+    // pooled request could overtake the others.
     bool compares_speed() const { return context_.settings.channel.connections > 1; }
+
     bool has_room_in_pool(const Endpoint& endpoint) const;
     UpstreamPipeline* choose(const Ref<Endpoint>& endpoint, policy::PipelineUser user);
     bool may_open(const Endpoint& endpoint, std::size_t active) const;

@@ -8,9 +8,11 @@ namespace {
 
 // A ratio adds this offset to both latencies, because scheduling alone can double a short latency.
 constexpr Duration kLatencyOffset = std::chrono::milliseconds(5);
+
 // With the offset, "slower" means by more than 20 % plus 1 ms.
 constexpr double kSlowerRatio = 1.2;
 constexpr double kChangedRatio = 3;
+
 // Pooled requests "fail more" above twice the pipelined share plus this margin. The margin also applies to
 // unanswered connections, since a few may only have a slow first request.
 constexpr double kFailureMargin = 0.1;
@@ -21,15 +23,18 @@ constexpr Duration kSpeedWindowMin = std::chrono::milliseconds(150);
 constexpr std::uint64_t kSpeedWindowResponsesMin = 32;
 constexpr std::uint64_t kSampleSize = 8;
 constexpr Duration kSampleWaitMax = std::chrono::seconds(1);
+
 // A trial's window begins after this many pipelined latencies: pipelines must drain, and connections open.
 constexpr int kTrialLeadIn = 2;
 
 // The verdict "pipelined" stands longer after a trial, which opens many connections.
 constexpr Duration kVerdictAfterSample = std::chrono::seconds(1);
 constexpr Duration kVerdictAfterTrial = std::chrono::seconds(20);
+
 // The verdict "pooled" stands for this many times the delay that pipelining added. So a narrow verdict, which
 // may be wrong, ends soon.
 constexpr int kVerdictPerDelay = 200;
+
 // A verdict that a trial confirms stands longer, because the comparison has harmed some requests.
 constexpr int kVerdictGrowth = 4;
 constexpr Duration kVerdictMax = std::chrono::hours(1);
@@ -62,6 +67,7 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::record(const Measurement& m
         next_sample_at_ = now;
         return std::nullopt;
     }
+
     if (!window_began_) window_began_ = now;
     if (measurement.group == PipelineGroup::kPipelined) last_pipelined_at_ = now;
     const PipelineGroup preferred = prefers_pooled() ? PipelineGroup::kPooled : PipelineGroup::kPipelined;
@@ -70,6 +76,7 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::record(const Measurement& m
     if (measurement.failed) ++failed_;
     if (phase_ == Phase::kTrial && pooled_fail_more()) return abort_trial(now);
     if (now < *window_began_) return std::nullopt;
+
     // A returned request has waited in vain, and still needs as long as a pooled one.
     window_.add(measurement.returned ? measurement.latency + sample_.typical() : measurement.latency);
     if (window_.count() < kSpeedWindowResponsesMin || now - *window_began_ < kSpeedWindowMin)
@@ -98,7 +105,8 @@ bool PipelineSpeed::pooled_fail_more() const {
            failure_share() > 2 * pipelined_failure_share_ + kFailureMargin;
 }
 
-// Handlers may have begun to wait, or may have stopped waiting.
+// Starts a new comparison if the verdict has expired, the latency has changed much, or pooled requests fail.
+// The application's handlers may have become slower or quicker.
 void PipelineSpeed::review_verdict(Instant now) {
     const Duration latency = window_.typical();
     const double change = slower_ ? latency_ratio(reference_, latency) : latency_ratio(latency, reference_);
@@ -118,6 +126,7 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_sample(Instant now) {
         begin_window(Phase::kSample, now);
         return std::nullopt;
     }
+
     if (sample_.count() < kSampleSize) return std::nullopt;
     const Duration pipelined = std::min(*first_window_, window_.typical());
     if (latency_ratio(pipelined, sample_.typical()) <= kSlowerRatio) {
@@ -125,6 +134,7 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_sample(Instant now) {
         return decide({.slower = false, .pipelined = pipelined, .pooled = sample_.typical()},
                       kVerdictAfterSample, now);
     }
+
     reference_ = pipelined;
     pipelined_failure_share_ = failure_share();
     pipelined_rate_ = window_rate(now);
@@ -135,6 +145,7 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_sample(Instant now) {
 std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_trial(Instant now) {
     const Duration pooled = window_.typical();
     const Duration window = now - *window_began_;
+
     // At a busy server, pooled requests can be quick only because they starve those left in the pipelines.
     // The server then completes no more requests than before.
     const bool drained = now - last_pipelined_at_ > window / 2;

@@ -29,31 +29,50 @@ enum class PipelineGroup : std::uint8_t { kNone, kPipelined, kSample, kPooled };
 
 class PipelineSpeed {
   public:
-    // While this is true, each request belongs to kPooled, and takes a pooled connection if there is room.
+    // Returns true during a trial, and under the verdict "pooled". Each request then belongs to kPooled, and
+    // takes a pooled connection if there is room.
     bool prefers_pooled() const { return phase_ == Phase::kTrial || phase_ == Phase::kPooled; }
-    // Otherwise, call this for each request that would wait behind another. It returns kPipelined or kSample.
+
+    // Returns kSample if a request should take a pooled connection, or else kPipelined. While
+    // prefers_pooled() is false, call this for each request that would wait behind another.
     PipelineGroup assign(Instant now);
 
+    // Describes one attempt that has ended.
     struct Measurement {
         PipelineGroup group = PipelineGroup::kNone;
+
         // This is the time until the response's head, or until the attempt ended without one.
         Duration latency{};
-        bool returned = false;  // must be sent again
-        bool failed = false;    // also 429 and 5xx
-        // This share of the endpoint's connections awaits its first response, and may not have been accepted.
+
+        // True if a pipeline has handed the request back without a response.
+        bool returned = false;
+
+        // True after an error, a 429 or a 5xx.
+        bool failed = false;
+
+        // This share of the endpoint's connections, from 0 to 1, still awaits a first response. The server
+        // may not have accepted those connections.
         double unanswered_share = 0;
     };
+
+    // Holds the result of a comparison.
     struct Verdict {
+        // True if pipelining is slower, which is the verdict "pooled".
         bool slower = false;
+
         // These are the typical latencies.
         Duration pipelined{};
         Duration pooled{};
     };
-    // Returns a verdict only if it differs from the last one: log it.
+
+    // Adds a measurement. Returns a verdict only when the verdict changes, so that the caller can log it.
     std::optional<Verdict> record(const Measurement& measurement, Instant now);
+
     // True if requests take pooled connections because of a verdict.
     bool found_slower() const { return slower_ && prefers_pooled(); }
-    // True after an aborted trial. Close connections that become idle, so that the server accepts others.
+
+    // Returns true for a few seconds after an aborted trial. The caller should then close connections that
+    // become idle, so that the server accepts the waiting ones.
     bool sheds_connections(Instant now) const { return now < sheds_until_; }
 
   private:
@@ -83,17 +102,25 @@ class PipelineSpeed {
 
     Phase phase_ = Phase::kSample;
     bool slower_ = false;  // the last verdict
-    // The window holds the group that the phase prefers.
+
+    // A window is one period of measurement. It holds pooled latencies while prefers_pooled(), and
+    // otherwise pipelined ones.
     Latencies window_;
     std::optional<Instant> window_began_;
-    // These two also count the requests before a trial's window.
+
+    // These two count the attempts since begin_window(), including those during the lead-in of a trial.
     std::uint64_t ended_ = 0;
     std::uint64_t failed_ = 0;
-    std::optional<Duration> first_window_;  // beside the sample
-    Latencies sample_;                      // full outside Phase::kSample
+
+    // Phase::kSample measures two windows, and keeps the typical latency of the first one here.
+    std::optional<Duration> first_window_;
+
+    Latencies sample_;  // full outside Phase::kSample
     Instant next_sample_at_{};
+
     // A window is compared with this latency: the pipelined one in a trial, and later the verdict's winner.
     Duration reference_{};
+
     double pipelined_rate_ = 0;  // responses a second
     double pipelined_failure_share_ = 0;
     Instant last_pipelined_at_{};

@@ -1,7 +1,7 @@
-// What the three connection pools of a cluster have in common: its settings, and its connection slots.
+// Holds what the three connection pools of a WorkerCluster share: the cluster's settings, metrics and slots.
 //
-// A slot is the right to one open connection. A worker's share of max_connections bounds the slots of all
-// pools together.
+// A "slot" is the right to one open connection. A worker's share of max_connections limits the slots of
+// all pools together.
 #pragma once
 
 #include <cstdint>
@@ -14,31 +14,42 @@
 
 namespace outrider::proxy {
 
-// Idle connections to an endpoint above this number are left over from a burst, and close sooner.
+// An endpoint's idle connections above kIdleKept are left over from a burst, and close after kSurplusIdle.
 inline constexpr std::uint32_t kIdleKept = 64;
 inline constexpr Duration kSurplusIdle = std::chrono::seconds(5);
-// This spares the main thread when a server ends connections all the time.
+
+// A worker requests port probes at most this often. That spares the main thread when a server closes
+// connections all the time.
 inline constexpr Duration kPortProbeGapMin = std::chrono::milliseconds(5);
 
 // States what a request needs from its connection.
 struct StreamOptions {
     Downstream* client = nullptr;  // null for a batch
-    // No later request may use a connection that belongs to this client.
+
+    // True if the client will not reuse the upstream connection, so that the pool need not keep it
+    // for this client.
     bool last_of_client = false;
+
     Duration connect_timeout{};
     Duration read_timeout{};
+
     // A connection that was idle for longer is not reused. 0 forces a new connection.
     Duration idle_max = Duration::max();
-    // The request cannot be sent twice, so an idle connection is first checked for a pending EOF.
+
+    // True if the request cannot be sent twice. An idle connection is then first checked for a pending EOF.
     bool sent_once = false;
-    // If this is set, the caller writes the whole request at once, and resends it if a pipeline returns it.
+
+    // A value allows pipelining. The caller must then write the whole request at once, and resend the request
+    // if a pipeline hands it back.
     std::optional<policy::PipelineUser> pipeline_user{};
+
     config::Protocol protocol = config::Protocol::kHttp1;
 };
 
 struct PoolContext {
     // Each connection holds a reference to the cluster, which owns the pools and this context.
     RefCounted& cluster;
+
     uv::Loop& loop;
     const EndpointPicker& picker;
     PendingQueue& pending;
@@ -54,9 +65,12 @@ struct PoolContext {
     std::uint32_t slots_used = 0;
     Instant next_port_probe{};
 
-    // True if the sidecar's port may have to close with this cluster's ports (docs/recipes/replicas.md).
+    // Returns true if the sidecar may have to close its own port when this cluster
+    // stops listening (docs/recipes/replicas.md).
     bool follows_port() const { return local && settings.limits.hold == Duration(0); }
-    // A server that ends a connection may be exiting. Each request until the next regular probe would fail.
+
+    // Reports that a server has closed a connection, and may be exiting. With follows_port(), the port is
+    // probed at once, since requests would fail until the next regular probe.
     void suspect_exit() {
         if (!follows_port() || loop.now() < next_port_probe) return;
         next_port_probe = loop.now() + kPortProbeGapMin;
@@ -70,7 +84,8 @@ struct PoolContext {
         pending.release_soon();
     }
 
-    // A connection counts in the budget, except while it is idle in its pool.
+    // These two update the budget and the metrics. A pool also takes a connection out of the budget while
+    // that connection is idle.
     void count_opened(Endpoint& endpoint) const {
         loop.budget().add_sockets(1);
         ++endpoint.connections;

@@ -26,6 +26,7 @@ void close_connections(Endpoint& endpoint) {
     Http1Pool::close_idle(endpoint);
     retire_multiplexed(endpoint);
 }
+
 }  // namespace
 
 WorkerCluster::WorkerCluster(uv::Loop& loop, http::ParserScratch& scratch, Random& random,
@@ -40,10 +41,12 @@ WorkerCluster::WorkerCluster(uv::Loop& loop, http::ParserScratch& scratch, Rando
 void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::uint32_t clients_max) {
     const config::ClusterSettings& next = *entry.settings;
     const config::ClusterSettings& previous = context_.settings;
+
     // A multiplexed connection that is never idle would keep its old timeouts forever.
     const bool keep_multiplexed =
         next.channel == previous.channel && next.connect_timeout == previous.connect_timeout &&
         next.read_timeout == previous.read_timeout && next.idle_timeout == previous.idle_timeout;
+
     const std::uint32_t max = next.limits.max_connections;
     const auto workers = static_cast<std::uint32_t>(entry.metrics.size());
     context_.settings = next;
@@ -52,6 +55,7 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
     context_.cookie_users = entry.cookie_users;
     context_.retired = false;
     context_.local = config::is_local(next);
+
     requests_.attach(entry.requests, worker);
     picker_.configure(next, entry.health);
     pending_.configure(entry, worker);
@@ -59,6 +63,7 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
         for (const Ref<Endpoint>& endpoint : all())
             retire_multiplexed(*endpoint);
     }
+
     pending_.release_soon();
 }
 
@@ -120,12 +125,14 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
         spread != nullptr && hash == 0 ? picker_.pick_least_used(*spread, avoid) : picker_.pick(hash, avoid);
     if (!endpoint) return Admission::kNoEndpoint;
     const bool is_http2 = protocol == config::Protocol::kHttp2;
+
     // A pinned client is logged in at one endpoint. A hash key still wins, since it says where the data is.
     if (client != nullptr && client->pin_id() != 0 && hash == 0) {
         Endpoint* const pinned =
             is_http2 ? http2_.pinned_endpoint(*client, avoid) : http1_.pinned_endpoint(*client, avoid);
         if (pinned != nullptr) endpoint = Ref<Endpoint>(pinned);
     }
+
     return check_limits(endpoint, protocol, client, /*any_endpoint=*/hash == 0);
 }
 
@@ -141,7 +148,8 @@ bool WorkerCluster::evict_late(Admission why, const Endpoint& wanted) {
     return false;
 }
 
-// max_connections protects an endpoint's processes or threads, and closing a connection frees none of them.
+// Returns true if `attempt` may give way to a request for the same endpoint. max_connections protects an
+// endpoint's processes or threads, and closing a connection frees none of them.
 bool WorkerCluster::may_evict_in_place(const LateAttempt& attempt) const {
     return context_.settings.limits.max_connections == 0 || !attempt.occupies_endpoint();
 }
@@ -152,6 +160,7 @@ Admission WorkerCluster::check_limits(Ref<Endpoint>& endpoint, config::Protocol 
         record_overflow();
         return Admission::kRequestsBusy;
     }
+
     const bool room =
         protocol == config::Protocol::kHttp2
             ? find_stream(endpoint, client, any_endpoint)
@@ -170,12 +179,14 @@ bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, Downstream* client, boo
                                              : free_slot_for(*endpoint) || Http1Pool::evict_idle(*endpoint);
     if (freed_slot) return true;
     if (!any_endpoint) return false;
+
     // A shared connection may never become idle, so waiting for its slot could take hours.
     for (const Ref<Endpoint>& other : all()) {
         if (!picker_.is_usable(*other) || !Http2Pool::has_stream(*other, owner)) continue;
         endpoint = other;
         return true;
     }
+
     return false;
 }
 
@@ -218,6 +229,7 @@ http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::Cl
                 pipelines_.begin(endpoint, handler, head, *options.pipeline_user, group))
             return *stream;
     }
+
     return http1_.begin(endpoint, handler, head, options);
 }
 
@@ -253,6 +265,7 @@ ClusterReport WorkerCluster::report() const {
              .waited_ms = endpoint->pipelines.waited_ms,
              .fallback = std::string(pipelines_.why_pooled(*endpoint))});
     }
+
     return out;
 }
 

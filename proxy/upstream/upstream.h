@@ -1,12 +1,13 @@
-// One worker's view of a cluster. It admits requests within [cluster.limits], and joins the parts that do the
-// work:
-//   * EndpointPicker chooses the endpoint
-//   * PendingQueue holds the requests that find no endpoint or no connection
-//   * Http1Pool, PipelinePool and Http2Pool provide the connections, from common slots (PoolContext)
+// WorkerCluster is one worker's access to a cluster, and only that worker's thread uses it. A call asks
+// admit() for an endpoint within [cluster.limits]. The call then either waits, or makes an attempt with
+// begin() and end(). These parts do the work:
+//   * EndpointPicker chooses the endpoint.
+//   * PendingQueue holds the requests that find no endpoint or no connection.
+//   * Http1Pool, PipelinePool and Http2Pool provide the connections, from common slots (PoolContext).
 //
 // Invariants:
-//   * each begin() is followed by one end()
-//   * max_requests holds for all workers together (SharedCount)
+//   * Each begin() is followed by one end().
+//   * max_requests applies to all workers together (SharedCount).
 #pragma once
 
 #include <cstddef>
@@ -25,6 +26,7 @@
 
 namespace outrider::proxy {
 
+// Says whether a request may start now, or why it may not.
 enum class Admission : std::uint8_t {
     kYes,
     kNoEndpoint,       // none is usable
@@ -35,6 +37,7 @@ enum class Admission : std::uint8_t {
 // Says what `outrider pause` does to a cluster's requests.
 enum class ClusterPause : std::uint8_t { kNone, kHoldingUnsafe, kHolding, kRefusing };
 
+// Copies one worker's counters of an endpoint for the admin pages. endpoint.h explains the counters.
 struct EndpointReport {
     std::string id;
     std::uint32_t in_flight = 0;
@@ -43,8 +46,10 @@ struct EndpointReport {
     std::uint64_t requests = 0;
     std::uint64_t failures = 0;
     double latency_ewma_us = 0;
+
     // Counts pipelined connections, which `connections` counts too.
     std::uint32_t pipelines = 0;
+
     std::size_t pipeline_depth = 0;  // requests in flight on them
     std::uint64_t stalls = 0;
     std::uint64_t pipelined = 0;
@@ -52,6 +57,8 @@ struct EndpointReport {
     double waited_ms = 0;
     std::string fallback;  // why pipelining is off
 };
+
+// Copies one worker's state of a cluster, so that another thread can read it.
 struct ClusterReport {
     std::string name;
     std::vector<EndpointReport> endpoints;
@@ -60,13 +67,15 @@ struct ClusterReport {
     bool pipelined = false;
 };
 
-// An attempt that goes on for an idempotency key after its client has timed out. It counts against the
-// cluster's limits, but gives way to a request that the limits would keep out.
+// Represents an attempt that goes on for an idempotency key after its client has timed out. The attempt
+// counts against the cluster's limits, but is evicted if those limits would keep a new request out.
 class LateAttempt : public Linked {
   public:
     virtual const Ref<Endpoint>& endpoint() const = 0;
+
     // True if the endpoint is presumed to spend a process or a thread on this attempt's connection.
     virtual bool occupies_endpoint() const = 0;
+
     // Ends the attempt, which leaves the cluster's list.
     virtual void evict() = 0;
 
@@ -76,23 +85,35 @@ class LateAttempt : public Linked {
 
 class WorkerCluster final : public ClusterCapacity {
   public:
+    // The references belong to the worker, and must outlive the cluster. Call configure() before
+    // any other function.
     WorkerCluster(uv::Loop& loop, http::ParserScratch& scratch, Random& random, ReservedIdle& reserved_idle,
                   std::string name);
 
-    // Applies a newer snapshot to this cluster. Connections stay. `clients_max` is the process's client
-    // limit, and bounds the upstream connections if [cluster.limits] max_connections is unset. So a client
-    // that pipelines costs an endpoint no more than other clients do.
+    // Applies a snapshot's settings for the worker with the index `worker`. Connections stay open, but HTTP/2
+    // and pipelined ones retire if the timeouts or the channel change.
+    //
+    // `clients_max` is the process's limit of client connections. It replaces an unset max_connections, so
+    // that clients that pipeline cannot open any number of upstream connections.
     void configure(const ClusterEntry& entry, unsigned worker, std::uint32_t clients_max);
-    // Endpoints that stay keep their connections; those that go are not used again.
+
+    // Replaces the endpoints. Those that stay keep their connections, and the connections of the others close
+    // after their requests.
     void set_endpoints(const EndpointSet& set);
-    // Closes what is idle; the rest closes when its exchange ends.
+
+    // Closes the connections that no request needs. Busy HTTP/2 and pipelined connections close after
+    // their last request.
     void close_idle();
+
+    // Reports that the configuration no longer has this cluster. Open requests go on, but no connection
+    // is kept afterwards.
     void retire() {
         context_.retired = true;
         close_idle();
     }
 
-    // A cluster that holds all requests has no usable endpoint.
+    // Applies a stage of `outrider pause`. While holds_all() is true, the cluster acts as if no
+    // endpoint were usable.
     void set_pause(ClusterPause state) {
         pause_ = state;
         pending_.release_soon();
@@ -106,51 +127,72 @@ class WorkerCluster final : public ClusterCapacity {
     const ClusterMetrics& metrics() const { return context_.metrics; }
     ClusterReport report() const;
 
-    // --- requests
-    // Picks an endpoint for a key hash (0: none), avoiding `avoid` if possible, and checks [cluster.limits].
-    // After kYes the caller must start at once, since nothing is reserved. For `spread`, see pick_free().
+    // Picks an endpoint, stores it in `endpoint`, and checks [cluster.limits]. That may close an idle
+    // connection to make room. After kYes the caller must call begin() at once, since nothing is reserved.
+    //
+    // EndpointPicker::pick() explains `hash` and `avoid`. A batch passes a null `client`, and passes the
+    // other calls from its queue as `spread`.
     Admission admit(std::uint64_t hash, const Endpoint* avoid, config::Protocol protocol, Downstream* client,
                     Ref<Endpoint>& endpoint, const CallEndpoints* spread = nullptr);
+
     // Works like admit(), but the caller has chosen the endpoint. A null endpoint gives kNoEndpoint.
     Admission admit_to(Ref<Endpoint> endpoint, config::Protocol protocol, Downstream* client) {
         return endpoint ? check_limits(endpoint, protocol, client, /*any_endpoint=*/false)
                         : Admission::kNoEndpoint;
     }
-    // Begins a request with this head: on an idle connection, a new one that is connecting, or one that is
-    // shared. If this function sets `group`, the caller must call record_speed() when the request ends.
+
+    // Starts an admitted attempt, and returns its stream, which may still be connecting. A pool owns the
+    // stream, and `handler` gets its response or error. If this function sets `group`, the caller must call
+    // record_speed() when the attempt ends.
     http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const http::RequestHead& head, const StreamOptions& options,
                               policy::PipelineGroup& group);
+
+    // Reports an attempt to the comparison of pipelined and pooled requests (pipeline_speed.h).
     void record_speed(Endpoint& endpoint, const policy::PipelineSpeed::Measurement& measurement) {
         pipelines_.record(endpoint, measurement);
     }
-    // `latency`: until the response's head, if one came.
+
+    // Ends an attempt. `latency` is the time until the response head, if the balancer should count it.
+    // `failed` counts in the endpoint's report, but does not affect its health.
     void end(Endpoint& endpoint, std::optional<Duration> latency, Instant now, bool failed);
-    // The attempt must leave the list when it ends.
+
+    // Offers an attempt for eviction. The attempt must call leave_list() when it ends.
     void add_late(LateAttempt& attempt) {
         late_.push_back(attempt);
         pending_.release_soon();
     }
+
     // Ends the oldest late attempt that is in the way of a request for `wanted`. `why` is the limit that
     // admit() has named. Returns false if there is no such attempt.
     bool evict_late(Admission why, const Endpoint& wanted);
+
     // Tells all workers that a limit has refused a request.
     void record_overflow() { picker_.health().record_overflow(loop().now() + Budget::kShortageLasts); }
+
+    // Returns true if a request waits for a connection, or if a limit has recently refused a request
+    // on any worker.
     bool is_saturated() {
         return pending_.waits_for_connection() || picker_.health().overflows(loop().now());
     }
+
+    // Reports that a response has set a new cookie for `user`, whose requests are then no longer pipelined.
     void record_new_cookie(policy::PipelineUser user) const {
         if (!context_.cookie_users) return;
         if (user.anonymous) context_.cookie_users->anonymous = true;
         context_.cookie_users->add(user.digest);
     }
+
+    // Counts a request that is sent again because a pipeline has handed it back.
     void count_replay() {
         if (metrics().pipeline.replays != nullptr) metrics().pipeline.replays->add();
     }
 
-    // --- waiting (see PendingQueue)
-    // Returns false at max_pending. `why` is the result of admit().
+    // Queues `waiter` until it gets on_may_start(). `why` is the result of admit(). Returns
+    // false at max_pending.
     bool wait(Waiter& waiter, Admission why);
+
+    // pending_queue.h explains these functions.
     void stop_waiting(Waiter& waiter) { pending_.remove(waiter); }
     bool reserve_pending() { return pending_.reserve(); }
     void release_pending() { pending_.unreserve(); }
@@ -160,16 +202,23 @@ class WorkerCluster final : public ClusterCapacity {
     std::size_t waiting() const { return pending_.size(); }
     void record_response(Duration latency) { pending_.record_response(latency); }
 
-    // --- endpoints (see EndpointPicker and ClusterHealth)
+    // Returns all endpoints, usable or not.
     const std::vector<Ref<Endpoint>>& all() const { return picker_.all(); }
+
     std::size_t usable_count() { return holds_all() ? 0 : picker_.usable_count(); }
     bool no_endpoint() override { return usable_count() == 0; }
+
     // True if another endpoint than this one is usable.
     bool has_other(const Endpoint& endpoint);
+
     bool panic() const { return picker_.panic(); }
-    // Health has changed. HTTP/2 connections to an unhealthy endpoint find out whether their server is
-    // frozen.
+
+    // Makes the HTTP/2 connections to unhealthy endpoints check whether their server is frozen. Call this
+    // after each change of health.
     void supervise_streams() const;
+
+    // The next five functions report an attempt's result to ClusterHealth, which all workers share. `reason`
+    // and `wall` tell the operator what happened, and when.
     void record_success(const Endpoint& endpoint) {
         if (endpoint.address.health) picker_.health().on_success(*endpoint.address.health);
     }
@@ -189,14 +238,19 @@ class WorkerCluster final : public ClusterCapacity {
         if (endpoint.address.health)
             picker_.health().on_misdirected(*endpoint.address.health, reason, loop().now(), loop().wall());
     }
+
     // Asks the health checker whether an endpoint that has closed a new connection is refusing connections.
     void request_probe(Endpoint& endpoint) {
         endpoint.probes_ended = picker_.health().request_probe(endpoint.address);
     }
-    // The waiter gets on_probe_end() after the requested probe. It withdraws with leave_list().
+
+    // Gives `waiter` on_probe_end() when the probe from request_probe() has ended. The waiter may
+    // withdraw with leave_list().
     void await_probe(const Endpoint& endpoint, Waiter& waiter);
+
     // Releases the waiters whose probe has ended. Call it after each change of health.
     void release_probe_waiters();
+
     // Closes the connections that are older than their endpoint's last refusal: idle ones at once, and the
     // others when their requests end. Call it after each change of health.
     void close_stale_connections();
