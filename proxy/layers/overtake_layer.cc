@@ -10,14 +10,13 @@
 #include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
+namespace {
 
 struct PersonInStore {
     idempotency::Digest person;
     const RouteEntry* route = nullptr;  // has the store
     bool recorded = false;
 };
-
-namespace {
 
 // True if the claim of this request, or the leader that gets the request, tells the route's store.
 bool store_learns_anyway(const Request& request, const RouteEntry& route, const idempotency::Digest& person) {
@@ -26,8 +25,6 @@ bool store_learns_anyway(const Request& request, const RouteEntry& route, const 
     return key != nullptr && key->from_content && key->person == person &&
            request.route->idempotency->store == route.idempotency->store;
 }
-
-}  // namespace
 
 // Holds a write back until all stores have replied, or until the deadline.
 class OvertakingRequest final : public Relay {
@@ -78,6 +75,8 @@ class OvertakingRequest final : public Relay {
     CallbackScope replies_;
     MemberTimer<&OvertakingRequest::send> reply_deadline_{*this};
 };
+
+}  // namespace
 
 ResponseHandle OvertakeLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
     if (http::is_safe(request->head().method)) return next_->handle(request, sink);

@@ -310,12 +310,14 @@ void Exchange::discard_upload(std::span<const http::Field> trailers) {
     if (!delivery_.ended_early) on_early_end(trailers);
     delivery_.discards_upload = true;
     request_->body.start_discarding();
-    request_->body.read_enable();
+
     // Many clients read the response only after their last byte. So the upload of a replayed request keeps
     // its ordinary deadline.
-    if (context().flags.has(filters::Flag::kReplayed)) return;
-    worker_.loop().cancel(request_deadline_);
-    worker_.loop().schedule(linger_deadline_, http::Linger::kMin);
+    if (!context().flags.has(filters::Flag::kReplayed)) {
+        worker_.loop().cancel(request_deadline_);
+        worker_.loop().schedule(linger_deadline_, http::Linger::kMin);
+    }
+    request_->body.read_enable();
 }
 
 void Exchange::on_linger_deadline() {
@@ -347,7 +349,7 @@ void Exchange::on_failed(const Failed& failed) {
     }
 
     if (failed.may_have_executed && says_not_executed(failed.failure) && !request_->is_read_only()) {
-        // The failure is true of the last attempt only.
+        // Only the last attempt was not executed, so the client must not be told that nothing happened.
         context().flags |= problem_for(failed.failure).flags;
         fail({Failure::kRetryRefused});
         return;

@@ -18,8 +18,8 @@
 
 namespace outrider::proxy {
 
-// Linked puts an exchange into WorkerContext::uploads() while its body arrives, or into
-// WorkerContext::detached_exchanges().
+// The base Linked puts an exchange into WorkerContext::uploads() while its body arrives. A detached exchange
+// is in WorkerContext::detached_exchanges() instead.
 class Exchange final : public http::RequestHandler,
                        public Linked,
                        private uv::DeferredDeletable,

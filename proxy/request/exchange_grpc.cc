@@ -1,5 +1,5 @@
-// Handles the gRPC calls of an exchange. Their result is grpc-status, not the HTTP status
-// (docs/recipes/grpc.md).
+// Handles the gRPC calls of an exchange. The result of such a call is its grpc-status, and not the HTTP
+// status of its response (docs/recipes/grpc.md).
 #include "base/http/field_names.h"
 #include "proxy/request/exchange.h"
 

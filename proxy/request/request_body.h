@@ -4,9 +4,9 @@
 // The "retry buffer" is a copy of the bytes that were sent upstream. It is discarded when it exceeds its
 // limit or the memory budget, and no retry is possible afterwards.
 //
-// A "go-ahead" is a 102 response with which the next sidecar says that it will not refuse the request with
-// 421. A body that awaits a go-ahead pauses after kBeforeGoAhead bytes. So a body of any size can be sent
-// elsewhere after a 421, and a small body costs no round trip.
+// A "go-ahead" is a 102 response with which the next sidecar asks for the rest of a body, instead of
+// refusing the request with 421. A body that awaits a go-ahead pauses after kBeforeGoAhead bytes. So a body
+// of any size can be sent elsewhere after a 421, and a small body costs no round trip.
 //
 // Invariant: bytes from the client go to the reader at once, or are buffered while reads from the
 // client are disabled.
@@ -144,7 +144,7 @@ class RequestBody {
         retry_charge_.clear();
     }
 
-    // Returns true if an attempt can still send the body from its first byte.
+    // Returns false once sent bytes did not fit the retry buffer, so that no retry can send the body.
     bool replayable() const { return !state_.sent_bytes_discarded; }
 
     // The top of this file explains the go-ahead.

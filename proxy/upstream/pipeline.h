@@ -24,8 +24,8 @@
 //     connection to the stalled response, and the later requests are handed back (release_behind()).
 //
 // Invariants
-//   * Each pushed request exits exactly once: delivered, dropped (its client had left), handed back, or
-//     failed.
+//   * Each pushed request exits exactly once. It gets its response, is dropped because its client has left,
+//     is handed back for a resend, or fails.
 //   * in_flight() is at most the depth.
 //   * Nothing changes after ended().
 // Each step is at most O(in flight).
