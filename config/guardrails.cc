@@ -7,6 +7,7 @@
 #include <arpa/inet.h>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/function_ref.h"
 #include "base/tls/caller.h"
 #include "config/rules/shadowed_routes.h"
@@ -26,7 +27,7 @@ bool intersect(const Endpoints& a, const Endpoints& b) {
     return std::any_of(a.begin(), a.end(), [&](const std::string& one) { return b.contains(one); });
 }
 
-// Holds one side of the comparison.
+// Holds the routes and clusters of one side of the comparison: the old or the new settings.
 struct Side {
     struct Cluster {
         const ClusterSettings* settings = nullptr;
@@ -37,13 +38,15 @@ struct Side {
         for (const ClusterSettings& one : settings.clusters)
             clusters[one.name] = {&one, endpoints_of(one, settings.node)};
     }
-    // A text that no sidecar has validated may name a cluster that does not exist.
+
+    // Returns an empty cluster for an unknown name, which can occur in a text that no sidecar has validated.
     const Cluster& cluster(const std::string& name) const {
         static const ClusterSettings no_settings;
         static const Cluster none{&no_settings};
         const auto found = clusters.find(name);
         return found == clusters.end() ? none : found->second;
     }
+
     // Lists the endpoints of each cluster that gets the route's requests.
     std::vector<const Endpoints*> upstreams(const Route& route) const {
         std::vector<const Endpoints*> out;
@@ -61,34 +64,40 @@ struct Side {
 // Says whether each client that may call `narrow` may also call `wide`.
 bool admits_all(const Route& wide, const Route& narrow) {
     if (wide.callers.empty() || narrow.callers.empty()) return wide.callers.empty();
-    // A pattern that is read as a name matches exactly the patterns that are at least as wide.
+    // Each pattern of `narrow` is treated as a caller's name. Only a pattern that is at least as wide matches
+    // that name.
     return std::all_of(narrow.callers.begin(), narrow.callers.end(),
                        [&](const std::string& pattern) { return tls::is_listed(wide.callers, pattern); });
 }
 
-std::string_view callers_lost(const Route& old, const Route* now) {
-    const bool refuses = now == nullptr || (now->respond && now->respond->status >= 400);
-    if (refuses || admits_all(old, *now)) return {};
-    return now->callers.empty() ? "loses its callers, so every client may call" : "admits more callers";
+// Returns why `new_route` admits more callers than `old_route`, or "" if it does not.
+std::string_view callers_lost(const Route& old_route, const Route* new_route) {
+    const bool refuses = new_route == nullptr || (new_route->respond && new_route->respond->status >= 400);
+    if (refuses || admits_all(old_route, *new_route)) return {};
+    return new_route->callers.empty() ? "loses its callers, so every client may call" : "admits more callers";
 }
 
 // Returns the methods and paths that the route's upstream can get.
 MatchSettings upstream_view(const Route& route) {
-    MatchSettings out{{}, route.match.path, route.match.path_prefix, route.match.methods, {}};
+    MatchSettings out;
+    out.path = route.match.path;
+    out.path_prefix = route.match.path_prefix;
+    out.methods = route.match.methods;
     if (!route.rewrite.prefix) return out;
+
     out.path.clear();
     out.path_prefix = *route.rewrite.prefix;
     if (out.path_prefix.ends_with('/')) out.path_prefix.pop_back();
     return out;
 }
 
-// Says whether both routes forward a request in the same way. Another Host
-// opens no way to `old`, unless more than the path and method tells the requests of `old` apart.
-bool forwards_alike(const Route& old, const Route& now) {
-    const bool by_path = old.match.host.empty() && old.match.headers.empty();
-    return now.listener == old.listener && now.rewrite.prefix == old.rewrite.prefix &&
-           (by_path || now.rewrite.host == old.rewrite.host) &&
-           (!old.rewrite.prefix || now.match.path_prefix == old.match.path_prefix);
+// Returns whether both routes have the same listener, and rewrite a request in the same way. A different
+// rewrite of Host matters only if `old_route` matches on the host or on header fields.
+bool forwards_alike(const Route& old_route, const Route& new_route) {
+    const bool by_path = old_route.match.host.empty() && old_route.match.headers.empty();
+    return new_route.listener == old_route.listener && new_route.rewrite.prefix == old_route.rewrite.prefix &&
+           (by_path || new_route.rewrite.host == old_route.rewrite.host) &&
+           (!old_route.rewrite.prefix || new_route.match.path_prefix == old_route.match.path_prefix);
 }
 
 // ---- keys ----
@@ -102,10 +111,10 @@ bool same_selectors(const std::vector<Selector>& a, const std::vector<Selector>&
     return std::equal(a.begin(), a.end(), b.begin(), b.end(), same_selector);
 }
 
-// A route that responds or redirects executes nothing. So keys are compared as if it were absent: they must
-// still be there when a later change removes that route.
-// The exception is a 307 or 308 for all requests of `keyed`: each retry would be sent again, to another
-// place.
+// Returns whether the comparison of idempotency keys treats `route` as absent. A route that responds or
+// redirects executes nothing, but the keys must still exist when a later change removes that route. The
+// exception is a 307 or 308 for all requests of `keyed`, because clients would then send each retry to
+// another place.
 bool is_skipped(const Route& route, std::string_view guardrail, const Route& keyed) {
     if (guardrail != kKeys) return false;
     if (!route.redirect) return route.respond.has_value();
@@ -118,32 +127,36 @@ MatchSettings in_lower_case(MatchSettings match) {
     return match;
 }
 
-std::string_view keys_lost(const Route& old, const Route* now, const std::string& method) {
-    if (now == nullptr) return "loses requests that have keys, so a retry does not get its response";
-    if (!now->idempotency) return "loses its idempotency keys";
-    const IdempotencySettings &was = *old.idempotency, &is = *now->idempotency;
-    if (was.store != is.store) return "forgets its keys, because its store changes";
-    if (was.key_namespace != is.key_namespace)
+// Returns why `new_route` could execute again what `old_route` has executed with `method`, or "".
+std::string_view keys_lost(const Route& old_route, const Route* new_route, const std::string& method) {
+    if (new_route == nullptr) return "loses requests that have keys, so a retry does not get its response";
+    if (!new_route->idempotency) return "loses its idempotency keys";
+
+    const IdempotencySettings& before = *old_route.idempotency;
+    const IdempotencySettings& after = *new_route->idempotency;
+    if (before.store != after.store) return "forgets its keys, because its store changes";
+    if (before.key_namespace != after.key_namespace)
         return "forgets its keys, because its namespace changes (in a shared store the default is "
                "node.service)";
-    if (!same_selectors(was.scope, is.scope)) return "forgets its keys, because its scope changes";
-    if (!std::is_permutation(was.cookies.begin(), was.cookies.end(), is.cookies.begin(), is.cookies.end()))
+    if (!same_selectors(before.scope, after.scope)) return "forgets its keys, because its scope changes";
+    if (!std::is_permutation(before.cookies.begin(), before.cookies.end(), after.cookies.begin(),
+                             after.cookies.end()))
         return "forgets its keys, because its cookies change";
-    if (!same_selectors(was.key, is.key)) return "forgets its keys, because its key changes";
+    if (!same_selectors(before.key, after.key)) return "forgets its keys, because its key changes";
     // Content mode keeps the keys that clients send.
-    if (was.mode != is.mode && (was.webhook() || !is.content()))
+    if (before.mode != after.mode && (before.webhook() || !after.content()))
         return "forgets its keys, because its mode changes";
-    if (std::find(is.methods.begin(), is.methods.end(), method) == is.methods.end())
-        return "forgets the keys of one of its methods";
-    if (is.key_window() < was.key_window()) return "forgets its keys sooner, because its window is shorter";
-    if (is.on_unknown == OnUnknown::kReexecute && was.on_unknown != is.on_unknown)
+    if (!contains(after.methods, method)) return "forgets the keys of one of its methods";
+    if (after.key_window() < before.key_window())
+        return "forgets its keys sooner, because its window is shorter";
+    if (after.on_unknown == OnUnknown::kReexecute && before.on_unknown != after.on_unknown)
         return "forgets the keys whose outcome is unknown, because on_unknown is \"reexecute\"";
     return {};
 }
 
 // ---- ranges ----
 
-// Returns the clusters that may get `key`.
+// Returns the names of the clusters that may get a request with `key`. A null `key` stands for any key.
 std::vector<std::string> clusters_for(const Route& route, const std::string* key) {
     std::vector<std::string> out;
     if (route.ranges && key != nullptr) {
@@ -159,39 +172,52 @@ std::vector<std::string> clusters_for(const Route& route, const std::string* key
     return out;
 }
 
+// Compares two settings once. `old_index` and `new_index` are positions in the old and the new routes.
 class Comparison {
   public:
     Comparison(const Settings& before, const Settings& after) : old_(before), new_(after) {
         std::unordered_map<std::string, std::size_t> first;
-        for (std::size_t i = 0; i < old_.routes.size(); ++i)
-            first.try_emplace(match_text(old_.routes[i]), i);
-        for (std::size_t k = 0; k < new_.routes.size(); ++k) {
-            const auto found = first.find(match_text(new_.routes[k]));
+        for (std::size_t old_index = 0; old_index < old_.routes.size(); ++old_index)
+            first.try_emplace(match_text(old_.routes[old_index]), old_index);
+        for (std::size_t new_index = 0; new_index < new_.routes.size(); ++new_index) {
+            const auto found = first.find(match_text(new_.routes[new_index]));
             same_match_.push_back(found == first.end() ? old_.routes.size() : found->second);
-            all_.push_back(k);
-            if (new_.routes[k].ranges) sharded_.push_back(k);
+            all_.push_back(new_index);
+            if (new_.routes[new_index].ranges) sharded_.push_back(new_index);
         }
     }
 
     std::vector<Weakening> run() {
-        for (std::size_t i = 0; i < old_.routes.size(); ++i) {
-            const Route& old = old_.routes[i];
-            const auto callers = [&](const Route* now, const auto&) { return callers_lost(old, now); };
-            const auto keys = [&](const Route* now, const auto& method) {
-                return keys_lost(old, now, method);
+        for (std::size_t old_index = 0; old_index < old_.routes.size(); ++old_index) {
+            const Route& old_route = old_.routes[old_index];
+            const auto callers = [&](const Route* new_route, const auto&) {
+                return callers_lost(old_route, new_route);
             };
-            const auto ranges = [&](const Route* now, const auto&) { return ranges_lost(old, now); };
-            if (!old.callers.empty() && !follow(kCallers, i, {}, all_, callers)) find_bypass(i);
-            if (old.idempotency) follow(kKeys, i, old.idempotency->methods, all_, keys);
-            if (!old.clusters.empty()) follow(kRanges, i, {}, places_keys(old) ? all_ : sharded_, ranges);
+            const auto keys = [&](const Route* new_route, const auto& method) {
+                return keys_lost(old_route, new_route, method);
+            };
+            const auto ranges = [&](const Route* new_route, const auto&) {
+                return ranges_lost(old_route, new_route);
+            };
+
+            if (!old_route.callers.empty()) {
+                const bool lost = follow(kCallers, old_index, /*methods=*/{}, all_, callers);
+                if (!lost) find_bypass(old_index);
+            }
+            if (old_route.idempotency) follow(kKeys, old_index, old_route.idempotency->methods, all_, keys);
+            if (!old_route.clusters.empty())
+                follow(kRanges, old_index, /*methods=*/{}, has_fixed_destination(old_route) ? all_ : sharded_,
+                       ranges);
         }
         return std::move(found_);
     }
 
   private:
-    // Returns why a request is worse off at `now`, which is null if no route matches. Empty: it is not.
-    using Judge = FunctionRef<std::string_view(const Route* now, const std::string& method)>;
+    // Returns why a request loses a guardrail at `new_route`, or "" if it loses none. `new_route` is null if
+    // no route matches the request.
+    using Judge = FunctionRef<std::string_view(const Route* new_route, const std::string& method)>;
 
+    // Returns a text that is equal for two routes with the same listener and match.
     static std::string match_text(const Route& route) {
         const MatchSettings& match = route.match;
         std::string out = route.listener + '\n' + match.host + '\n' + match.path + '\n' + match.path_prefix;
@@ -203,88 +229,124 @@ class Comparison {
     }
 
     bool exhausted() const { return work_ > kGuardrailWorkMax; }
-    bool add(std::string_view guardrail, std::size_t i, std::optional<std::size_t> k,
-             std::string_view reason) {
-        found_.push_back({guardrail, i, k, reason});
+
+    void record_loss(std::string_view guardrail, std::size_t old_index, std::optional<std::size_t> new_index,
+                     std::string_view reason) {
+        found_.push_back({.guardrail = guardrail, .before = old_index, .after = new_index, .reason = reason});
+    }
+
+    // Asks `judge` about each new route in `candidates` that gets requests of the old route. Only requests
+    // with one of `methods` count, or all if that list is empty. Returns whether a loss was recorded.
+    bool follow(std::string_view guardrail, std::size_t old_index, const std::vector<std::string>& methods,
+                const std::vector<std::size_t>& candidates, Judge judge) {
+        const Route& old_route = old_.routes[old_index];
+        MatchSettings by_method;
+        by_method.methods = methods;
+        const std::optional<MatchSettings> wanted = overlap(old_route.match, by_method, work_);
+        if (!wanted) return false;
+
+        for (const std::size_t new_index : candidates) {
+            // An earlier old route had the same match, so `old_route` never got these requests. This shortcut
+            // makes unchanged routes cheap to compare.
+            if (same_match_[new_index] < old_index &&
+                !is_skipped(old_.routes[same_match_[new_index]], guardrail, old_route))
+                continue;
+            const Route& new_route = new_.routes[new_index];
+            if (new_route.listener != old_route.listener || is_skipped(new_route, guardrail, old_route))
+                continue;
+            if (same_match_[new_index] != old_index && exhausted()) {
+                record_loss(guardrail, old_index, std::nullopt, kTooMany);
+                return true;
+            }
+
+            std::optional<MatchSettings> both = overlap(*wanted, new_route.match, work_);
+            // A route with idempotency keys also takes, from a route with a prefix, the paths that differ
+            // from its own only in letter case.
+            if (!both && guardrail == kKeys && new_route.idempotency && old_route.match.path.empty())
+                both = overlap(in_lower_case(*wanted), in_lower_case(new_route.match), work_);
+            if (!both) continue;
+
+            if (const auto why = judge_requests(guardrail, *both, old_index, new_index, judge);
+                !why.empty()) {
+                record_loss(guardrail, old_index, new_index, why);
+                return true;
+            }
+            if (shadows(new_route.match, *wanted, work_)) return false;
+        }
+
+        // The remaining requests match none of the candidates.
+        const std::string_view why = judge_requests(guardrail, *wanted, old_index, new_.routes.size(), judge);
+        if (why.empty()) return false;
+        record_loss(guardrail, old_index, std::nullopt, why);
         return true;
     }
 
-    // Follows the requests of the old route `i` with one of `methods` (empty: any) to the new routes
-    // `candidates`. Returns whether it has added a finding.
-    bool follow(std::string_view guardrail, std::size_t i, const std::vector<std::string>& methods,
-                const std::vector<std::size_t>& candidates, Judge judge) {
-        const Route& old = old_.routes[i];
-        const std::optional<MatchSettings> wanted = overlap(old.match, {{}, {}, {}, methods, {}}, work_);
-        if (!wanted) return false;
-        for (const std::size_t k : candidates) {
-            // An earlier old route got these requests. This makes the routes that stay as they are cheap.
-            if (same_match_[k] < i && !is_skipped(old_.routes[same_match_[k]], guardrail, old)) continue;
-            const Route& now = new_.routes[k];
-            if (now.listener != old.listener || is_skipped(now, guardrail, old)) continue;
-            if (same_match_[k] != i && exhausted()) return add(guardrail, i, {}, kTooMany);
-            std::optional<MatchSettings> both = overlap(*wanted, now.match, work_);
-            // A route with keys also takes a prefix's requests that differ from its own in letter case.
-            if (!both && guardrail == kKeys && now.idempotency && old.match.path.empty())
-                both = overlap(in_lower_case(*wanted), in_lower_case(now.match), work_);
-            if (!both) continue;
-            if (const auto why = judge_requests(guardrail, *both, i, k, judge); !why.empty())
-                return add(guardrail, i, k, why);
-            if (shadows(now.match, *wanted, work_)) return false;
-        }
-        const std::string_view why = judge_requests(guardrail, *wanted, i, new_.routes.size(), judge);
-        return !why.empty() && add(guardrail, i, {}, why);
-    }
-
-    // Judges those of `requests` that no route before the old `i` or the new `k` takes. After the split by
-    // method and path, several routes together cover a part only if one of them covers it.
-    std::string_view judge_requests(std::string_view guardrail, MatchSettings requests, std::size_t i,
-                                    std::size_t k, Judge judge) {
-        const std::string& listener = old_.routes[i].listener;
+    // Returns the reason that `judge` gives for `requests`, or "" if earlier routes, old or new, take all the
+    // affected requests. A `new_index` past the last route means that no new route matches.
+    //
+    // Several routes may cover `requests` together, which shadows() cannot see. So the requests are split by
+    // method and path into parts that only a single route can cover.
+    std::string_view judge_requests(std::string_view guardrail, MatchSettings requests, std::size_t old_index,
+                                    std::size_t new_index, Judge judge) {
+        const std::string& listener = old_.routes[old_index].listener;
         const auto taken = [&](const Side& side, std::size_t end, const MatchSettings& part) {
             return std::any_of(side.routes.data(), side.routes.data() + end, [&](const Route& earlier) {
-                return earlier.listener == listener && !is_skipped(earlier, guardrail, old_.routes[i]) &&
+                return earlier.listener == listener &&
+                       !is_skipped(earlier, guardrail, old_.routes[old_index]) &&
                        shadows(earlier.match, part, work_);
             });
         };
+
         std::vector<std::string> methods = std::move(requests.methods);
         if (methods.empty()) methods.emplace_back();  // one that no route lists
         for (const std::string& method : methods) {
-            const std::string_view why = judge(k < new_.routes.size() ? &new_.routes[k] : nullptr, method);
+            const std::string_view why =
+                judge(new_index < new_.routes.size() ? &new_.routes[new_index] : nullptr, method);
             if (why.empty()) continue;
             requests.methods = {method};
             std::vector<MatchSettings> parts{requests};
             if (!requests.path_prefix.empty() && !requests.path_prefix.ends_with('/')) {
+                // The prefix "/a" consists of the path "/a" and the prefix "/a/".
                 parts[0].path = std::exchange(parts[0].path_prefix, {});
                 parts.emplace_back(requests).path_prefix += '/';
             }
             for (const MatchSettings& part : parts) {
-                if (!taken(old_, i, part) && !taken(new_, k, part)) return why;
+                if (!taken(old_, old_index, part) && !taken(new_, new_index, part)) return why;
             }
         }
         return {};
     }
 
-    // Finds a new route that brings other requests to the upstream and the paths of the old route `i`: from
-    // another listener, by a rewrite, or for another host.
-    void find_bypass(std::size_t i) {
-        const Route& old = old_.routes[i];
-        const MatchSettings protected_paths = upstream_view(old);
-        for (const auto& [k, gained] : new_ways()) {
-            const Route& now = new_.routes[k];
-            const bool alike = forwards_alike(old, now);
-            if (alike && !now.callers.empty()) continue;
-            if (exhausted()) return void(add(kCallers, i, {}, kTooMany));
-            work_ += 1 + old.callers.size() * now.callers.size();
-            if (admits_all(old, now) || !overlap(protected_paths, upstream_view(now), work_)) continue;
-            if (alike && overlap(old.match, now.match, work_)) continue;  // follow() has judged it
-            for (const WeightedCluster& choice : old.clusters) {
+    // Looks for a new route that lets more callers reach the upstream and the paths of the old route: from
+    // another listener, by a rewrite, or for another host. The first such route is recorded as a loss.
+    void find_bypass(std::size_t old_index) {
+        const Route& old_route = old_.routes[old_index];
+        const MatchSettings protected_paths = upstream_view(old_route);
+        for (const auto& [new_index, gained] : gained_endpoints_by_route()) {
+            const Route& new_route = new_.routes[new_index];
+            const bool alike = forwards_alike(old_route, new_route);
+            if (alike && !new_route.callers.empty()) continue;
+            if (exhausted()) {
+                record_loss(kCallers, old_index, std::nullopt, kTooMany);
+                return;
+            }
+
+            work_ += 1 + old_route.callers.size() * new_route.callers.size();
+            if (admits_all(old_route, new_route) ||
+                !overlap(protected_paths, upstream_view(new_route), work_))
+                continue;
+            if (alike && overlap(old_route.match, new_route.match, work_))
+                continue;  // follow() has judged it
+            for (const WeightedCluster& choice : old_route.clusters) {
                 const Endpoints& endpoints = old_.cluster(choice.name).endpoints;
                 if (!intersect(gained, endpoints) || (alike && was_open(endpoints))) continue;
-                return void(add(kCallers, i, k, "has an upstream that more callers can reach"));
+                record_loss(kCallers, old_index, new_index, "has an upstream that more callers can reach");
+                return;
             }
         }
     }
 
+    // Returns whether an old route without a list of callers reached one of the endpoints.
     bool was_open(const Endpoints& endpoints) {
         work_ += old_.routes.size();
         return std::any_of(old_.routes.begin(), old_.routes.end(), [&](const Route& route) {
@@ -295,126 +357,156 @@ class Comparison {
         });
     }
 
-    // Returns the endpoints that no old route let the requests and callers of the new route `k` reach.
-    Endpoints endpoints_gained(std::size_t k) {
-        const Route& now = new_.routes[k];
+    // Returns the endpoints of a new route that its requests and callers could not reach through
+    // an old route.
+    Endpoints endpoints_gained(std::size_t new_index) {
+        const Route& new_route = new_.routes[new_index];
         Endpoints gained;
-        for (const Endpoints* const some : new_.upstreams(now))
+        for (const Endpoints* const some : new_.upstreams(new_route))
             gained.insert(some->begin(), some->end());
-        const auto subtract = [&](const Route& old) {
-            if (old.listener != now.listener || !shadows(old.match, now.match, work_) ||
-                old.rewrite != now.rewrite || !admits_all(old, now) ||
-                (now.rewrite.prefix && old.match.path_prefix != now.match.path_prefix))
+
+        const auto subtract = [&](const Route& old_route) {
+            if (old_route.listener != new_route.listener ||
+                !shadows(old_route.match, new_route.match, work_) || old_route.rewrite != new_route.rewrite ||
+                !admits_all(old_route, new_route) ||
+                (new_route.rewrite.prefix && old_route.match.path_prefix != new_route.match.path_prefix))
                 return;
-            for (const Endpoints* const some : old_.upstreams(old)) {
+            for (const Endpoints* const some : old_.upstreams(old_route)) {
                 work_ += gained.size();
                 std::erase_if(gained, [&](const std::string& one) { return some->contains(one); });
             }
         };
-        // The route's own predecessor usually leaves nothing.
-        if (same_match_[k] < old_.routes.size()) subtract(old_.routes[same_match_[k]]);
-        for (std::size_t i = 0; i < old_.routes.size() && !gained.empty() && !exhausted(); ++i)
-            subtract(old_.routes[i]);
+
+        // The old route with the same match comes first, because it usually empties `gained`.
+        if (same_match_[new_index] < old_.routes.size()) subtract(old_.routes[same_match_[new_index]]);
+        for (std::size_t old_index = 0; old_index < old_.routes.size() && !gained.empty() && !exhausted();
+             ++old_index)
+            subtract(old_.routes[old_index]);
         return gained;
     }
 
-    const std::map<std::size_t, Endpoints>& new_ways() {
-        if (new_ways_) return *new_ways_;
-        new_ways_.emplace();
-        for (const std::size_t k : all_) {
-            if (Endpoints gained = endpoints_gained(k); !gained.empty()) (*new_ways_)[k] = std::move(gained);
+    // Maps the index of each new route that gains endpoints to those endpoints. The map is computed once.
+    const std::map<std::size_t, Endpoints>& gained_endpoints_by_route() {
+        if (gained_endpoints_) return *gained_endpoints_;
+        gained_endpoints_.emplace();
+        for (const std::size_t new_index : all_) {
+            if (Endpoints gained = endpoints_gained(new_index); !gained.empty())
+                (*gained_endpoints_)[new_index] = std::move(gained);
         }
-        return *new_ways_;
+        return *gained_endpoints_;
     }
 
-    bool places_keys(const Route& old) const {
-        return old.ranges || !old.leader_guard.empty() ||
-               std::any_of(old.clusters.begin(), old.clusters.end(), [&](const WeightedCluster& choice) {
-                   return old_.cluster(choice.name).settings->hash_key.has_value();
-               });
+    // Returns whether a request's destination is fixed: by ranges, by a leader, or by a hash.
+    bool has_fixed_destination(const Route& old_route) const {
+        return old_route.ranges || !old_route.leader_guard.empty() ||
+               std::any_of(old_route.clusters.begin(), old_route.clusters.end(),
+                           [&](const WeightedCluster& choice) {
+                               return old_.cluster(choice.name).settings->hash_key.has_value();
+                           });
     }
 
-    // A shard is known by its endpoints, so a cluster may change its name, and gain or lose replicas. It may
-    // not gain an endpoint of another shard.
-    bool same_shard(const Route& old, const std::string& was, const std::string& is) {
-        const Endpoints &before = old_.cluster(was).endpoints, &after = new_.cluster(is).endpoints;
-        work_ += after.size();
-        if (before == after) return true;
+    // Returns whether an old and a new cluster are the same shard. A shard is known by its endpoints, so it
+    // may change its name, and gain or lose replicas. It must keep one endpoint, and gain none
+    // from another shard.
+    bool same_shard(const Route& old_route, const std::string& before, const std::string& after) {
+        const Endpoints& endpoints_before = old_.cluster(before).endpoints;
+        const Endpoints& endpoints_after = new_.cluster(after).endpoints;
+        work_ += endpoints_after.size();
+        if (endpoints_before == endpoints_after) return true;
+
         Endpoints gained;
-        std::set_difference(after.begin(), after.end(), before.begin(), before.end(),
-                            std::inserter(gained, gained.end()));
-        work_ += gained.size() * old.clusters.size();
-        return gained.size() < after.size() &&
-               std::none_of(
-                   old.clusters.begin(), old.clusters.end(),
-                   [&](const WeightedCluster& other) {
-                       return intersect(old_.cluster(other.name).endpoints, gained);
-                   });
+        std::set_difference(endpoints_after.begin(), endpoints_after.end(), endpoints_before.begin(),
+                            endpoints_before.end(), std::inserter(gained, gained.end()));
+        work_ += gained.size() * old_route.clusters.size();
+
+        const bool keeps_an_endpoint = gained.size() < endpoints_after.size();
+        const auto gains_from = [&](const WeightedCluster& other) {
+            return intersect(old_.cluster(other.name).endpoints, gained);
+        };
+        return keeps_an_endpoint &&
+               std::none_of(old_route.clusters.begin(), old_route.clusters.end(), gains_from);
     }
 
-    // A null `key` stands for any key.
-    bool keeps_shard(const Route& old, const Route& now, const std::string* key) {
-        for (const std::string& was : clusters_for(old, key)) {
-            for (const std::string& is : clusters_for(now, key)) {
-                if (!same_shard(old, was, is)) return false;
+    // Returns whether both routes send `key` to the same shard. A null `key` stands for any key.
+    bool keeps_shard(const Route& old_route, const Route& new_route, const std::string* key) {
+        for (const std::string& before : clusters_for(old_route, key)) {
+            for (const std::string& after : clusters_for(new_route, key)) {
+                if (!same_shard(old_route, before, after)) return false;
             }
         }
         return true;
     }
 
-    bool hashes_alike(const Route& old, const Route& now) const {
-        for (const WeightedCluster& choice : old.clusters) {
-            const Side::Cluster& was = old_.cluster(choice.name);
-            if (!was.settings->hash_key) continue;
-            for (const WeightedCluster& other : now.clusters) {
-                const Side::Cluster& is = new_.cluster(other.name);
-                const bool alike = is.settings->balance == was.settings->balance && is.settings->hash_key &&
-                                   same_selector(*is.settings->hash_key, *was.settings->hash_key);
-                if (!alike && intersect(was.endpoints, is.endpoints)) return false;
+    // Returns false if the endpoints of a cluster with a hash_key get another balancer or another hash_key.
+    bool hashes_alike(const Route& old_route, const Route& new_route) const {
+        for (const WeightedCluster& choice : old_route.clusters) {
+            const Side::Cluster& before = old_.cluster(choice.name);
+            if (!before.settings->hash_key) continue;
+            for (const WeightedCluster& other : new_route.clusters) {
+                const Side::Cluster& after = new_.cluster(other.name);
+                const bool alike = after.settings->balance == before.settings->balance &&
+                                   after.settings->hash_key &&
+                                   same_selector(*after.settings->hash_key, *before.settings->hash_key);
+                if (!alike && intersect(before.endpoints, after.endpoints)) return false;
             }
         }
         return true;
     }
 
-    std::string_view ranges_lost(const Route& old, const Route* now) {
-        if (now == nullptr || now->clusters.empty()) return {};
-        if (!old.leader_guard.empty() && !now->leader_guard.empty() && old.leader_guard != now->leader_guard)
+    // Returns why `new_route` sends some key to another place than `old_route` does, or "".
+    std::string_view ranges_lost(const Route& old_route, const Route* new_route) {
+        if (new_route == nullptr || new_route->clusters.empty()) return {};
+        if (!old_route.leader_guard.empty() && !new_route->leader_guard.empty() &&
+            old_route.leader_guard != new_route->leader_guard)
             return "moves its keys to the leaders of another group";
-        if (!hashes_alike(old, *now))
+        if (!hashes_alike(old_route, *new_route))
             return "moves keys between endpoints, because balance or hash_key changes";
-        if (!old.ranges && !now->ranges) return {};
-        if (!old.ranges || !now->ranges || !same_selector(old.ranges->key, now->ranges->key)) {
-            if (keeps_shard(old, *now, nullptr)) return {};
-            return !old.ranges    ? "gets ranges, which move keys to other shards"
-                   : !now->ranges ? "loses its ranges, which moves keys to other shards"
-                                  : "moves keys to other shards, because the key of its ranges changes";
+        if (!old_route.ranges && !new_route->ranges) return {};
+
+        if (!old_route.ranges || !new_route->ranges ||
+            !same_selector(old_route.ranges->key, new_route->ranges->key)) {
+            if (keeps_shard(old_route, *new_route, /*key=*/nullptr)) return {};
+            if (!old_route.ranges) return "gets ranges, which move keys to other shards";
+            if (!new_route->ranges) return "loses its ranges, which moves keys to other shards";
+            return "moves keys to other shards, because the key of its ranges changes";
         }
-        for (const Route* const side : {&old, now}) {
+
+        for (const Route* const side : {&old_route, new_route}) {
             for (const std::string& start : side->ranges->starts) {
-                if (!keeps_shard(old, *now, &start)) return "moves a range of keys to another shard";
+                if (!keeps_shard(old_route, *new_route, &start))
+                    return "moves a range of keys to another shard";
             }
         }
         return {};
     }
 
-    const Side old_, new_;
-    // For each new route, this holds the first old route with the same listener and match, or the end.
+    const Side old_;
+    const Side new_;
+
+    // Holds, for each new route, the index of the first old route with the same listener and match. Without
+    // such a route, the entry is the number of old routes.
     std::vector<std::size_t> same_match_;
-    std::vector<std::size_t> all_, sharded_;                    // indexes of new routes
-    std::optional<std::map<std::size_t, Endpoints>> new_ways_;  // by new route
-    std::size_t work_ = 0;
+
+    // These hold the indexes of all new routes, and of the new routes with ranges.
+    std::vector<std::size_t> all_;
+    std::vector<std::size_t> sharded_;
+
+    std::optional<std::map<std::size_t, Endpoints>> gained_endpoints_;
+    std::size_t work_ = 0;  // comparisons so far
     std::vector<Weakening> found_;
 };
 
 // Gives each address and name one spelling. All addresses of this machine become 127.0.0.1.
-std::string plain_host(const std::string& written, const NodeSettings& node) {
+std::string canonical_host(const std::string& written, const NodeSettings& node) {
     if (is_unix_socket(written)) return written;
     std::string host = to_lower(written);
     if (host.ends_with('.')) host.pop_back();
     char text[INET6_ADDRSTRLEN];
     if (in6_addr address{}; inet_pton(AF_INET6, host.c_str(), &address) == 1)
         host = inet_ntop(AF_INET6, &address, text, sizeof text);
-    if (host.starts_with("::ffff:")) host.erase(0, 7);
+    constexpr std::string_view kMappedIpv4 = "::ffff:";
+    if (host.starts_with(kMappedIpv4)) host.erase(0, kMappedIpv4.size());
+
     const bool local = is_loopback(host) || host.ends_with(".localhost") || host == "0.0.0.0" ||
                        host == "::" || iequals(host, node.address) || iequals(host, node.name);
     return local ? "127.0.0.1" : host;
@@ -427,7 +519,7 @@ std::set<std::string> endpoints_of(const ClusterSettings& cluster, const NodeSet
     if (cluster.discover) endpoints.push_back({cluster.discover->name, cluster.discover->port});
     std::set<std::string> out;
     for (const HostPort& endpoint : endpoints)
-        out.insert(to_string(HostPort{plain_host(endpoint.host, node), endpoint.port}));
+        out.insert(to_string(HostPort{canonical_host(endpoint.host, node), endpoint.port}));
     return out;
 }
 

@@ -1,12 +1,13 @@
-// Says which guardrails are lost when one set of routes and clusters replaces another
-// in a rollout (docs/recipes/rollouts.md) or a reload. Pure.
+// Finds the guardrails that are lost when new routes and clusters replace old ones, in a rollout
+// (docs/recipes/rollouts.md) or a reload. A guardrail is a protection that a change must not remove by
+// accident: the list of allowed callers, the idempotency keys, or the placement of keys on shards.
 //
 // The comparison follows requests, not route names. It looks at each pair of an old and a new route that can
 // get the same request, so it notices routes that are added, reordered, widened or removed.
 //
 // Invariants:
 //   * A reason is a constant text. It quotes no value, since a value may come from an environment variable.
-//   * The work is bounded. Beyond the bound, a guardrail counts as lost.
+//   * The number of comparisons is bounded. Beyond the bound, a guardrail counts as lost.
 #pragma once
 
 #include <cstddef>
@@ -20,30 +21,40 @@
 
 namespace outrider::config {
 
-// These are the words of `--allow`.
+// These name the guardrails, as the option `--allow` does. The comments say what follows from each loss.
 inline constexpr std::string_view kCallers = "callers";  // more clients may call
 inline constexpr std::string_view kKeys = "keys";        // a retry could run twice
 inline constexpr std::string_view kRanges = "ranges";    // a key gets another shard
 
-// Says whether two versions that differ in this guardrail must not run side by side.
+// Returns whether losing this guardrail also requires `--now`, which skips the trial. In a trial the old and
+// the new version run side by side, and they would disagree about keys.
 constexpr bool needs_now(std::string_view guardrail) {
     return guardrail != kCallers;
 }
 
+// One guardrail that one old route loses. Both views point at constants.
 struct Weakening {
     std::string_view guardrail;
-    std::size_t before = 0;            // index of the old route
-    std::optional<std::size_t> after;  // the route that gets its requests
-    std::string_view reason;           // continues "route 'pay' ..."
+    std::size_t before = 0;  // index of the old route
+
+    // Holds the index of the new route that causes the loss. Empty if no new route gets the requests, or if
+    // the comparison has reached its bound.
+    std::optional<std::size_t> after;
+
+    // Completes a sentence that begins with the old route, such as "route 'pay' ...".
+    std::string_view reason;
 };
 
-// Returns at most one entry for each guardrail and old route. Only routes and clusters are compared.
+// Returns what is lost if `after` replaces `before`, with at most one entry for each guardrail and old route.
+// Only routes and clusters are compared.
 std::vector<Weakening> weakenings(const Settings& before, const Settings& after);
 
 // Returns the guardrails that occur in `found`, sorted and each once.
 std::vector<std::string> guardrails_of(const std::vector<Weakening>& found);
 
-// Spells each endpoint in one way. Another DNS name for the same machine counts as another endpoint.
+// Returns the cluster's endpoints, or the name that it discovers, in a canonical form for comparisons. Each
+// known name of `node` becomes 127.0.0.1. No name is resolved, so two DNS names of another machine count as
+// two endpoints.
 std::set<std::string> endpoints_of(const ClusterSettings& cluster, const NodeSettings& node);
 
 }  // namespace outrider::config

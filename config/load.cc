@@ -67,6 +67,7 @@ ParsedFile parse_file(std::string_view text, const std::string& file_name, const
         validate(settings, diagnostics);
         if (!diagnostics.has_errors()) file.loaded.settings = std::move(settings);
     }
+
     file.loaded.diagnostics = diagnostics.take();
     if (file.loaded.diagnostics.empty()) return file;
     const Variables variables(file.document, env);
@@ -93,6 +94,7 @@ LoadResult load_file(const std::string& path) {
 Result<HostPort> load_admin_address(const std::string& path) {
     const Result<std::string> text = read_file(path);
     if (!text) return text.error().with_context(path);
+
     Diagnostics diagnostics(path);
     const Value document = is_text(*text, diagnostics) ? parse_document(*text, diagnostics) : Value();
     const EnvLookup env = process_environment();
@@ -100,14 +102,18 @@ Result<HostPort> load_admin_address(const std::string& path) {
     TableReader root(context, document, "");
     const Settings settings = read_sections(root, root, host_name());
     root.finish();
+
     if (diagnostics.has_errors() && is_control_file(path))
         return Error{path + " configures a node of the quorum, not a sidecar"};
     const Variables variables(document, env);
-    for (Diagnostic& d : diagnostics.take()) {
-        variables.conceal(d);
-        const bool in_other_table = d.key.find('.') != std::string::npos && !d.key.starts_with("admin.");
-        if (d.severity == Diagnostic::Severity::kError && !in_other_table) return Error{to_string(d)};
+    for (Diagnostic& diagnostic : diagnostics.take()) {
+        variables.conceal(diagnostic);
+        const bool in_other_table =
+            diagnostic.key.find('.') != std::string::npos && !diagnostic.key.starts_with("admin.");
+        if (diagnostic.severity == Diagnostic::Severity::kError && !in_other_table)
+            return Error{to_string(diagnostic)};
     }
+
     if (!root.has("listener") && !root.has("leadership"))
         return Error{path + " has no [[listener]], so it does not configure a sidecar"};
     return settings.admin.listen;

@@ -1,4 +1,4 @@
-// Parses TOML into Settings, and finds every mistake of the file in one pass.
+// Parses a sidecar's TOML file into Settings, and writes Settings as TOML. One pass finds every mistake.
 //
 // Invariants:
 //   * A diagnostic names file:line:col, the full dotted key ("route[2].match.host") and the reason.
@@ -24,7 +24,8 @@ struct LoadResult {
     std::vector<Diagnostic> diagnostics;  // in file order
 };
 
-// `host_name` is the default of node.name. Default bounds follow `memory_limit` (resources.h).
+// Parses and validates `text`. `file_name` only labels the diagnostics, and `host_name` is the default of
+// node.name. `memory_limit` is that of the process, if it has one, and lowers some defaults (resources.h).
 LoadResult parse(std::string_view text, const std::string& file_name, const EnvLookup& env,
                  const std::string& host_name, std::optional<Bytes> memory_limit = {});
 
@@ -35,19 +36,24 @@ struct ParsedFile {
     Value document{};
     LoadResult loaded{};  // what parse() returns
 };
+
+// Works like parse(), but also returns the text and its tree.
 ParsedFile parse_file(std::string_view text, const std::string& file_name, const EnvLookup& env,
                       const std::string& host_name, std::optional<Bytes> memory_limit = {});
 
-// Reads the file (at most 4 MiB) and parses it with the process's environment and memory limit.
+// Reads a file of at most 4 MiB, and parses it with the environment, host name and memory limit of this
+// process. An unreadable file yields one error without a position.
 LoadResult load_file(const std::string& path);
 
 // Writes the settings as TOML with every default spelled out, as /config shows them. With kShow, parse()
 // returns the same settings.
 std::string to_toml(const Settings& settings, Secrets secrets = Secrets::kHide);
+
 // Writes one [[route]] with its secrets hidden. It leaves out the keys in which the route equals `defaults`.
 std::string to_toml(const RouteSettings& route, const RouteSettings& defaults);
 
-// Lists the keys and tables ("runtime.workers", "admin") that differ and are declared with `restart`.
+// Returns the changed keys and tables that a reload cannot apply, such as "runtime.workers" or "admin". The
+// list is sorted, and is empty if a reload is enough.
 std::vector<std::string> changes_needing_restart(const Settings& running, const Settings& next);
 
 }  // namespace outrider::config

@@ -1,8 +1,7 @@
 // Reads the admin address from a sidecar's file, for the commands that call a running sidecar.
 //
-// An operator's shell lacks the sidecar's environment variables, so mistakes inside other tables do not
-// count. A file that is not a sidecar's is an error, because the default address may belong to another
-// sidecar.
+// An operator's shell lacks the sidecar's environment variables, so mistakes inside tables other than [admin]
+// are ignored.
 #pragma once
 
 #include <string>
@@ -12,7 +11,9 @@
 
 namespace outrider::config {
 
-// An error is one printable diagnostic.
+// Returns admin.listen, or its default. Fails with one printable line if the file is unreadable, or has a
+// mistake in [admin] or at the top level. A file that does not configure a sidecar also fails, because the
+// default address may belong to another sidecar.
 Result<HostPort> load_admin_address(const std::string& path);
 
 }  // namespace outrider::config

@@ -1,8 +1,9 @@
-// Loads a control-plane node's file: [control], [tls], [admin] and [log].
+// Loads the file of a node of the quorum: [control], [tls], [admin] and [log].
 #include "config/load_control.h"
 
 #include <algorithm>
 
+#include "base/contains.h"
 #include "base/process_limits.h"
 #include "config/resources.h"
 #include "config/text/diagnostics.h"
@@ -39,7 +40,7 @@ bool collide(const HostPort& a, const HostPort& b) {
            (a.host == b.host || is_wildcard(a.host) || is_wildcard(b.host));
 }
 
-void check(TableReader& control, const ControlSettings& out) {
+void check_control_table(TableReader& control, const ControlSettings& out) {
     if (out.heartbeat * 2 > out.election_timeout)
         control.error(control.has("heartbeat") ? "heartbeat" : "election_timeout",
                       "heartbeat may be at most half of election_timeout");
@@ -50,6 +51,7 @@ void check(TableReader& control, const ControlSettings& out) {
                       "needs control.peers: this node and at least one member of the cluster to join");
     if (collide(out.api_listen, out.peer_listen))
         control.error("peer_listen", "is the address of api_listen");
+
     if (!is_loopback(out.peer_listen.host)) return;
     for (const auto& [name, address] : out.peers) {
         if (name == out.name || is_loopback(address.host)) continue;
@@ -64,9 +66,11 @@ void check(TableReader& control, const ControlSettings& out) {
 void read_node_tls(TableReader& control, const std::optional<tls::Files>& files, ControlSettings& out) {
     FieldReader(control).field("tls", out.tls, kTlsModes, {});
     control.list("operators", out.operators, tls::parse_caller_pattern, kCallersCount);
+
     constexpr std::size_t kPrefixesMax = 64;
     if (std::vector<std::string> given; control.list("prefixes", given, parse_any_text, {1, kPrefixesMax}))
         out.prefixes = std::move(given);
+
     constexpr std::size_t kServicesMax = 4096;
     control.for_each_key("services", kServicesMax, [&](TableReader& services, const std::string& name) {
         services.list(name, out.services[name], tls::parse_caller_pattern, kCallersCount);
@@ -77,6 +81,7 @@ void read_node_tls(TableReader& control, const std::optional<tls::Files>& files,
                       "lists no service. Without this key every caller writes every service's keys");
     if (!out.services.empty() && out.operators.empty())
         control.error("services", "needs control.operators: without that list every caller is an operator");
+
     // Peers show certificates to each other in every mode.
     if (out.tls != tls::Mode::kOff && (!files || files->ca.empty()))
         control.error("tls", "needs a [tls] section with certificate, key and ca");
@@ -85,10 +90,12 @@ void read_node_tls(TableReader& control, const std::optional<tls::Files>& files,
                       "needs tls = \"mutual\" or \"optional\": only a certificate names a caller");
 }
 
+// Reads `secret`, and refuses a node that other machines could use without any authentication.
 void read_secret(TableReader& control, ControlSettings& out) {
     FieldReader(control).list("secret", out.secrets, parse_secret, {1, kSecretsMax}, {.or_string = true});
     control.boolean("allow_anonymous", out.allow_anonymous);
     if (control.has("secret") || out.allow_anonymous || out.tls == tls::Mode::kMutual) return;
+
     const bool api_open = !is_loopback(out.api_listen.host);
     // With "public", peers still show certificates to each other.
     if (!api_open && (is_loopback(out.peer_listen.host) || out.tls == tls::Mode::kPublic)) return;
@@ -100,10 +107,12 @@ void read_secret(TableReader& control, ControlSettings& out) {
 
 void read_control(TableReader& root, const std::string& host, const std::optional<tls::Files>& files,
                   ControlSettings& out) {
-    out.name = usable_host_name(host).substr(0, 64);
+    constexpr std::size_t kControlNameMax = 64;
+    out.name = usable_host_name(host).substr(0, kControlNameMax);
     if (!root.require_key("control", "[control] with data = \"DIRECTORY\"")) return;
     auto control = root.table("control");
     if (!control) return;
+
     control->parsed("name", out.name, parse_name);
     if (control->require_key("data", "data = \"/var/lib/outrider/control\""))
         control->parsed("data", out.data, parse_directory);
@@ -115,14 +124,15 @@ void read_control(TableReader& root, const std::string& host, const std::optiona
     control->boolean("join", out.join);
     control->duration("heartbeat", out.heartbeat, {10ms, 10s});
     control->duration("election_timeout", out.election_timeout, {50ms, 1min});
-    control->size("segment_bytes", out.segment_bytes, {Bytes{1 << 20}, Bytes{1 << 30}});
+    control->size("segment_bytes", out.segment_bytes, {Bytes{kMiB}, Bytes{kGiB}});
     control->integer<std::uint64_t>("snapshot_entries", out.snapshot_entries, {100, 100'000'000});
-    control->size("max_store", out.max_store, {Bytes{1 << 20}, Bytes{std::uint64_t{1} << 40}});
+    control->size("max_store", out.max_store, {Bytes{kMiB}, Bytes{1024 * kGiB}});
     control->duration("history", out.history, {1s, 87'600h});
     control->integer<std::uint32_t>("max_connections", out.max_connections, {16, 1'000'000});
     control->integer<std::uint32_t>("max_watchers", out.max_watchers, {1, 10'000'000});
+
     read_node_tls(*control, files, out);
-    check(*control, out);
+    check_control_table(*control, out);
     read_secret(*control, out);
     control->finish();
 }
@@ -191,15 +201,15 @@ bool is_control_file(const std::string& path) {
     Diagnostics ignored(path);
     if (!is_text(*text, ignored)) return false;
     const Value document = parse_document(*text, ignored);
+
     const auto one_of = [](const auto& keys) {
-        return [&keys](const Member& member) {
-            return std::find(std::begin(keys), std::end(keys), member.key) != std::end(keys);
-        };
+        return [&keys](const Member& member) { return contains(keys, member.key); };
     };
     const auto& sections = document.members;
     const auto control = std::find_if(sections.begin(), sections.end(),
                                       [](const Member& member) { return member.key == "control"; });
     if (control == sections.end() || control->value.kind != Value::Kind::kTable) return false;
+
     const auto& keys = control->value.members;
     return std::any_of(keys.begin(), keys.end(), one_of(kNodeKeys)) ||
            std::all_of(sections.begin(), sections.end(), one_of(kNodeSections));

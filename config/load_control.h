@@ -1,4 +1,4 @@
-// Parses the file of a quorum's node, with the invariants of load.h.
+// Parses the file of a node of the quorum, which `outrider control` runs. The invariants of load.h apply.
 #pragma once
 
 #include <optional>
@@ -12,16 +12,24 @@
 namespace outrider::config {
 
 struct ControlLoadResult {
+    // Is empty exactly if one of the diagnostics is an error.
     std::optional<ControlNodeSettings> settings;
+
     std::vector<Diagnostic> diagnostics;
 };
 
+// Parses and validates `text`. `file_name` only labels the diagnostics, and `host_name` is the default of
+// control.name. `memory_limit` lowers the default of control.max_store.
 ControlLoadResult parse_control(std::string_view text, const std::string& file_name, const EnvLookup& env,
                                 const std::string& host_name, std::optional<Bytes> memory_limit = {});
+
+// Reads the file, and parses it with the environment, host name and memory limit of this process. An
+// unreadable file yields one error without a position.
 ControlLoadResult load_control_file(const std::string& path);
 
-// Says whether the file configures a control-plane node: its [control] has a node-only key, or it has only a
-// node's sections. An unreadable file yields false.
+// Returns whether the file configures a node of the quorum rather than a sidecar. Such a file has [control],
+// and either has a key there that only a node knows, or has no section that only a sidecar knows. A file that
+// is unreadable or not TOML yields false.
 bool is_control_file(const std::string& path);
 
 }  // namespace outrider::config

@@ -4,6 +4,7 @@
 #include <map>
 #include <set>
 
+#include "base/contains.h"
 #include "config/resources.h"
 #include "config/rules/shadowed_routes.h"
 #include "config/rules/validate.h"
@@ -26,6 +27,7 @@ void collect_variables(const Value& value, std::map<std::string, Position>& out)
         collect_variables(member.value, out);
 }
 
+// Returns the environment variables that the routes and clusters use, each with the position of one use.
 std::map<std::string, Position> routing_variables(const Value& document) {
     std::map<std::string, Position> out;
     for (const Member& section : document.members) {
@@ -53,6 +55,7 @@ RoutesByEndpoint routes_by_endpoint(const Settings& settings) {
         for (const WeightedCluster& choice : route.clusters)
             users[choice.name].push_back(&route);
     }
+
     RoutesByEndpoint out;
     for (const ClusterSettings& cluster : settings.clusters) {
         for (const std::string& endpoint : endpoints_of(cluster, settings.node))
@@ -61,11 +64,12 @@ RoutesByEndpoint routes_by_endpoint(const Settings& settings) {
     return out;
 }
 
-// Maps each guarded route of the own file to the first route of the version that takes all its requests.
-using Takers = std::map<const RouteSettings*, const RouteSettings*>;
+// Maps each guarded route of the sidecar's file to the first route of the version that matches all its
+// requests. Without such a route, the pointer is one past the version's last route.
+using CoveringRoutes = std::map<const RouteSettings*, const RouteSettings*>;
 
-Takers takers_of(const Settings& own, const Settings& version) {
-    Takers out;
+CoveringRoutes covering_routes(const Settings& own, const Settings& version) {
+    CoveringRoutes out;
     for (const RouteSettings& guarded : own.routes) {
         if (guarded.leader_guard.empty()) continue;
         out[&guarded] = std::find_if(
@@ -76,35 +80,41 @@ Takers takers_of(const Settings& own, const Settings& version) {
     return out;
 }
 
-// The sidecar's own file may let some requests bypass the guard, such as health checks. A version may let
-// only the same requests bypass it.
-bool has_precedent(const RouteSettings& route, const Takers& takers,
-                   const std::set<const RouteSettings*>& own_routes) {
+// Returns whether a route of the version may reach a guarded endpoint. `own_routes` are the routes by which
+// the sidecar's file reaches that endpoint. The file may let some requests bypass the guard, such as health
+// checks. A version may let only the same requests bypass the guard.
+bool is_allowed_by_own_file(const RouteSettings& route, const CoveringRoutes& covering,
+                            const std::set<const RouteSettings*>& own_routes) {
+    // True while the version handles the requests of each guarded route so far before they reach `route`.
     bool shielded = true;
-    for (const RouteSettings* const model : own_routes) {
-        if (!route.leader_guard.empty() && model->leader_guard == route.leader_guard) return true;
-        if (model->listener != route.listener) continue;
-        if (!model->leader_guard.empty()) {
-            shielded = shielded && takers.at(model) < &route;
-        } else if (shielded && model->rewrite == route.rewrite &&
-                   (route.rewrite.prefix ? model->match == route.match
-                                         : shadows(model->match, route.match))) {
-            return true;
+    for (const RouteSettings* const own_route : own_routes) {
+        if (!route.leader_guard.empty() && own_route->leader_guard == route.leader_guard) return true;
+        if (own_route->listener != route.listener) continue;
+        if (!own_route->leader_guard.empty()) {
+            shielded = shielded && covering.at(own_route) < &route;
+            continue;
         }
+
+        if (!shielded || own_route->rewrite != route.rewrite) continue;
+        const bool covers =
+            route.rewrite.prefix ? own_route->match == route.match : shadows(own_route->match, route.match);
+        if (covers) return true;
     }
     return false;
 }
 
 void check_guards(const Settings& own, const Settings& version, Diagnostics& diagnostics) {
     if (own.leadership.empty()) return;
+
     RoutesByEndpoint reached = routes_by_endpoint(version);
-    const Takers takers = takers_of(own, version);
+    const CoveringRoutes covering = covering_routes(own, version);
     for (const auto& [endpoint, own_routes] : routes_by_endpoint(own)) {
-        const auto guard = std::find_if(own_routes.begin(), own_routes.end(),
-                                        [](const RouteSettings* r) { return !r->leader_guard.empty(); });
+        const auto guard = std::find_if(own_routes.begin(), own_routes.end(), [](const RouteSettings* route) {
+            return !route->leader_guard.empty();
+        });
         if (guard == own_routes.end()) continue;
         for (const RouteSettings* const route : reached[endpoint]) {
-            if (has_precedent(*route, takers, own_routes)) continue;
+            if (is_allowed_by_own_file(*route, covering, own_routes)) continue;
             const std::string key = indexed("route", static_cast<std::size_t>(route - version.routes.data()));
             diagnostics.error(
                 key,
@@ -114,12 +124,14 @@ void check_guards(const Settings& own, const Settings& version, Diagnostics& dia
     }
 }
 
-// The version in use may be one that this sidecar cannot serve, so its mistakes are ignored.
+// Returns the routes and clusters of the version in use. This sidecar may be unable to serve that version, so
+// mistakes are ignored.
 Settings settings_in_use(const Value& own, const Value& in_use, const EnvLookup& env) {
     const auto allowed = routing_variables(own);
     const EnvLookup limited = [&](const std::string& name) {
         return allowed.contains(name) ? env(name) : std::nullopt;
     };
+
     Diagnostics ignored("");
     ReadContext context{ignored, limited};
     const Value nothing;
@@ -128,23 +140,29 @@ Settings settings_in_use(const Value& own, const Value& in_use, const EnvLookup&
     return read_sections(root, routing, "");
 }
 
-// Holds settings, and the document that names their routes without expanding a variable.
+// Pairs settings with their document. Messages take the names of routes from the document, where no variable
+// is expanded.
 struct Routing {
     const Settings& settings;
     const Value& document;
 };
 
-// Refuses the losses that the proposal does not allow.
-class Refusals {
+// Reports an error for each lost guardrail that the proposal does not allow.
+class LossReporter {
   public:
-    Refusals(const Proposal& proposal, Diagnostics& diagnostics)
+    LossReporter(const Proposal& proposal, Diagnostics& diagnostics)
         : proposal_(proposal), diagnostics_(diagnostics) {}
 
     void add(const Weakening& found, const std::string& what) {
-        const bool allowed = std::count(proposal_.allow.begin(), proposal_.allow.end(), found.guardrail) != 0;
+        const bool allowed = contains(proposal_.allow, found.guardrail);
         const bool at_once = needs_now(found.guardrail);
-        if ((allowed && !(at_once && proposal_.trial)) || ++counts_[found.guardrail] > kPerGuardrailMax)
-            return;
+        const bool lacks_now = at_once && proposal_.trial;
+        if (allowed && !lacks_now) return;
+
+        std::size_t& count = counts_[found.guardrail];
+        ++count;
+        if (count > kPerGuardrailMax) return;
+
         const std::string key = found.after ? indexed("route", *found.after) : "route";
         const char* const advice = allowed ? "; two such versions must not run side by side, so use --allow "
                                            : "; if that is meant, use --allow ";
@@ -153,7 +171,7 @@ class Refusals {
     }
 
   private:
-    // A report has ten lines, and must name each guardrail.
+    // A sidecar's report to the quorum has ten lines, and each of the three guardrails must find room there.
     static constexpr std::size_t kPerGuardrailMax = 3;
 
     const Proposal& proposal_;
@@ -163,9 +181,10 @@ class Refusals {
 
 void check_guardrails(const Routing& own, const Routing& version, const Proposal& proposal,
                       const EnvLookup& env, Diagnostics& diagnostics) {
-    std::vector<Weakening> below_own = weakenings(own.settings, version.settings);
-    std::vector<std::string> said;
-    Refusals refusals(proposal, diagnostics);
+    std::vector<Weakening> lost_from_own = weakenings(own.settings, version.settings);
+    std::vector<std::string> reported;
+    LossReporter reporter(proposal, diagnostics);
+
     if (!proposal.in_use.empty()) {
         Diagnostics ignored("");
         const Value document = parse_document(proposal.in_use, ignored);
@@ -174,22 +193,26 @@ void check_guardrails(const Routing& own, const Routing& version, const Proposal
         in_use.stores = own.settings.stores;
         default_namespaces(in_use);
         for (const Weakening& found : weakenings(in_use, version.settings)) {
-            said.push_back(explain(found, document, version.document));
-            refusals.add(found, said.back());
+            reported.push_back(explain(found, document, version.document));
+            reporter.add(found, reported.back());
         }
-        // What the version in use has lost already is not lost again. The own file still counts, because two
-        // versions could remove a route and bring it back without its guardrail.
+
+        // A guardrail that the version in use has already lost is not reported again. The file's other
+        // guardrails still count, because one version could remove a route, and the next could
+        // restore it unprotected.
         std::set<std::pair<std::string_view, std::size_t>> lost;
-        for (const Weakening& found : below_own.empty() ? below_own : weakenings(own.settings, in_use))
+        for (const Weakening& found :
+             lost_from_own.empty() ? lost_from_own : weakenings(own.settings, in_use))
             lost.emplace(found.guardrail, found.before);
-        std::erase_if(below_own,
+        std::erase_if(lost_from_own,
                       [&](const Weakening& one) { return lost.contains({one.guardrail, one.before}); });
     }
-    std::sort(said.begin(), said.end());
-    for (const Weakening& found : below_own) {
+
+    std::sort(reported.begin(), reported.end());
+    for (const Weakening& found : lost_from_own) {
         const std::string what = explain(found, own.document, version.document);
-        if (std::binary_search(said.begin(), said.end(), what)) continue;
-        refusals.add(found, (proposal.in_use.empty() ? "" : "the own file's ") + what);
+        if (std::binary_search(reported.begin(), reported.end(), what)) continue;
+        reporter.add(found, (proposal.in_use.empty() ? "" : "the own file's ") + what);
     }
 }
 
@@ -200,43 +223,49 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
                         std::optional<Bytes> memory_limit) {
     const LoadResult& alone = own.loaded;
     if (!alone.settings) return alone;
+
     Diagnostics diagnostics(version.name);
-    const Value& lower = own.document;
-    Value upper = parse_version(version.text, diagnostics);
-    // An earlier `ctl` stored the whole file.
-    std::erase_if(upper.members, [](const Member& section) { return !is_routing(section.key); });
-    check_variables(lower, upper, diagnostics);
+    const Value& own_document = own.document;
+    Value version_document = parse_version(version.text, diagnostics);
+    // Older releases of `outrider ctl` stored the whole file as a version.
+    std::erase_if(version_document.members, [](const Member& section) { return !is_routing(section.key); });
+    check_variables(own_document, version_document, diagnostics);
     // Even a diagnostic without the value would tell something about a forbidden variable.
     if (diagnostics.has_errors()) return {std::nullopt, diagnostics.take()};
 
     ReadContext context{diagnostics, env};
-    TableReader root(context, lower, "");
-    TableReader routing(context, upper, "");
+    TableReader root(context, own_document, "");
+    TableReader routing(context, version_document, "");
     Settings settings = read_sections(root, routing, host_name);
     fit_stores(settings, memory_limit, diagnostics);
     validate(settings, diagnostics);
     const bool valid = !diagnostics.has_errors();
     if (valid) check_guards(*alone.settings, settings, diagnostics);
+
     LoadResult result;
-    const bool guarded = !diagnostics.has_errors();
+    const bool guards_kept = !diagnostics.has_errors();
     result.diagnostics = diagnostics.take();
-    const Variables own_variables(lower, env), version_variables(upper, env);
+    const Variables own_variables(own_document, env);
+    const Variables version_variables(version_document, env);
     for (Diagnostic& found : result.diagnostics) {
         const std::string section = found.key.substr(0, found.key.find_first_of(".["));
-        if (!is_routing(section) && member_named(lower, section) != nullptr) {
+        if (!is_routing(section) && member_named(own_document, section) != nullptr) {
             found.file = own.name;
             own_variables.conceal(found);
         } else {
             version_variables.conceal(found);
             found.reason = own_variables.conceal(found.reason);
         }
-        // The text may be written for a newer program.
+        // The version may be written for a newer release of outrider.
         if (found.unknown_key) found.reason += "; this is outrider " OUTRIDER_VERSION;
     }
-    // These messages quote no value, and must keep their words even if a variable has the same value.
+
+    // The guardrails are checked after the variables are concealed. Their messages quote no value, and must
+    // stay intact even if a variable's value equals one of their words.
     if (valid && proposal != nullptr)
-        check_guardrails({*alone.settings, lower}, {settings, upper}, *proposal, env, diagnostics);
-    if (guarded && !diagnostics.has_errors()) result.settings = std::move(settings);
+        check_guardrails({*alone.settings, own_document}, {settings, version_document}, *proposal, env,
+                         diagnostics);
+    if (guards_kept && !diagnostics.has_errors()) result.settings = std::move(settings);
     const std::vector<Diagnostic> lost = diagnostics.take();
     result.diagnostics.insert(result.diagnostics.end(), lost.begin(), lost.end());
     return result;

@@ -1,13 +1,14 @@
-// Overlays a sidecar's own file with a version of its service (docs/recipes/rollouts.md). The version's
-// routes and clusters replace those of the file, and all other sections stay.
+// Combines a sidecar's own file with a version: the routes and clusters that a rollout distributes to all
+// sidecars of a service (docs/recipes/rollouts.md). The version's routes and clusters replace those of the
+// file, and all other sections stay.
 //
 // In addition to the mistakes that `validate` finds, these are errors:
-//   * The version reads an environment variable that the file's routes and clusters do not read. It could
-//     leak a secret.
-//   * A route reaches a guarded endpoint without its leader_guard, for requests that the file guards. A
-//     follower would write.
-//   * A proposal loses a guardrail (guardrails.h) that `--allow` does not name. It is compared with the
-//     version in use, and with the file as far as that version still has the file's guardrails.
+//   * The version reads an environment variable that the file's routes and clusters do not read. Such a
+//     version could leak a secret.
+//   * The file puts a leader_guard in front of an endpoint, and the version lets the same requests reach that
+//     endpoint unguarded. A follower's application could then get writes.
+//   * A proposed version loses a guardrail (guardrails.h) that `--allow` does not name. The proposal is
+//     compared with the version in use, and with those guardrails of the file that this version still has.
 #pragma once
 
 #include <string>
@@ -18,6 +19,7 @@
 
 namespace outrider::config {
 
+// The text of a version, which is laid over the sidecar's own file.
 struct Layer {
     std::string name;  // for diagnostics
     std::string_view text;
@@ -25,12 +27,19 @@ struct Layer {
 
 // Describes the rollout of a version that is not committed yet.
 struct Proposal {
-    std::string_view in_use{};  // the current text; empty: own file
+    // Holds the text of the current version. Empty if the sidecars use their own files.
+    std::string_view in_use{};
+
+    // Lists the guardrails that the operator has named in `--allow`.
     std::vector<std::string> allow{};
-    bool trial = true;  // false with --now
+
+    // True if some sidecars try the version before the others get it. The option `--now` makes it false.
+    bool trial = true;
 };
 
-// Each diagnostic names the layer that it is about. `proposal` is null for a committed version.
+// Returns the combined settings, or the errors. Each diagnostic names the file or the version, whichever it
+// is about. If `own` has errors, only its diagnostics are returned. `proposal` is null for a committed
+// version, whose guardrails are not checked. The other arguments are those of parse().
 LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Proposal* proposal,
                         const EnvLookup& env, const std::string& host_name,
                         std::optional<Bytes> memory_limit = {});

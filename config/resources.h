@@ -1,4 +1,5 @@
-// Derives default bounds from the CPUs and the memory limit of the process. Pure.
+// Derives default bounds from the number of CPUs and the memory limit of the process. In each function,
+// `memory_limit` is empty if the process has no limit.
 //
 // Under a memory limit a sidecar gives half to its local stores, a quarter to requests, an eighth to the log
 // segment that it reads at its start, and a 32nd to the access log. The rest is for connections and the
@@ -13,17 +14,22 @@
 
 namespace outrider::config {
 
+// Returns runtime.workers, or if that is 0, one worker for each processor, up to kWorkersMax.
 unsigned worker_count(const RuntimeSettings& runtime, unsigned processors);
 
-// Bounds the memory that the requests of all workers hold (base/budget.h).
+// Returns how much memory the requests of all workers may hold together (base/budget.h). Without a memory
+// limit, that is 128 MiB for each worker.
 Bytes budget_bytes_max(unsigned workers, std::optional<Bytes> memory_limit);
-// Bounds the access-log lines that wait for a slow reader.
+
+// Returns how many bytes of the access log may wait for a slow reader: 64 MiB without a memory limit.
 Bytes access_log_bytes_max(std::optional<Bytes> memory_limit);
 
-// Lowers each max_memory that the file does not set. Warns if the stores may still outgrow the limit.
+// Lowers max_memory of each local store for which the file does not set it. Warns if the values in the file
+// let the stores take more than three quarters of the limit.
 void fit_stores(Settings& settings, std::optional<Bytes> memory_limit, Diagnostics& diagnostics);
 
-// Lowers the default of control.max_store. A node needs twice its store, and more while it loads a snapshot.
+// Returns the default of control.max_store: `preset`, but at most a third of the limit. A node of the quorum
+// needs twice the size of its store, and more while it loads a snapshot.
 Bytes fit_max_store(Bytes preset, std::optional<Bytes> memory_limit);
 
 }  // namespace outrider::config

@@ -45,6 +45,7 @@ std::string json_strings(const std::vector<std::string>& texts) {
     return "[" + joined(quoted, ", ") + "]";
 }
 
+// Builds the schema of one table.
 class SchemaWriter final : public FieldPrinter {
   public:
     // Adds the keywords that describe the visited table.
@@ -123,6 +124,7 @@ class SchemaWriter final : public FieldPrinter {
     std::vector<std::string> required_;
 };
 
+// Adds the keys of one table, and of the tables below it, to a KeyIndex.
 class KeyIndexer final : public FieldPrinter {
   public:
     KeyIndexer(KeyIndex& out, std::string path, bool array)
@@ -163,7 +165,7 @@ std::string json_schema() {
 const KeyIndex& all_keys() {
     static const KeyIndex index = [] {
         KeyIndex keys;
-        KeyIndexer indexer(keys, "", false);
+        KeyIndexer indexer(keys, /*path=*/"", /*array=*/false);
         visit_defaults(indexer);
         return keys;
     }();

@@ -11,7 +11,7 @@ namespace outrider::config {
 // Only `outrider validate` also checks the grammars of strings and the rules across keys.
 std::string json_schema();
 
-// Says in which tables each key is known.
+// Returns the tables in which each key is known. The index is built by the first call.
 const KeyIndex& all_keys();
 
 }  // namespace outrider::config

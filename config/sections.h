@@ -1,5 +1,5 @@
-// Reads the sections of a sidecar's file: first the declared keys (field_reader.h), then the rules across the
-// keys of each table (rules/rules.h). validate.h has the checks across sections.
+// Reads the sections of a sidecar's file in two steps: the declared keys (text/field_reader.h), and then the
+// rules across the keys of each table (rules/rules.h). rules/validate.h has the checks across sections.
 #pragma once
 
 #include <string>
@@ -10,7 +10,10 @@
 namespace outrider::config {
 
 // Reads routes and clusters from `routing`, and all other sections from `root`. For a plain file both are the
-// same reader.
+// same reader. `host_name` is the default of node.name.
+//
+// Mistakes go to the readers' Diagnostics, so the result may be served only if those have no error. The
+// caller calls root.finish() to report unknown sections.
 Settings read_sections(TableReader& root, TableReader& routing, const std::string& host_name);
 
 }  // namespace outrider::config

@@ -24,12 +24,12 @@ std::string absolute_path(std::string_view path, const std::string& directory) {
     return (directory.ends_with('/') ? directory : directory + "/") + std::string(path);
 }
 
-struct TypedAddress {
+struct OptionAddress {
     HostPort address;
     bool https = false;
 };
 
-Result<TypedAddress> parse_http_url(std::string_view scheme, std::string_view rest) {
+Result<OptionAddress> parse_http_url(std::string_view scheme, std::string_view rest) {
     const bool https = iequals(scheme, "https");
     if (!https && !iequals(scheme, "http")) return Error{"a URL must begin with http:// or https://"};
     if (rest.ends_with('/')) rest.remove_suffix(1);
@@ -40,35 +40,39 @@ Result<TypedAddress> parse_http_url(std::string_view scheme, std::string_view re
     }
     const Result<HostPort> address = parse_host_port_or(rest, https ? 443 : 80);
     if (!address) return address.error();
-    return TypedAddress{*address, https};
+    return OptionAddress{*address, https};
 }
 
-// Spells a typed address as a file does. "3000" gets `port_host`, and ":3000" gets `colon_host`.
-std::string spell_out(std::string_view text, std::string_view port_host, std::string_view colon_host,
-                      const std::string& directory) {
+// Expands the short forms of an address. "3000" gets `port_host`, ":3000" gets `colon_host`, and a path
+// becomes an absolute "unix:" address.
+std::string expand_address(std::string_view text, std::string_view port_host, std::string_view colon_host,
+                           const std::string& directory) {
     if (parse_decimal(text)) return std::string(port_host) + ":" + std::string(text);
     if (text.starts_with(':') && parse_decimal(text.substr(1)))
         return std::string(colon_host) + std::string(text);
-    if (text.starts_with("unix://")) return "unix:" + absolute_path(text.substr(7), directory);
-    if (text.starts_with("unix:")) return "unix:" + absolute_path(text.substr(5), directory);
+
+    for (const std::string_view scheme : {"unix://", "unix:"}) {
+        if (text.starts_with(scheme)) return "unix:" + absolute_path(text.substr(scheme.size()), directory);
+    }
     const bool is_path = text.find(':') == std::string_view::npos &&
                          (text.starts_with('/') || text.starts_with('.') || text.ends_with(".sock"));
     return is_path ? "unix:" + absolute_path(text, directory) : std::string(text);
 }
 
-Result<TypedAddress> parse_typed(std::string_view text, Result<HostPort> (*grammar)(std::string_view)) {
+Result<OptionAddress> parse_option_address(std::string_view text,
+                                           Result<HostPort> (*grammar)(std::string_view)) {
     if (!is_unix_socket(text) && text.find('@') != std::string_view::npos)
         return Error{"an address takes neither a user nor a password"};
     if (const std::size_t end = text.find("://"); end != std::string_view::npos)
         return parse_http_url(text.substr(0, end), text.substr(end + 3));
     const Result<HostPort> address = grammar(text);
     if (!address) return address.error();
-    return TypedAddress{*address};
+    return OptionAddress{*address};
 }
 
-Result<TypedAddress> parse_upstream(std::string_view text, const std::string& directory) {
-    Result<TypedAddress> to =
-        parse_typed(spell_out(text, "localhost", "localhost", directory), parse_endpoint);
+Result<OptionAddress> parse_upstream(std::string_view text, const std::string& directory) {
+    Result<OptionAddress> to =
+        parse_option_address(expand_address(text, "localhost", "localhost", directory), parse_endpoint);
     // Servers print the wildcard address on which they listen, and users copy that line.
     if (to && is_wildcard(to->address.host)) to->address.host = "localhost";
     return to;
@@ -76,36 +80,39 @@ Result<TypedAddress> parse_upstream(std::string_view text, const std::string& di
 
 // As in most servers, ":8080" means every address. A port alone stays on loopback.
 Result<HostPort> parse_own_address(std::string_view text, const std::string& directory) {
-    const Result<TypedAddress> typed =
-        parse_typed(spell_out(text, "127.0.0.1", "0.0.0.0", directory), parse_listen_or_unix);
-    if (!typed) return typed.error();
-    if (typed->https)
+    const Result<OptionAddress> parsed =
+        parse_option_address(expand_address(text, "127.0.0.1", "0.0.0.0", directory), parse_listen_or_unix);
+    if (!parsed) return parsed.error();
+    if (parsed->https)
         return Error{"https needs a certificate, which only a file can name; see --print-config"};
-    return parse_listen_or_unix(to_string(typed->address));
+    return parse_listen_or_unix(to_string(parsed->address));
 }
 
+// Returns whether a connection to `to` would arrive at the sidecar's own listener.
 bool reaches(const HostPort& to, const HostPort& listen) {
     const auto plain = [](const std::string& host) { return host == "localhost" ? "127.0.0.1" : host; };
     return to.port == listen.port && (plain(to.host) == plain(listen.host) ||
                                       (listen.host == "0.0.0.0" && plain(to.host) == "127.0.0.1"));
 }
 
-// True if the text looks like a variable, a kind of store or a host. A directory would seem to work, but each
-// replica would have its own keys.
-bool is_no_directory(std::string_view text) {
+// Returns whether the value of --keys looks like a variable, a kind of store or a host. A directory of that
+// name would seem to work, but each replica would have its own keys.
+bool is_unlikely_directory(std::string_view text) {
     constexpr std::string_view kKinds[] = {"memory", "log",      "local", "file",  "pg",     "psql",
                                            "db",     "database", "cache", "mysql", "sqlite", "etcd",
                                            "none",   "off",      "on",    "true",  "false"};
     if (text.find('$') != std::string_view::npos || text.starts_with("//")) return true;
     if (text.starts_with('/') || text.starts_with('.')) return false;
+
     const std::string first = to_lower(text.substr(0, text.find('/')));
     const auto has = [&](std::string_view word) { return first.find(word) != std::string::npos; };
     return first.find_first_of(".@%{<~") != std::string::npos || first == "localhost" ||
            first.ends_with("_url") || has("redis") || has("valkey") || has("postgres") ||
-           std::ranges::count(kKinds, to_lower(text)) != 0 ||
+           contains(kKinds, to_lower(text)) ||
            std::ranges::none_of(text, [](char c) { return c >= 'a' && c <= 'z'; });
 }
 
+// The body of [store.keys], and whether that store is a server that other sidecars can use.
 struct StoreTable {
     std::string lines;
     bool shared = true;
@@ -115,13 +122,15 @@ Result<StoreTable> store_for(const std::string& keys, const std::string& directo
     const Expansion expanded = expand_environment(keys, env);
     if (!expanded.errors.empty() || expanded.text.empty())
         return Error{"a ${NAME} is malformed, or its environment variable is not set"};
-    // libpq's keyword=value form has a password too, so it must not become a directory either.
+
+    // libpq's keyword=value form may contain a password, so it must never become the name of a directory.
     if (is_for_postgres(expanded.text)) {
         if (const Result<PostgresUrl> url = parse_postgres_url(expanded.text); !url) return url.error();
         return StoreTable{"kind = \"postgres\"\nurl  = " + toml_string(keys) + "\n"};
     }
-    // A colon before the first slash ends a scheme (RFC 3986 section 4.2). So a mistyped URL never becomes a
-    // directory.
+
+    // A colon before the first slash ends a scheme (RFC 3986 section 4.2). So a mistyped URL never
+    // becomes a directory.
     if (expanded.text.find(':') < expanded.text.find('/')) {
         if (!iequals(std::string_view(expanded.text).substr(0, 5), "redis")) {
             return Error{"expected a directory, or a postgres://, redis:// or rediss:// URL"};
@@ -129,20 +138,21 @@ Result<StoreTable> store_for(const std::string& keys, const std::string& directo
         if (const Result<RedisUrl> url = parse_redis_url(expanded.text); !url) return url.error();
         return StoreTable{"kind = \"redis\"\nurl  = " + toml_string(keys) + "\n"};
     }
-    if (is_no_directory(expanded.text)) {
+
+    if (is_unlikely_directory(expanded.text)) {
         return Error{
             "the value looks like a variable, a kind of store or a host; write a postgres:// or redis:// "
             "URL, '${NAME}' for a URL in the environment, or ./NAME for a directory"};
     }
     const Result<std::string> path = parse_directory(absolute_path(expanded.text, directory));
     if (!path) return path.error();
-    return StoreTable{"kind = \"log\"\npath = " + string_literal(*path) + "\n", false};
+    return StoreTable{.lines = "kind = \"log\"\npath = " + string_literal(*path) + "\n", .shared = false};
 }
 
 }  // namespace
 
 Result<std::string> file_for(const Shorthand& options, const std::string& directory, const EnvLookup& env) {
-    const Result<TypedAddress> to = parse_upstream(options.to, directory);
+    const Result<OptionAddress> to = parse_upstream(options.to, directory);
     if (!to) return to.error().with_context("--to");
     const Result<HostPort> listen = parse_own_address(
         options.listen.empty() ? kDefaultListen : std::string_view(options.listen), directory);
@@ -157,6 +167,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     text += "\n[[route]]\nname     = \"app\"";
     text += "\nlistener = \"inbound\"\ncluster  = \"app\"\nobserve_duplicates = true\n";
     if (!options.keys.empty()) text += "\n[route.idempotency]\nstore = \"keys\"\n";
+
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
     if (to->https) text += "tls       = \"public\"\n";
@@ -165,6 +176,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
         if (!hold) return hold.error().with_context("--hold");
         text += "limits    = { hold = " + string_literal(outrider::to_string(*hold)) + " }\n";
     }
+
     if (!options.keys.empty()) {
         const Result<StoreTable> store = store_for(options.keys, directory, env);
         if (!store) return store.error().with_context("--keys");
@@ -175,11 +187,13 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
         }
         text += "\n[store.keys]\n" + store->lines;
     }
+
     if (!options.service.empty()) {
         const Result<std::string> service = parse_node_name(options.service);
         if (!service) return service.error().with_context("--service");
         text += "\n[node]\nservice = " + string_literal(*service) + "\n";
     }
+
     if (!options.admin.empty()) {
         const Result<HostPort> admin = parse_own_address(options.admin, directory);
         if (!admin) return admin.error().with_context("--admin");

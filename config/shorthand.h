@@ -1,8 +1,8 @@
-// Writes the configuration file for which the options of `outrider run --to` stand. Pure.
+// Translates the options of `outrider run --to` into the text of a configuration file.
 //
 // Invariants:
-//   * The sidecar serves this very text, and --print-config prints it. So a file that grows from the text
-//     finds the same idempotency keys.
+//   * The sidecar runs with exactly this text, and --print-config prints it. So a user who moves from the
+//     options to that file keeps the stored idempotency keys.
 //   * No error quotes a URL, which may contain a password.
 #pragma once
 
@@ -15,16 +15,23 @@ namespace outrider::config {
 
 // Holds the options as the user typed them. An empty one was not given.
 struct Shorthand {
-    std::string to;         // 3000, :3000, HOST:PORT, an http or https URL, or a socket's path
-    std::string listen{};   // likewise, without https
-    std::string keys{};     // a directory or a URL
+    // Names the application: 3000, :3000, HOST:PORT, an http or https URL, or the path of a Unix socket.
+    std::string to;
+
+    // Names the listener's address, in any form of `to` except https.
+    std::string listen{};
+
+    // Names the store of idempotency keys: a directory, or the URL of a Redis or PostgreSQL.
+    std::string keys{};
+
     std::string admin{};    // like `listen`
     std::string service{};  // node.service
     std::string hold{};     // a duration, or 0
 };
 
-// Relative paths are resolved against the absolute `directory`, so the text means the same in any directory.
-// A reference such as ${NAME} in a store's URL stays in the text. An error begins with the option's name.
+// Returns the text of the file, or an error that begins with the name of the wrong option. Relative paths are
+// resolved against `directory`, which must be absolute. A ${NAME} in a store's URL is checked against `env`,
+// but stays unexpanded in the text.
 Result<std::string> file_for(const Shorthand& options, const std::string& directory, const EnvLookup& env);
 
 }  // namespace outrider::config

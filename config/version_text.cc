@@ -5,6 +5,7 @@
 #include <map>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "config/sections.h"
 #include "config/text/credentials.h"
 #include "config/text/environment.h"
@@ -32,6 +33,7 @@ std::string name_of(const Value& entry) {
     return name == nullptr ? std::string() : name->string;
 }
 
+// Returns "route 'pay'", or "route[2]" for an entry without a name.
 std::string label_of(const Value& document, const std::string& section, std::size_t index) {
     const std::vector<Value>& entries = entries_of(document, section);
     const std::string name = index < entries.size() ? name_of(entries[index]) : "";
@@ -47,7 +49,8 @@ bool has_variable(std::string_view text) {
     return found;
 }
 
-// Takes one header, or one key with its value, from valid TOML. The result has no comments.
+// Removes the first table header, or the first key with its value, from the valid TOML in `text`. Returns
+// that statement without its comments.
 std::string take_statement(std::string_view& text) {
     std::string out;
     std::size_t at = 0;
@@ -61,8 +64,10 @@ std::string take_statement(std::string_view& text) {
             out.erase(out.find_last_not_of(" \t") + 1);
             at = std::min(text.find('\n', at), text.size());
         } else {
-            out += text[at++];
-            depth += (c == '[' || c == '{') - (c == ']' || c == '}');
+            out += c;
+            ++at;
+            if (c == '[' || c == '{') ++depth;
+            if (c == ']' || c == '}') --depth;
             if (c == '\n' && depth == 0) break;
         }
     }
@@ -70,22 +75,25 @@ std::string take_statement(std::string_view& text) {
     return out;
 }
 
-// Replaces each variable by a word that depends on its name and default, in a form that is valid for `key`.
-void write_stand_ins(Value& value, std::string_view key) {
+// Replaces each variable by a placeholder that is valid for `key`, so that the text can be read without an
+// environment. Variables with the same name and default get the same placeholder.
+void insert_placeholders(Value& value, std::string_view key) {
     for (Value& element : value.elements)
-        write_stand_ins(element, key);
+        insert_placeholders(element, key);
     for (Member& member : value.members)
-        write_stand_ins(member.value, member.key);
+        insert_placeholders(member.value, member.key);
     if (!has_variable(value.string)) return;
+
     const auto word = [](const std::string& text) {
         return "v" + std::to_string(std::hash<std::string>()(text) % 1'000'000'007);
     };
-    const auto stand_in = [&](const std::string& name) {
+    const auto placeholder = [&](const std::string& name) {
         const std::string& written = value.string;
         const std::size_t at = written.find("${" + name + ":-");
         return word(at == std::string::npos ? name : written.substr(at, written.find('}', at) - at));
     };
-    std::string text = expand_environment(value.string, stand_in).text;
+    std::string text = expand_environment(value.string, placeholder).text;
+
     const bool is_path = key == "path" || key == "path_prefix" || key == "prefix";
     const bool is_selector = key == "key" || key == "hash_key" || key == "scope";
     if (key == "endpoints") text = word(value.string) + ":1";
@@ -95,9 +103,10 @@ void write_stand_ins(Value& value, std::string_view key) {
     value.string = escape_environment(text);
 }
 
-// An invalid value keeps its default. The sidecars report such mistakes.
+// Returns the routes and clusters of a document. An invalid value keeps its default, because reporting such
+// mistakes is left to the sidecars.
 Settings routing_settings(Value document, std::string_view service) {
-    write_stand_ins(document, "");
+    insert_placeholders(document, "");
     Diagnostics ignored("");
     const EnvLookup no_environment;
     ReadContext context{ignored, no_environment};
@@ -105,6 +114,7 @@ Settings routing_settings(Value document, std::string_view service) {
     TableReader root(context, nothing, "");
     TableReader routing(context, document, "");
     Settings settings = read_sections(root, routing, "");
+
     for (RouteSettings& route : settings.routes) {
         if (route.idempotency && route.idempotency->key_namespace.empty())
             route.idempotency->key_namespace = service;
@@ -112,6 +122,7 @@ Settings routing_settings(Value document, std::string_view service) {
     return settings;
 }
 
+// Returns the sections that a sidecar's file may have: those that the reader asks an empty file for.
 std::vector<std::string> section_names() {
     Diagnostics ignored("");
     const EnvLookup no_environment;
@@ -133,6 +144,7 @@ std::string literal_of(const Value& value) {
         parts.push_back(literal_of(element));
     for (const Member& member : value.members)
         parts.push_back(key_text(member.key) + " = " + literal_of(member.value));
+
     if (value.kind == Value::Kind::kArray) return "[" + joined(parts, ", ") + "]";
     if (value.kind == Value::Kind::kTable) return inline_table(parts);
     if (value.kind == Value::Kind::kInteger) return std::to_string(value.integer);
@@ -167,11 +179,13 @@ std::vector<FlatEntry> flat_entries(const Value& document, std::string_view sect
     return out;
 }
 
+// Returns a value for the list of differences. Credentials are hidden, and a long value is truncated.
 std::string shown_value(const std::string& key, const std::string& literal) {
     constexpr std::size_t kShownBytesMax = 300;
     const bool secret =
         key.find("headers.") != std::string::npos && carries_credentials(key.substr(key.rfind('.') + 1));
     if (secret && !has_variable(literal)) return "\"***\"";
+
     std::size_t end = kShownBytesMax;
     while (end < literal.size() && (literal[end] & 0xc0) == 0x80)
         ++end;  // keeps UTF-8 whole
@@ -186,8 +200,9 @@ std::string summary_of(const FlatEntry& entry) {
     return joined(parts, ", ");
 }
 
-// Returns the old entry that each new one continues. Entries pair up by their names. Those without a name
-// pair up by their whole content, or else by their listener and match.
+// Returns, for each entry of `after`, the index of the same entry in `before`, or nothing for an added one.
+// Entries are paired by name. Entries without a name are paired by their whole content in a first pass, and
+// by their listener and match in a second pass.
 std::vector<std::optional<std::size_t>> pair_up(const std::vector<FlatEntry>& before,
                                                 const std::vector<FlatEntry>& after) {
     std::vector<std::optional<std::size_t>> out(after.size());
@@ -201,13 +216,15 @@ std::vector<std::optional<std::size_t>> pair_up(const std::vector<FlatEntry>& be
             });
             return entry;
         };
-        std::map<FlatEntry, std::deque<std::size_t>> free;
+
+        std::map<FlatEntry, std::deque<std::size_t>> unpaired;
         for (std::size_t i = 0; i < before.size(); ++i) {
-            if (!paired[i]) free[identity(before[i])].push_back(i);
+            if (!paired[i]) unpaired[identity(before[i])].push_back(i);
         }
+
         for (std::size_t k = 0; k < after.size(); ++k) {
-            const auto found = out[k] ? free.end() : free.find(identity(after[k]));
-            if (found == free.end() || found->second.empty()) continue;
+            const auto found = out[k] ? unpaired.end() : unpaired.find(identity(after[k]));
+            if (found == unpaired.end() || found->second.empty()) continue;
             out[k] = found->second.front();
             paired[found->second.front()] = true;
             found->second.pop_front();
@@ -216,42 +233,45 @@ std::vector<std::optional<std::size_t>> pair_up(const std::vector<FlatEntry>& be
     return out;
 }
 
-void list_changed_keys(const std::string& label, const FlatEntry& was, const FlatEntry& is,
+void list_changed_keys(const std::string& label, const FlatEntry& before, const FlatEntry& after,
                        std::vector<std::string>& out) {
-    FlatEntry keys = was;
-    keys.insert(is.begin(), is.end());
+    FlatEntry keys = before;
+    keys.insert(after.begin(), after.end());
     for (const auto& field : keys) {
         const std::string& key = field.first;
-        if (was.contains(key) && is.contains(key) && was.at(key) == is.at(key)) continue;
+        if (before.contains(key) && after.contains(key) && before.at(key) == after.at(key)) continue;
         const auto shown = [&](const FlatEntry& entry) {
             return entry.contains(key) ? shown_value(key, entry.at(key)) : "(not set)";
         };
-        out.push_back("~ " + label + ": " + key + " = " + shown(was) + " -> " + shown(is));
+        out.push_back("~ " + label + ": " + key + " = " + shown(before) + " -> " + shown(after));
     }
 }
 
 void list_differences(const Value& before, const Value& after, const std::string& section,
                       std::vector<std::string>& out) {
-    const std::vector<FlatEntry> was = flat_entries(before, section), is = flat_entries(after, section);
-    const std::vector<std::optional<std::size_t>> origins = pair_up(was, is);
-    std::vector<bool> stays(was.size());
+    const std::vector<FlatEntry> old_entries = flat_entries(before, section);
+    const std::vector<FlatEntry> new_entries = flat_entries(after, section);
+    const std::vector<std::optional<std::size_t>> origins = pair_up(old_entries, new_entries);
+
+    std::vector<bool> stays(old_entries.size());
     for (const std::optional<std::size_t>& origin : origins) {
         if (origin) stays[*origin] = true;
     }
-    for (std::size_t i = 0; i < was.size(); ++i) {
-        if (!stays[i]) out.push_back("- " + label_of(before, section, i) + ": " + summary_of(was[i]));
+    for (std::size_t i = 0; i < old_entries.size(); ++i) {
+        if (!stays[i]) out.push_back("- " + label_of(before, section, i) + ": " + summary_of(old_entries[i]));
     }
+
     std::optional<std::size_t> previous;
-    for (std::size_t k = 0; k < is.size(); ++k) {
+    for (std::size_t k = 0; k < new_entries.size(); ++k) {
         const std::string label = label_of(after, section, k);
         if (!origins[k]) {
-            out.push_back("+ " + label + ": " + summary_of(is[k]));
+            out.push_back("+ " + label + ": " + summary_of(new_entries[k]));
             continue;
         }
         if (section == "route" && previous && origins[*previous] > origins[k])
             out.push_back("~ " + label + " now comes after " + label_of(after, section, *previous));
         previous = k;
-        list_changed_keys(label, was[*origins[k]], is[k], out);
+        list_changed_keys(label, old_entries[*origins[k]], new_entries[k], out);
     }
 }
 
@@ -272,21 +292,26 @@ Value parse_version(std::string_view text, Diagnostics& diagnostics) {
 std::string routing_text(std::string_view file) {
     if (document_of(file).members.empty()) return {};
     if (file.starts_with("\xef\xbb\xbf")) file.remove_prefix(3);  // a byte order mark
+
     std::string out;
-    bool below_header = false, kept = false;
+    bool below_header = false;
+    bool kept = false;
     while (!file.empty()) {
         const std::string statement = take_statement(file);
         const std::size_t first = statement.find_first_not_of(" \t");
         const bool header = first != std::string::npos && statement[first] == '[';
-        // The library reads the first key, which may be quoted or escaped.
+        // A header, or a key above the first header, names a section. The TOML library parses that name,
+        // which may be quoted or escaped.
         if (header || !below_header) {
             const Value alone = document_of(statement);
             kept = !alone.members.empty() && is_routing(alone.members.front().key);
         }
         below_header |= header;
+
         const auto lines = static_cast<std::size_t>(std::count(statement.begin(), statement.end(), '\n'));
         out += kept ? statement : std::string(lines, '\n');
     }
+
     while (out.ends_with("\n\n"))
         out.pop_back();
     return out;
@@ -312,9 +337,10 @@ VersionText version_from(const std::string& name, std::string_view file, std::st
     for (const Member& section : document.members) {
         if (is_routing(section.key) || diagnostics.full()) continue;
         out.left_out.push_back(section.key);
-        if (std::find(known.begin(), known.end(), section.key) == known.end())
+        if (!contains(known, section.key))
             diagnostics.unknown_key(section.at, key_text(section.key), did_you_mean(section.key, known));
     }
+
     const Value* const node = member_named(document, "node");
     const Value* const named = node == nullptr ? nullptr : member_named(*node, "service");
     // Only a sidecar knows the value of a variable.
@@ -323,31 +349,39 @@ VersionText version_from(const std::string& name, std::string_view file, std::st
                           "the file belongs to the service " + in_quotes(named->string) + ", not to " +
                               in_quotes(service) + "; check the file and --service");
     }
+
     if (!diagnostics.has_errors()) out.text = routing_text(file);
     out.mistakes = diagnostics.take();
     return out;
 }
 
 std::string explain(const Weakening& found, const Value& before, const Value& after) {
-    const std::string was = label_of(before, "route", found.before);
-    const std::string is = found.after ? label_of(after, "route", *found.after) : was;
-    return was + " " + std::string(found.reason) + (is == was ? "" : " (see the new " + is + ")");
+    const std::string old_label = label_of(before, "route", found.before);
+    const std::string new_label = found.after ? label_of(after, "route", *found.after) : old_label;
+    return old_label + " " + std::string(found.reason) +
+           (new_label == old_label ? "" : " (see the new " + new_label + ")");
 }
 
 std::vector<LostGuardrail> lost_guardrails(std::string_view before, std::string_view after,
                                            std::string_view service) {
-    const Value was = document_of(before), is = document_of(after);
+    const Value old_document = document_of(before);
+    const Value new_document = document_of(after);
+    const Settings old_settings = routing_settings(old_document, service);
+    const Settings new_settings = routing_settings(new_document, service);
+
     std::vector<LostGuardrail> out;
-    for (const Weakening& found : weakenings(routing_settings(was, service), routing_settings(is, service)))
-        out.push_back({std::string(found.guardrail), explain(found, was, is)});
+    for (const Weakening& found : weakenings(old_settings, new_settings))
+        out.push_back({std::string(found.guardrail), explain(found, old_document, new_document)});
     return out;
 }
 
 std::vector<std::string> differences(std::string_view before, std::string_view after) {
-    const Value was = document_of(before), is = document_of(after);
+    const Value old_document = document_of(before);
+    const Value new_document = document_of(after);
+
     std::vector<std::string> out;
-    list_differences(was, is, "route", out);
-    list_differences(was, is, "cluster", out);
+    list_differences(old_document, new_document, "route", out);
+    list_differences(old_document, new_document, "cluster", out);
     return out;
 }
 

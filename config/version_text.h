@@ -1,4 +1,5 @@
-// Works on the text of a version without a sidecar's environment, as `outrider ctl rollout` must. Pure.
+// Extracts and compares versions for `outrider ctl rollout`, which runs without a sidecar's environment. A
+// version is the text of the routes and clusters that a rollout distributes (overlay.h).
 //
 // No function expands a ${VARIABLE}, so no result can show a variable's value. Two values count as equal if
 // they are written alike.
@@ -13,26 +14,33 @@
 
 namespace outrider::config {
 
-// Says whether a version replaces this section of a sidecar's file.
+// Returns true for "route" and "cluster", the sections of a sidecar's file that a version replaces.
 bool is_routing(std::string_view section);
-// Reports a text that is not TOML, or has no route.
+
+// Returns the tree of a version. Reports an error if the text is not TOML, or has no route.
 Value parse_version(std::string_view text, Diagnostics& diagnostics);
 
-// Returns the routes and clusters of a file, without comments. Each keeps its line and column, so that a
-// sidecar's diagnostics fit the file. A text that is not TOML gives an empty one.
+// Returns the routes and clusters of the text `file`, without comments. Each keeps its line and column, so
+// that a sidecar's diagnostics point into the original file. Returns "" if `file` is not TOML.
 std::string routing_text(std::string_view file);
 
-// Spells the routes and clusters of a file in one way, whatever its layout and its order of keys or clusters.
-// The result is empty if the text has neither, or is not TOML.
+// Returns the routes and clusters of `file` in a canonical form for comparisons. The layout and the order of
+// keys or clusters make no difference. Returns "" if the text has neither section, or is not TOML.
 std::string canonical_routing(std::string_view file);
 
 struct VersionText {
-    std::string text;                   // for the quorum
-    std::vector<std::string> left_out;  // the other sections
+    // Holds the version as the quorum stores it. Empty if there are mistakes.
+    std::string text;
+
+    // Names the sections of the file that are not part of a version.
+    std::vector<std::string> left_out;
+
     std::vector<Diagnostic> mistakes;
 };
-// Makes a version of `service` from a sidecar's file. It finds what no sidecar would accept, unknown
-// sections, and a node.service that names another service.
+
+// Makes a version of `service` from `file`, the text of a sidecar's file. `name` labels the mistakes. These
+// are the errors of parse_version(), unknown sections, and a node.service that names another service. The
+// sidecars check everything else.
 VersionText version_from(const std::string& name, std::string_view file, std::string_view service);
 
 struct LostGuardrail {
@@ -40,13 +48,15 @@ struct LostGuardrail {
     std::string text;       // "route 'pay' loses its callers"
 };
 
-// Compares two texts as guardrails.h does. Each is a whole file or a stored version. A text that is empty or
-// not TOML has no routes. Only a sidecar knows whether `service` is a route's default namespace, so a change
-// between the two is left to the sidecars' check.
+// Returns the guardrails (guardrails.h) that are lost if the text `after` replaces `before`. Each text is a
+// whole file or a stored version. A text that is empty or not TOML has no routes.
+//
+// A route without a namespace is assumed to have the namespace `service`. Whether that is true depends on the
+// route's store, so the sidecars check this case again.
 std::vector<LostGuardrail> lost_guardrails(std::string_view before, std::string_view after,
                                            std::string_view service = {});
 
-// Returns a sentence that names the routes as the two documents write them.
+// Returns a sentence that describes `found`. It names the routes as the two documents write them.
 std::string explain(const Weakening& found, const Value& before, const Value& after);
 
 // Lists the routes and clusters that are added ("+ "), removed ("- "), changed or moved ("~ "), one printable

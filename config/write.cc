@@ -12,12 +12,13 @@
 namespace outrider::config {
 namespace {
 
-// describe() takes mutable settings for the reader's sake. A printer changes nothing.
+// describe() takes mutable settings, because FieldReader fills them. A printer changes nothing, so the cast
+// is safe.
 void print_settings(FieldPrinter& printer, const Settings& settings) {
     describe(printer, const_cast<Settings&>(settings));  // NOLINT: see above
 }
 
-// Writes one table.
+// Writes one table, with the tables below it. An inlined table is written as { key = value }.
 class TomlWriter final : public FieldPrinter {
   public:
     TomlWriter(Secrets mode, std::string path, bool inlined)
@@ -39,7 +40,8 @@ class TomlWriter final : public FieldPrinter {
             for (const auto& [name, entry] : value.entries)
                 sections_ += key_text(name) + " = " + entry + "\n";
         } else if (notes.given != nullptr && !*notes.given) {
-            // As a key, the default would also limit gRPC calls when the output is loaded again.
+            // The default is written as a comment. If it were loaded again as a key, it would also
+            // limit gRPC calls.
             lines_.push_back("# " + std::string(key) + ": " + value.literal + ", but none for gRPC calls");
         } else {
             lines_.push_back(std::string(key) + " = " + value.literal);
@@ -48,6 +50,7 @@ class TomlWriter final : public FieldPrinter {
 
     void on_tables(Key key, const Tables& all, const Notes& notes) override {
         if (!notes.shown || all.size == 0) return;
+
         const bool array = all.shape == Tables::Shape::kArray;
         const bool inlined = inlined_ || notes.inlined;
         std::vector<std::string> values;
@@ -61,6 +64,7 @@ class TomlWriter final : public FieldPrinter {
                 values.push_back(inner.text());
             }
         }
+
         if (values.empty()) return;
         lines_.push_back(std::string(key) + " = " +
                          (array ? "[" + joined(values, ", ") + "]" : values.front()));
@@ -85,11 +89,12 @@ class RestartValues final : public FieldPrinter {
 
     void on_tables(Key key, const Tables& all, const Notes& notes) override {
         const std::string path = prefix_ + std::string(key);
-        // A reload replaces these whole. The alerts ask each second, and there may be thousands of routes.
+        // Routes and clusters never need a restart. Skipping them matters, because the alerts run this
+        // comparison each second, and there may be thousands of routes.
         if (path == "route" || path == "cluster") return;
         for (std::size_t i = 0; i < all.size; ++i) {
             if (notes.restart) {
-                TomlWriter whole(Secrets::kShow, path, true);
+                TomlWriter whole(Secrets::kShow, path, /*inlined=*/true);
                 all.visit(whole, i);
                 out_[path] += whole.text();
             } else {
@@ -115,18 +120,19 @@ RestartValues::Values restart_values(const Settings& settings) {
 }  // namespace
 
 std::string to_toml(const Settings& settings, Secrets secrets) {
-    TomlWriter writer(secrets, "", false);
+    TomlWriter writer(secrets, /*path=*/"", /*inlined=*/false);
     print_settings(writer, settings);
     return writer.text().substr(1);  // without the first empty line
 }
 
 std::string to_toml(const RouteSettings& route, const RouteSettings& defaults) {
     const auto whole = [](RouteSettings settings) {
-        TomlWriter writer(Secrets::kHide, "route", false);
+        TomlWriter writer(Secrets::kHide, "route", /*inlined=*/false);
         describe(writer, settings);
         return writer.text();
     };
     const std::string omitted = std::string("\n").append(whole(defaults));
+
     std::string out = "[[route]]\n";
     std::istringstream lines(whole(route));
     for (std::string line; std::getline(lines, line);) {
@@ -141,6 +147,7 @@ std::vector<std::string> changes_needing_restart(const Settings& running, const 
     const RestartValues::Values after = restart_values(next);
     for (const auto& entry : after)
         before.try_emplace(entry.first);
+
     std::vector<std::string> keys;
     for (const auto& [key, value] : before) {
         const auto found = after.find(key);

@@ -9,7 +9,7 @@
 namespace outrider::config {
 namespace {
 
-void check_endpoints(TableReader& table, const ClusterSettings& s) {
+void check_endpoints(TableReader& table, const ClusterSettings& settings) {
     const bool listed = table.has("endpoints");
     const bool discovered = table.has("discover");
     if (listed && discovered) {
@@ -20,8 +20,9 @@ void check_endpoints(TableReader& table, const ClusterSettings& s) {
             "a cluster needs endpoints = [\"host:port\"] or discover = "
             "\"dns:name:port\"");
     }
+
     std::set<std::string> seen;
-    for (const HostPort& endpoint : s.endpoints) {
+    for (const HostPort& endpoint : settings.endpoints) {
         const std::string text = config::to_string(endpoint);
         if (!seen.insert(text).second) {
             table.warning("endpoints", text + " is listed twice and gets twice the requests");
@@ -29,10 +30,10 @@ void check_endpoints(TableReader& table, const ClusterSettings& s) {
     }
 }
 
-void check_balance(TableReader& table, const ClusterSettings& s) {
+void check_balance(TableReader& table, const ClusterSettings& settings) {
     if (table.invalid("balance")) return;
     const bool keyed = table.has("hash_key");
-    const bool hashes = s.balance == BalancerKind::kMaglev;
+    const bool hashes = settings.balance == BalancerKind::kMaglev;
     if (hashes && !keyed) {
         table.error("balance",
                     "a hashing balancer needs hash_key = \"header:NAME\" (or query:NAME, "
@@ -43,53 +44,58 @@ void check_balance(TableReader& table, const ClusterSettings& s) {
     }
 }
 
-void apply_health_rules(TableReader& table, HealthSettings& s, const std::vector<HostPort>& endpoints) {
-    read_header_lines(table, "headers", false, s.headers);
+void apply_health_rules(TableReader& table, HealthSettings& settings,
+                        const std::vector<HostPort>& endpoints) {
+    read_header_lines(table, "headers", /*allow_arrays=*/false, settings.headers);
+
     for (const char* key : {"path", "host", "headers", "expect_status", "expect_body"}) {
-        if (s.kind == HealthKind::kTcp && table.has(key)) {
+        if (settings.kind == HealthKind::kTcp && table.has(key)) {
             table.error(key, "has no effect with kind = \"tcp\", which only opens a connection");
         }
     }
-    if (s.kind == HealthKind::kGrpc && table.has("path"))
+    if (settings.kind == HealthKind::kGrpc && table.has("path"))
         table.error("path", "has no effect with kind = \"grpc\"; use service instead");
     for (const char* key : {"expect_status", "expect_body"}) {
-        if (s.kind == HealthKind::kGrpc && table.has(key))
+        if (settings.kind == HealthKind::kGrpc && table.has(key))
             table.error(key, "has no effect with kind = \"grpc\", which expects SERVING");
     }
-    if (s.port != 0 && std::ranges::any_of(endpoints, is_unix_socket, &HostPort::host))
+
+    if (settings.port != 0 && std::ranges::any_of(endpoints, is_unix_socket, &HostPort::host))
         table.error("port", "cannot be used with a Unix socket as an endpoint");
-    if (s.kind != HealthKind::kGrpc && table.has("service"))
+    if (settings.kind != HealthKind::kGrpc && table.has("service"))
         table.error("service", "has no effect without kind = \"grpc\"");
-    if (!table.invalid("interval") && !table.invalid("timeout") && s.timeout > s.interval) {
-        table.error_above("timeout", outrider::to_string(s.timeout), "interval",
-                          outrider::to_string(s.interval));
+    if (!table.invalid("interval") && !table.invalid("timeout") && settings.timeout > settings.interval) {
+        table.error_above("timeout", outrider::to_string(settings.timeout), "interval",
+                          outrider::to_string(settings.interval));
     }
 }
 
-void apply_limit_rules(TableReader& table, LimitSettings& s) {
-    if (s.max_pending != 0) return;
+void apply_limit_rules(TableReader& table, LimitSettings& settings) {
+    if (settings.max_pending != 0) return;
     if (!table.has("hold")) {
-        s.hold = 0s;
-    } else if (s.hold > 0s) {
+        settings.hold = 0s;
+    } else if (settings.hold > 0s) {
         table.error("hold", "requires max_pending above 0; otherwise the queue is unbounded");
     }
 }
 
-// With an explicit mode the numbers get no warning, so that one word switches a file between the modes.
-void check_channel(TableReader& table, const ChannelSettings& s) {
+// Warns about settings of pipelining in a table without `mode`. With an explicit mode there is no warning, so
+// that a user can switch modes by changing one word.
+void check_channel(TableReader& table, const ChannelSettings& settings) {
     if (table.has("mode")) return;
     constexpr const char* kWithoutEffect = "has no effect without mode = \"pipelined\"";
     const ChannelSettings defaults;
-    if (s.connections != defaults.connections) table.warning("connections", kWithoutEffect);
-    if (s.depth != defaults.depth) table.warning("depth", kWithoutEffect);
-    if (s.stall_timeout != defaults.stall_timeout) table.warning("stall_timeout", kWithoutEffect);
+    if (settings.connections != defaults.connections) table.warning("connections", kWithoutEffect);
+    if (settings.depth != defaults.depth) table.warning("depth", kWithoutEffect);
+    if (settings.stall_timeout != defaults.stall_timeout) table.warning("stall_timeout", kWithoutEffect);
 }
 
-void check_panic(TableReader& cluster, const ClusterSettings& s) {
-    if (s.panic_percent > 0 && !cluster.has("health") && !cluster.has("outlier")) {
+void check_panic(TableReader& cluster, const ClusterSettings& settings) {
+    if (settings.panic_percent > 0 && !cluster.has("health") && !cluster.has("outlier")) {
         cluster.warning("panic_percent",
                         "has no effect: without health and outlier every endpoint is always used");
-    } else if (s.panic_percent > 0 && s.limits.hold != LimitSettings{}.hold && s.limits.hold > 0s) {
+    } else if (settings.panic_percent > 0 && settings.limits.hold != LimitSettings{}.hold &&
+               settings.limits.hold > 0s) {
         cluster.warning("panic_percent",
                         "cancels limits.hold: when no endpoint is usable, requests go to all endpoints "
                         "instead of waiting");
@@ -98,17 +104,18 @@ void check_panic(TableReader& cluster, const ClusterSettings& s) {
 
 }  // namespace
 
-void apply_rules(TableReader& table, ClusterSettings& s) {
-    check_endpoints(table, s);
-    check_balance(table, s);
-    check_client_tls(table, s.tls, s.server_name);
-    if (table.valid("ca") && !table.invalid("tls") && s.tls == tls::Mode::kOff)
+void apply_rules(TableReader& table, ClusterSettings& settings) {
+    check_endpoints(table, settings);
+    check_balance(table, settings);
+    check_client_tls(table, settings.tls, settings.server_name);
+    if (table.valid("ca") && !table.invalid("tls") && settings.tls == tls::Mode::kOff)
         table.error("ca", "needs tls = \"public\" or \"mutual\"; otherwise requests travel in plain text");
-    if (TableReader* health = table.child("health")) apply_health_rules(*health, *s.health, s.endpoints);
-    if (TableReader* limits = table.child("limits")) apply_limit_rules(*limits, s.limits);
-    if (TableReader* channel = table.child("channel")) check_channel(*channel, s.channel);
-    check_panic(table, s);
-    if (s.protocol == Protocol::kHttp2 && s.channel.mode == ChannelMode::kPipelined) {
+    if (TableReader* health = table.child("health"))
+        apply_health_rules(*health, *settings.health, settings.endpoints);
+    if (TableReader* limits = table.child("limits")) apply_limit_rules(*limits, settings.limits);
+    if (TableReader* channel = table.child("channel")) check_channel(*channel, settings.channel);
+    check_panic(table, settings);
+    if (settings.protocol == Protocol::kHttp2 && settings.channel.mode == ChannelMode::kPipelined) {
         table.error("protocol",
                     "HTTP/2 shares its connections by itself; remove channel.mode = \"pipelined\"");
     }

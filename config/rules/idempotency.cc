@@ -6,13 +6,14 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "config/rules/rules.h"
 #include "config/text/credentials.h"
 
 namespace outrider::config {
 namespace {
 
-// RFC 9110 section 9.2.1.
+// RFC 9110 section 9.2.1 defines the safe methods.
 bool is_safe_method(std::string_view method) {
     return method == "GET" || method == "HEAD" || method == "OPTIONS" || method == "TRACE";
 }
@@ -44,47 +45,49 @@ void warn_about_repeats(TableReader& table, std::string_view key, const std::vec
     }
 }
 
-void check_scope(TableReader& table, const IdempotencySettings& s) {
-    if (s.scope.empty() && !s.webhook()) {
+void check_scope(TableReader& table, const IdempotencySettings& settings) {
+    if (settings.scope.empty() && !settings.webhook()) {
         table.warning("scope",
                       "is empty: all callers share their keys, so a caller that sends another caller's key "
                       "and request gets that caller's response");
     }
-    warn_about_repeats(table, "scope", s.scope);
-    const bool compared =
-        std::count(s.scope.begin(), s.scope.end(), Selector{Selector::Kind::kCredentials}) != 0;
-    if (table.valid("cookies") && !s.content() && (s.webhook() || !compared))
+    warn_about_repeats(table, "scope", settings.scope);
+
+    const bool compares_credentials = contains(settings.scope, Selector{Selector::Kind::kCredentials});
+    if (table.valid("cookies") && !settings.content() && (settings.webhook() || !compares_credentials))
         table.warning("cookies", "has no effect: this route's mode or scope compares no credentials");
 }
 
-void apply_key_rules(TableReader& table, IdempotencySettings& s) {
+void apply_key_rules(TableReader& table, IdempotencySettings& settings) {
     if (table.has("header") && table.has("key")) {
         table.error("header", "cannot be combined with key; list \"header:NAME\" in key instead");
     } else if (table.valid("header")) {
-        s.key = {{Selector::Kind::kHeader, std::exchange(s.header, {})}};
+        settings.key = {{Selector::Kind::kHeader, std::exchange(settings.header, {})}};
     }
-    warn_about_repeats(table, "key", s.key);
+    warn_about_repeats(table, "key", settings.key);
 }
 
-void apply_webhook_rules(TableReader& table, IdempotencySettings& s) {
+void apply_webhook_rules(TableReader& table, IdempotencySettings& settings) {
     const auto refuse = [&](const char* key, const char* because) {
         table.error(key, std::string("cannot be used with mode = \"webhook\": ") + because);
     };
     if (table.has("not_executed")) refuse("not_executed", "every status other than 2xx frees the key");
     if (table.has("on_unknown")) refuse("on_unknown", "a delivery that was cut frees its key by itself");
-    if (s.in_flight == InFlightPolicy::kConflict)
+    if (settings.in_flight == InFlightPolicy::kConflict)
         refuse("in_flight", "a genuine delivery must wait while a forged one is in flight");
     if (!table.has("key") && !table.has("header")) {
         table.warning("mode",
                       "without key or header the key is Idempotency-Key, which few senders of webhooks use; "
                       "say where the event's id is, for example key = [\"json:/id\"]");
     }
+
     // A sender cannot make its events smaller, so the default is the largest value.
-    if (!table.has("max_request")) s.max_request = Bytes{16 * kMiB};
+    if (!table.has("max_request")) settings.max_request = Bytes{16 * kMiB};
 }
 
-// Only the operator knows whether a certificate or an unfamiliar field stands for one person.
-void check_person(TableReader& table, const std::vector<Selector>& scope) {
+// Checks that the scope of content mode tells people apart. A certificate or an unfamiliar field gets just a
+// warning, because only the operator knows whether it stands for one person.
+void check_scope_identifies_person(TableReader& table, const std::vector<Selector>& scope) {
     const auto may_be_personal = [](const Selector& entry) {
         return can_name_person(entry) && !names_group(entry);
     };
@@ -98,13 +101,13 @@ void check_person(TableReader& table, const std::vector<Selector>& scope) {
     }
 }
 
-void check_ignored_headers(TableReader& table, const IdempotencySettings& s) {
-    if (!s.ignore_headers.empty() && !s.content()) {
+void check_ignored_headers(TableReader& table, const IdempotencySettings& settings) {
+    if (!settings.ignore_headers.empty() && !settings.content()) {
         table.error("ignore_headers", "requires mode = \"content\"; no other mode compares these fields");
         return;
     }
-    for (const std::string& name : s.ignore_headers) {
-        const bool in_scope = std::ranges::any_of(s.scope, [&](const Selector& entry) {
+    for (const std::string& name : settings.ignore_headers) {
+        const bool in_scope = std::ranges::any_of(settings.scope, [&](const Selector& entry) {
             return entry.kind == Selector::Kind::kHeader && iequals(entry.name, name);
         });
         if (in_scope || (identifies_caller(name) && !varies_per_request(name))) {
@@ -120,21 +123,25 @@ void check_ignored_headers(TableReader& table, const IdempotencySettings& s) {
     }
 }
 
-void apply_content_rules(TableReader& table, IdempotencySettings& s) {
+void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
     const auto refuse = [&](const char* key, const char* because) {
         table.error(key, std::string("cannot be used with mode = \"content\": ") + because);
     };
-    if (s.require) refuse("require", "a request without a key is its own key");
-    if (s.on_unknown == OnUnknown::kFence) refuse("on_unknown", "\"fence\" requires a key from the client");
-    if (!s.key_has_syntax()) refuse("key", "a client's own key must be in one header field");
-    if (std::count(s.methods.begin(), s.methods.end(), "POST") == 0)
+    if (settings.require) refuse("require", "a request without a key is its own key");
+    if (settings.on_unknown == OnUnknown::kFence)
+        refuse("on_unknown", "\"fence\" requires a key from the client");
+    if (!settings.key_has_syntax()) refuse("key", "a client's own key must be in one header field");
+    if (!contains(settings.methods, "POST"))
         refuse("methods", "this mode covers only POST, and the list lacks POST");
-    if (!table.has("cookies") && !table.invalid("scope")) check_person(table, s.scope);
-    if (std::count(s.cookies.begin(), s.cookies.end(), "SESSION_COOKIE") != 0)
+    if (!table.has("cookies") && !table.invalid("scope"))
+        check_scope_identifies_person(table, settings.scope);
+    if (contains(settings.cookies, "SESSION_COOKIE"))
         table.warning("cookies", "SESSION_COOKIE is a placeholder; name the application's session cookie");
-    if (!table.has("window")) s.window = 10s;
-    // A browser does not retry a 409, so a copy waits as long as it may.
-    if (!table.has("wait_timeout")) s.wait_timeout = 5min;
+
+    if (!table.has("window")) settings.window = 10s;
+    // A browser does not retry after a 409, so a duplicate waits for the longest time that
+    // this setting allows.
+    if (!table.has("wait_timeout")) settings.wait_timeout = 5min;
 }
 
 // Servers and their libraries send these statuses while a handler is at work, or after it has failed.
@@ -154,23 +161,24 @@ bool may_follow_an_effect(const std::string& status) {
                                            "INTERNAL",
                                            "UNAVAILABLE",
                                            "DATA_LOSS"};
-    return std::find(std::begin(kRisky), std::end(kRisky), status) != std::end(kRisky);
+    return contains(kRisky, status);
 }
 
 // Warns when a setting weakens the promise of at most one execution for each key.
-void warn_about_guarantees(TableReader& table, const IdempotencySettings& s) {
-    if (s.on_store_error == OnStoreError::kForward) {
+void warn_about_guarantees(TableReader& table, const IdempotencySettings& settings) {
+    if (settings.on_store_error == OnStoreError::kForward) {
         table.warning(
             "on_store_error",
             "with \"forward\" keys do not protect while the store fails: a retry may then be executed again");
     }
-    if (s.on_unknown == OnUnknown::kReexecute) {
+    if (settings.on_unknown == OnUnknown::kReexecute) {
         table.warning("on_unknown",
                       "with \"reexecute\" a request may be executed twice: if the first outcome is lost, the "
                       "next retry is executed again");
     }
-    const auto risky = std::find_if(s.not_executed.begin(), s.not_executed.end(), may_follow_an_effect);
-    if (risky != s.not_executed.end()) {
+    const auto risky =
+        std::find_if(settings.not_executed.begin(), settings.not_executed.end(), may_follow_an_effect);
+    if (risky != settings.not_executed.end()) {
         table.warning("not_executed",
                       "with " + in_quotes(*risky) +
                           " a request may be executed twice: such a response can come after the request took "
@@ -178,8 +186,8 @@ void warn_about_guarantees(TableReader& table, const IdempotencySettings& s) {
     }
 }
 
-// A key of another kind has no effect, so the file would not do what its author meant.
-void refuse_foreign(TableReader& table, StoreKind kind) {
+// Refuses the keys that belong to another kind of store, because they would silently have no effect.
+void refuse_keys_of_other_kinds(TableReader& table, StoreKind kind) {
     const auto refuse = [&](const char* kinds, std::initializer_list<const char*> keys) {
         for (const char* key : keys) {
             if (table.has(key)) table.error(key, "only for kind = " + std::string(kinds));
@@ -196,36 +204,38 @@ void refuse_foreign(TableReader& table, StoreKind kind) {
     }
 }
 
-void check_redis_connection(TableReader& table, const StoreSettings& s) {
+void check_redis_connection(TableReader& table, const StoreSettings& settings) {
     for (const char* key : {"ca", "server_name"}) {
-        if (table.valid(key) && !s.url.tls)
+        if (table.valid(key) && !settings.url.tls)
             table.error(key, "needs a rediss:// or rediss-sentinel:// url; this url uses plain text");
     }
-    if (s.server_name.starts_with(tls::kSpiffe))
+    if (settings.server_name.starts_with(tls::kSpiffe))
         table.error("server_name", "must be a DNS name or an IP address");
-    if (table.valid("sentinel_password") && !s.url.sentinel)
+    if (table.valid("sentinel_password") && !settings.url.sentinel)
         table.error("sentinel_password", "needs a redis-sentinel:// or rediss-sentinel:// url");
 }
 
 }  // namespace
 
-void apply_idempotency_rules(TableReader& table, IdempotencySettings& s) {
-    apply_key_rules(table, s);
-    if (s.webhook()) apply_webhook_rules(table, s);
-    if (s.content()) apply_content_rules(table, s);
-    check_methods(table, s.methods);
-    check_scope(table, s);
-    check_ignored_headers(table, s);
-    if (s.in_flight == InFlightPolicy::kConflict && table.has("wait_timeout")) {
+void apply_idempotency_rules(TableReader& table, IdempotencySettings& settings) {
+    apply_key_rules(table, settings);
+    if (settings.webhook()) apply_webhook_rules(table, settings);
+    if (settings.content()) apply_content_rules(table, settings);
+    check_methods(table, settings.methods);
+    check_scope(table, settings);
+    check_ignored_headers(table, settings);
+    if (settings.in_flight == InFlightPolicy::kConflict && table.has("wait_timeout")) {
         table.warning("wait_timeout", "has no effect: with in_flight = \"conflict\" no request waits");
     }
-    warn_about_guarantees(table, s);
+    warn_about_guarantees(table, settings);
 }
 
-// The application's mark fails without a claim, and succeeds only once for each claim.
-void apply_fence_rules(TableReader& table, RouteSettings& s) {
-    IdempotencySettings& keys = *s.idempotency;
+// With "fence", the application marks the key's claim in its own transaction. That mark needs a claim, and
+// succeeds only once for each claim. So every attempt must have a claim of its own.
+void apply_fence_rules(TableReader& table, RouteSettings& settings) {
+    IdempotencySettings& keys = *settings.idempotency;
     if (keys.on_unknown != OnUnknown::kFence) return;
+
     const auto refuse = [&table](const std::string& other, const char* why) {
         table.error("on_unknown", "\"fence\" cannot be used with " + other + ": " + why);
     };
@@ -234,21 +244,22 @@ void apply_fence_rules(TableReader& table, RouteSettings& s) {
     keys.require = true;
     if (keys.on_store_error == OnStoreError::kForward)
         refuse("on_store_error = \"forward\"", "an unprotected request has no claim to mark");
-    if (s.batch) refuse("batch", "one call cannot carry the claims of several requests");
-    if (s.retry) refuse("retry", "each attempt needs its own claim, so let the client retry");
+    if (settings.batch) refuse("batch", "one call cannot carry the claims of several requests");
+    if (settings.retry) refuse("retry", "each attempt needs its own claim, so let the client retry");
 }
 
-void apply_rules(TableReader& table, StoreSettings& s) {
+void apply_rules(TableReader& table, StoreSettings& settings) {
     if (table.invalid("kind")) return;
     if (!table.peek("url") &&
         !table.require_key("kind", "kind = \"log\"; or \"memory\", \"redis\", \"postgres\""))
         return;
-    refuse_foreign(table, s.kind);
-    if (s.kind == StoreKind::kLog) table.require_key("path", "path = \"/var/lib/outrider/keys\"");
-    if (s.kind == StoreKind::kRedis) table.require_key("url", "url = \"redis://redis:6379\"");
-    if (s.kind == StoreKind::kRedis && table.valid("url")) check_redis_connection(table, s);
-    if (s.kind == StoreKind::kPostgres) table.require_key("url", "url = \"${DATABASE_URL}\"");
-    if (s.kind == StoreKind::kLog && s.sync == SyncMode::kNone) {
+
+    refuse_keys_of_other_kinds(table, settings.kind);
+    if (settings.kind == StoreKind::kLog) table.require_key("path", "path = \"/var/lib/outrider/keys\"");
+    if (settings.kind == StoreKind::kRedis) table.require_key("url", "url = \"redis://redis:6379\"");
+    if (settings.kind == StoreKind::kRedis && table.valid("url")) check_redis_connection(table, settings);
+    if (settings.kind == StoreKind::kPostgres) table.require_key("url", "url = \"${DATABASE_URL}\"");
+    if (settings.kind == StoreKind::kLog && settings.sync == SyncMode::kNone) {
         table.warning("sync",
                       "with \"none\" the newest keys are lost when the machine crashes or loses power: "
                       "retries of these requests may then be executed again");

@@ -1,4 +1,4 @@
-// Implements the rules of [leadership.NAME].
+// Implements the rules of [leadership.NAME], and of a sidecar's [control].
 #include <algorithm>
 #include <string>
 #include <vector>
@@ -30,8 +30,8 @@ void check_partitions(TableReader& table) {
                 "partitions = 64 and partition_by = \"header:X-Account\" belong together");
 }
 
-void apply_kubernetes_rules(TableReader& table, LeadershipSettings& s) {
-    if (!table.has("lease")) s.lease = kKubernetesLease;
+void apply_kubernetes_rules(TableReader& table, LeadershipSettings& settings) {
+    if (!table.has("lease")) settings.lease = kKubernetesLease;
     if (table.has("members"))
         table.error(
             "members",
@@ -42,7 +42,7 @@ void apply_kubernetes_rules(TableReader& table, LeadershipSettings& s) {
                         "cannot be used with backend = \"kubernetes\", because a Lease has one holder; use "
                         "backend = \"control\"");
     }
-    if (s.reads == Reads::kFollowers)
+    if (settings.reads == Reads::kFollowers)
         table.error("reads",
                     "\"followers\" cannot be used with backend = \"kubernetes\", whose members do not "
                     "compare positions; use backend = \"members\" or \"control\"");
@@ -50,27 +50,31 @@ void apply_kubernetes_rules(TableReader& table, LeadershipSettings& s) {
 
 }  // namespace
 
-void apply_rules(TableReader& table, QuorumSettings& s) {
-    check_client_tls(table, s.tls, s.server_name);
-    for (const QuorumEndpoint& endpoint : s.endpoints) {
-        if (!endpoint.https || s.tls != tls::Mode::kOff || table.invalid("tls")) continue;
-        return table.error("endpoints",
-                           "has an https:// URL, but tls is \"off\"; set tls = \"mutual\" for "
-                           "your own CA, or tls = \"public\" for the system's roots");
+void apply_rules(TableReader& table, QuorumSettings& settings) {
+    check_client_tls(table, settings.tls, settings.server_name);
+    const bool has_https_url = std::ranges::any_of(settings.endpoints, &QuorumEndpoint::https);
+    if (has_https_url && settings.tls == tls::Mode::kOff && !table.invalid("tls")) {
+        table.error("endpoints",
+                    "has an https:// URL, but tls is \"off\"; set tls = \"mutual\" for "
+                    "your own CA, or tls = \"public\" for the system's roots");
     }
 }
 
-void apply_rules(TableReader& table, LeadershipSettings& s) {
-    if (s.backend == LeadershipBackend::kKubernetes) return apply_kubernetes_rules(table, s);
-    if (s.lease > 1min) table.error("lease", "may exceed 1m only with backend = \"kubernetes\"");
+void apply_rules(TableReader& table, LeadershipSettings& settings) {
+    if (settings.backend == LeadershipBackend::kKubernetes) {
+        apply_kubernetes_rules(table, settings);
+        return;
+    }
+
+    if (settings.lease > 1min) table.error("lease", "may exceed 1m only with backend = \"kubernetes\"");
     table.require_key("secret", "secret = \"${LEDGER_SECRET}\"");
-    if (s.backend == LeadershipBackend::kControl) {
+    if (settings.backend == LeadershipBackend::kControl) {
         if (table.has("members"))
             table.error("members",
                         "is not used with backend = \"control\": every sidecar with this file is a member");
         check_partitions(table);
     } else if (table.require_key("members", "members = { ledger-0 = \"ledger-0.ledger:7946\", … }")) {
-        read_group_members(table, s.members);
+        read_group_members(table, settings.members);
     }
 }
 

@@ -6,10 +6,10 @@
 
 namespace outrider::config {
 
-void apply_rules(TableReader& table, ListenerSettings& s) {
-    if (table.valid("max_target_bytes") && s.max_target_bytes > s.max_header_bytes) {
+void apply_rules(TableReader& table, ListenerSettings& settings) {
+    if (table.valid("max_target_bytes") && settings.max_target_bytes > settings.max_header_bytes) {
         table.warning("max_target_bytes", "is more than max_header_bytes (" +
-                                              outrider::to_string(s.max_header_bytes) +
+                                              outrider::to_string(settings.max_header_bytes) +
                                               "), which is reached first");
     }
 }

@@ -12,6 +12,7 @@ std::vector<ReachableCluster> reachable_clusters(const Settings& settings) {
     std::unordered_map<std::string_view, const ClusterSettings*> clusters;
     for (const ClusterSettings& cluster : settings.clusters)
         clusters.emplace(cluster.name, &cluster);
+
     std::vector<ReachableCluster> out;
     std::unordered_map<std::string_view, std::vector<const MatchSettings*>> by_listener;
     std::size_t work = 0;

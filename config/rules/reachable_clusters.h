@@ -1,5 +1,5 @@
-// Says which clusters a route can send a request to. Readiness, leadership and `outrider pause` all ask here,
-// so a cluster that gets no request changes none of them.
+// Finds the clusters to which a route can really send a request. Readiness, leadership and `outrider pause`
+// all use this list, so a cluster that gets no requests affects none of them.
 #pragma once
 
 #include <vector>
@@ -8,18 +8,19 @@
 
 namespace outrider::config {
 
-// Both members point into the settings.
+// A route and one of its clusters. Both pointers are valid as long as the settings are.
 struct ReachableCluster {
     const RouteSettings* route;
     const ClusterSettings* cluster;
 };
 
-// Lists each route with each of its clusters, in file order. It leaves out a cluster with weight 0, and a
-// route that an earlier route shadows. Beyond kShadowWorkMax, no route counts as shadowed.
+// Lists each route with each of its clusters, in file order. The list omits a cluster with weight 0, and a
+// route that an earlier route shadows (shadowed_routes.h). After kShadowWorkMax comparisons, all further
+// routes count as reachable.
 std::vector<ReachableCluster> reachable_clusters(const Settings& settings);
 
-// True if all endpoints are on loopback or Unix sockets. The application is each such cluster that a route
-// can reach.
+// Returns whether the cluster lists its endpoints, and all of them are on this machine. The local clusters
+// that a route can reach are what outrider calls the application.
 bool is_local(const ClusterSettings& cluster);
 
 }  // namespace outrider::config

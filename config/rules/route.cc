@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/path_pattern.h"
 #include "config/rules/rules.h"
 
@@ -25,6 +26,7 @@ void read_match_headers(TableReader& match, MatchSettings& out) {
             headers.error(key, name.error().message);
             return;
         }
+
         if (std::any_of(out.headers.begin(), out.headers.end(),
                         [&](const HeaderMatch& other) { return iequals(other.name, key); })) {
             headers.error(key, "is listed twice; upper and lower case make no difference in header names");
@@ -37,14 +39,14 @@ void read_match_headers(TableReader& match, MatchSettings& out) {
     });
 }
 
-void apply_match_rules(TableReader& match, MatchSettings& s) {
+void apply_match_rules(TableReader& match, MatchSettings& settings) {
     if (match.has("path") && match.has("path_prefix")) {
         match.error("path_prefix", "path and path_prefix exclude each other; keep one");
     }
-    read_match_headers(match, s);
+    read_match_headers(match, settings);
 }
 
-// The entries of `clusters` follow that of `cluster`, if the file wrongly has both keys.
+// Checks the key `clusters`. If the file wrongly has `cluster` too, that key's entry is first in the vector.
 void apply_weight_rules(TableReader& route, std::vector<WeightedCluster>& clusters) {
     const std::span<TableReader> tables = route.children("clusters");
     const auto first = clusters.end() - static_cast<std::ptrdiff_t>(tables.size());
@@ -59,11 +61,13 @@ void apply_weight_rules(TableReader& route, std::vector<WeightedCluster>& cluste
             table.error("name", "cluster " + in_quotes(cluster->name) + " is listed twice");
         ++cluster;
     }
+
     if (!tables.empty() && valid && total == 0)
         route.error("clusters", "at least one weight must be above 0");
     if (route.valid("cluster")) clusters.resize(1);
 }
 
+// Reads ranges.from into `ranges`, and adds each cluster that it names to `clusters`.
 void read_range_starts(TableReader& table, RangesSettings& ranges, std::vector<WeightedCluster>& clusters) {
     std::map<std::string, std::string> from;  // in byte order
     if (auto starts = table.table("from")) {
@@ -75,6 +79,7 @@ void read_range_starts(TableReader& table, RangesSettings& ranges, std::vector<W
                 reader.error(start, "is longer than " + std::to_string(kRangeStartMax) + " bytes");
         });
     }
+
     for (const auto& entry : from) {
         const std::string& name = entry.second;
         const auto same = std::find_if(clusters.begin(), clusters.end(),
@@ -85,19 +90,20 @@ void read_range_starts(TableReader& table, RangesSettings& ranges, std::vector<W
     }
 }
 
-void check_respond(TableReader& table, const RespondSettings& s) {
-    if (s.content_type.empty()) table.error("content_type", "must not be empty");
-    // RFC 9110 sections 15.3.5, 15.3.6 and 15.4.5.
-    const bool bodiless = s.status == 204 || s.status == 205 || s.status == 304;
-    if (bodiless && !s.body.empty()) {
-        table.error("body", "a response with status " + std::to_string(s.status) + " has no body");
+void check_respond(TableReader& table, const RespondSettings& settings) {
+    if (settings.content_type.empty()) table.error("content_type", "must not be empty");
+    // These statuses allow no content (RFC 9110 sections 15.3.5, 15.3.6 and 15.4.5).
+    const bool bodiless = settings.status == 204 || settings.status == 205 || settings.status == 304;
+    if (bodiless && !settings.body.empty()) {
+        table.error("body", "a response with status " + std::to_string(settings.status) + " has no body");
     }
 }
 
-void check_redirect(TableReader& table, const RedirectSettings& s) {
+void check_redirect(TableReader& table, const RedirectSettings& settings) {
     constexpr std::array<int, 5> kStatuses{301, 302, 303, 307, 308};
-    if (std::find(kStatuses.begin(), kStatuses.end(), s.status) == kStatuses.end()) {
-        table.error("status", std::to_string(s.status) + " is not a redirect (301, 302, 303, 307 or 308)");
+    if (!contains(kStatuses, settings.status)) {
+        table.error("status",
+                    std::to_string(settings.status) + " is not a redirect (301, 302, 303, 307 or 308)");
     }
     if (table.has("path") && table.has("prefix")) {
         table.error("prefix", "path and prefix exclude each other; keep one");
@@ -107,7 +113,7 @@ void check_redirect(TableReader& table, const RedirectSettings& s) {
     }
 }
 
-void apply_target_rules(TableReader& route, RouteSettings& s) {
+void apply_target_rules(TableReader& route, RouteSettings& settings) {
     std::vector<std::string> given;
     for (const char* key : {"cluster", "clusters", "ranges", "respond", "redirect"}) {
         if (route.has(key)) given.emplace_back(key);
@@ -121,32 +127,34 @@ void apply_target_rules(TableReader& route, RouteSettings& s) {
                     "(there are: " +
                         all + ")");
     }
-    apply_weight_rules(route, s.clusters);
-    if (!s.clusters.empty()) s.ranges.reset();
-    if (s.ranges) read_range_starts(*route.child("ranges"), *s.ranges, s.clusters);
-    if (TableReader* respond = route.child("respond")) check_respond(*respond, *s.respond);
-    if (TableReader* redirect = route.child("redirect")) check_redirect(*redirect, *s.redirect);
+
+    apply_weight_rules(route, settings.clusters);
+    if (!settings.clusters.empty()) settings.ranges.reset();
+    if (settings.ranges) read_range_starts(*route.child("ranges"), *settings.ranges, settings.clusters);
+    if (TableReader* respond = route.child("respond")) check_respond(*respond, *settings.respond);
+    if (TableReader* redirect = route.child("redirect")) check_redirect(*redirect, *settings.redirect);
 }
 
 void read_header_rules(TableReader* table, HeaderRules& out) {
     if (table == nullptr) return;
-    read_header_lines(*table, "set", false, out.set);
-    read_header_lines(*table, "add", true, out.add);
+    read_header_lines(*table, "set", /*allow_arrays=*/false, out.set);
+    read_header_lines(*table, "add", /*allow_arrays=*/true, out.add);
 }
 
-void refuse_ids(TableReader* table, std::string_view key, std::string_view path) {
+// Reports a segment such as {id} in a path that outrider sends. `table` is null if the route lacks it.
+void refuse_placeholders(TableReader* table, std::string_view key, std::string_view path) {
     if (table == nullptr || count_ids(path) == 0) return;
     table->error(
         key,
         "has a {name}, which would be sent as it is; only match.path and match.path_prefix can have ids");
 }
 
-void check_new_paths(TableReader& route, const RouteSettings& s) {
-    refuse_ids(route.child("rewrite"), "prefix", s.rewrite.prefix.value_or(""));
-    if (s.batch) refuse_ids(route.child("batch"), "path", s.batch->path);
-    if (!s.redirect) return;
-    refuse_ids(route.child("redirect"), "path", s.redirect->path);
-    refuse_ids(route.child("redirect"), "prefix", s.redirect->prefix.value_or(""));
+void check_outgoing_paths(TableReader& route, const RouteSettings& settings) {
+    refuse_placeholders(route.child("rewrite"), "prefix", settings.rewrite.prefix.value_or(""));
+    if (settings.batch) refuse_placeholders(route.child("batch"), "path", settings.batch->path);
+    if (!settings.redirect) return;
+    refuse_placeholders(route.child("redirect"), "path", settings.redirect->path);
+    refuse_placeholders(route.child("redirect"), "prefix", settings.redirect->prefix.value_or(""));
 }
 
 // Reports each table that has no effect in a route without a cluster.
@@ -158,6 +166,7 @@ void require_cluster(TableReader& route) {
         {"idempotency", "stores the responses of a cluster"},
         {"batch", "combines requests to a cluster"}};
     if (route.has("cluster") || route.has("clusters") || route.has("ranges")) return;
+
     for (const auto& [key, purpose] : kPurposes) {
         if (TableReader* table = route.child(key))
             table->error_here(std::string(purpose) + "; this route has no cluster");
@@ -172,16 +181,17 @@ void require_cluster(TableReader& route) {
 
 }  // namespace
 
-void read_header_lines(TableReader& rules, std::string_view key, bool several,
+void read_header_lines(TableReader& rules, std::string_view key, bool allow_arrays,
                        std::vector<std::pair<std::string, std::string>>& out) {
     std::vector<std::string> names;
     rules.for_each_key(key, kHeaderRulesMax, [&](TableReader& table, const std::string& name) {
         std::vector<std::string> values;
-        if (several) {
+        if (allow_arrays) {
             table.texts(name, kHeaderRulesMax, values);
         } else if (std::string value; table.text(name, value)) {
             values.push_back(std::move(value));
         }
+
         if (const Result<std::string> allowed = parse_rule_header(name); !allowed) {
             table.error(name, allowed.error().message);
         }
@@ -190,6 +200,7 @@ void read_header_lines(TableReader& rules, std::string_view key, bool several,
             table.error(name, "is listed twice; upper and lower case make no difference in header names");
         }
         names.push_back(name);
+
         for (const std::string& raw : values) {
             Result<std::string> value = parse_header_value(raw);
             if (!value) table.error(name, value.error().message);
@@ -198,15 +209,15 @@ void read_header_lines(TableReader& rules, std::string_view key, bool several,
     });
 }
 
-void apply_rules(TableReader& table, RouteSettings& s) {
-    if (TableReader* match = table.child("match")) apply_match_rules(*match, s.match);
-    apply_target_rules(table, s);
+void apply_rules(TableReader& table, RouteSettings& settings) {
+    if (TableReader* match = table.child("match")) apply_match_rules(*match, settings.match);
+    apply_target_rules(table, settings);
     if (TableReader* headers = table.child("headers")) {
-        read_header_rules(headers->child("request"), s.request_headers);
-        read_header_rules(headers->child("response"), s.response_headers);
+        read_header_rules(headers->child("request"), settings.request_headers);
+        read_header_rules(headers->child("response"), settings.response_headers);
     }
-    apply_policy_rules(table, s);
-    check_new_paths(table, s);
+    apply_policy_rules(table, settings);
+    check_outgoing_paths(table, settings);
     require_cluster(table);
 }
 

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/path_pattern.h"
 #include "config/rules/rules.h"
 
@@ -21,74 +22,77 @@ void read_conditions(TableReader& retry, RetryOn& out) {
                       "to the cluster's limits.hold");
     }
     out = retry_on(conditions);  // replaces the default
+
     std::sort(conditions.begin(), conditions.end());
     const auto twice = std::adjacent_find(conditions.begin(), conditions.end());
     if (twice != conditions.end()) retry.warning("on", in_quotes(*twice) + " is listed twice");
 }
 
 void check_single_attempt(TableReader& retry) {
-    bool wrong = false;
+    bool has_error = false;
     const auto refuse = [&](const char* key, const char* what) {
         if (!retry.has(key)) return;
         retry.error(key, std::string(what) +
                              " has no effect without retries; attempts = 1 allows only the first attempt");
-        wrong = true;
+        has_error = true;
     };
     refuse("per_try_timeout", "a timeout for each attempt");
     refuse("backoff", "a backoff");
     refuse("budget", "a budget");
-    if (!wrong) {
+
+    if (!has_error) {
         retry.warning("attempts", "1 allows only the first attempt, so this [route.retry] has no effect");
     }
 }
 
-void apply_retry_rules(TableReader& table, Duration timeout, RetrySettings& s) {
-    read_conditions(table, s.on);
+void apply_retry_rules(TableReader& table, Duration timeout, RetrySettings& settings) {
+    read_conditions(table, settings.on);
     TableReader* backoff = table.child("backoff");
     if (backoff != nullptr && !backoff->invalid("base") && !backoff->invalid("max") &&
-        s.backoff_base > s.backoff_max) {
-        backoff->error_above("base", outrider::to_string(s.backoff_base), "max",
-                             outrider::to_string(s.backoff_max));
+        settings.backoff_base > settings.backoff_max) {
+        backoff->error_above("base", outrider::to_string(settings.backoff_base), "max",
+                             outrider::to_string(settings.backoff_max));
     }
-    if (s.budget_ratio == 0 && s.budget_min_per_second == 0) {
+    if (settings.budget_ratio == 0 && settings.budget_min_per_second == 0) {
         table.warning("budget", "allows no retry, because ratio and min_per_second are both 0");
     }
-    if (timeout > 0s && s.per_try_timeout > timeout) {
-        table.error("per_try_timeout", outrider::to_string(s.per_try_timeout) +
+    if (timeout > 0s && settings.per_try_timeout > timeout) {
+        table.error("per_try_timeout", outrider::to_string(settings.per_try_timeout) +
                                            " is above the route's timeout (" + outrider::to_string(timeout) +
                                            "), which ends every attempt earlier");
     }
-    if (s.attempts == 1) check_single_attempt(table);
+    if (settings.attempts == 1) check_single_attempt(table);
 }
 
-void apply_rate_limit_rules(TableReader& table, RateLimitSettings& s) {
-    if (!table.valid("burst")) s.burst = static_cast<std::uint32_t>(std::ceil(s.rate));
+void apply_rate_limit_rules(TableReader& table, RateLimitSettings& settings) {
+    if (!table.valid("burst")) settings.burst = static_cast<std::uint32_t>(std::ceil(settings.rate));
     if (table.has("key") || !table.has("max_keys")) return;
     table.warning("max_keys", "has no effect without key: the whole route then shares one limit");
-    s.max_keys = RateLimitSettings{}.max_keys;
+    settings.max_keys = RateLimitSettings{}.max_keys;
 }
 
-void check_concurrency(TableReader& table, const ConcurrencySettings& s) {
-    if (!table.invalid("max") && !table.invalid("min") && s.min > s.max)
-        table.error_above("min", std::to_string(s.min), "max", std::to_string(s.max));
+void check_concurrency(TableReader& table, const ConcurrencySettings& settings) {
+    if (!table.invalid("max") && !table.invalid("min") && settings.min > settings.max)
+        table.error_above("min", std::to_string(settings.min), "max", std::to_string(settings.max));
 }
 
-void check_fault(TableReader& route, TableReader& table, const FaultSettings& s) {
+void check_fault(TableReader& route, TableReader& table, const FaultSettings& settings) {
     if (table.invalid("percent") || table.invalid("delay") || table.invalid("abort")) return;
-    if (s.delay == 0s && s.abort == 0) {
+    if (settings.delay == 0s && settings.abort == 0) {
         table.error_here("does nothing; give delay = \"200ms\", abort = 503 or both");
-    } else if (s.percent > 0) {
-        // The table may be left over from a test.
-        route.warning("fault", "injects faults into " + number_text(s.percent) + "% of the requests");
+    } else if (settings.percent > 0) {
+        // The warning helps if somebody forgot to remove the table after a test.
+        route.warning("fault", "injects faults into " + number_text(settings.percent) + "% of the requests");
     }
 }
 
-void check_batch_format(TableReader& table, const BatchSettings& s) {
-    if (s.envelope && s.format != BatchFormat::kJsonArray && s.format != BatchFormat::kNdjson)
+void check_batch_format(TableReader& table, const BatchSettings& settings) {
+    if (settings.envelope && settings.format != BatchFormat::kJsonArray &&
+        settings.format != BatchFormat::kNdjson)
         table.error("envelope", "can be used only with json-array and ndjson");
-    if (!s.queries.empty() && !s.keeps_format())
+    if (!settings.queries.empty() && !settings.keeps_format())
         table.error("queries", "can be used only with lines, influx and json-field");
-    if (s.format != BatchFormat::kJsonField) {
+    if (settings.format != BatchFormat::kJsonField) {
         for (const char* key : {"items", "results", "renumber"})
             if (table.has(key)) table.error(key, "can be used only with format = \"json-field\"");
     } else if (!table.has("items") || !table.has("results")) {
@@ -98,12 +102,13 @@ void check_batch_format(TableReader& table, const BatchSettings& s) {
     }
 }
 
-void check_batch(TableReader& route, TableReader& table, const MatchSettings& match, const BatchSettings& s) {
-    if (table.valid("format")) check_batch_format(table, s);
+void check_batch(TableReader& route, TableReader& table, const MatchSettings& match,
+                 const BatchSettings& settings) {
+    if (table.valid("format")) check_batch_format(table, settings);
     const auto& methods = match.methods;
-    if (!methods.empty() && std::find(methods.begin(), methods.end(), "POST") == methods.end()) {
+    if (!methods.empty() && !contains(methods, "POST")) {
         table.error_here("batches POST requests, and match.methods does not list POST");
-    } else if ((match.path.empty() || count_ids(match.path) != 0) && !s.path.empty()) {
+    } else if ((match.path.empty() || count_ids(match.path) != 0) && !settings.path.empty()) {
         route.warning("batch",
                       "all calls go to batch.path, so the upstream does not see the path of each request; "
                       "give the route an exact match.path");
@@ -112,16 +117,18 @@ void check_batch(TableReader& route, TableReader& table, const MatchSettings& ma
 
 }  // namespace
 
-void apply_policy_rules(TableReader& route, RouteSettings& s) {
+void apply_policy_rules(TableReader& route, RouteSettings& settings) {
     // The default timeout ends when the request leaves, so it limits no attempt.
-    const Duration timeout = route.valid("timeout") ? s.timeout : Duration(0);
-    if (TableReader* table = route.child("retry")) apply_retry_rules(*table, timeout, *s.retry);
-    if (TableReader* table = route.child("rate_limit")) apply_rate_limit_rules(*table, *s.rate_limit);
-    if (TableReader* table = route.child("concurrency")) check_concurrency(*table, *s.concurrency);
-    if (TableReader* table = route.child("fault")) check_fault(route, *table, *s.fault);
-    if (TableReader* table = route.child("idempotency")) apply_idempotency_rules(*table, *s.idempotency);
-    if (TableReader* table = route.child("batch")) check_batch(route, *table, s.match, *s.batch);
-    if (TableReader* table = route.child("idempotency")) apply_fence_rules(*table, s);
+    const Duration timeout = route.valid("timeout") ? settings.timeout : Duration(0);
+    if (TableReader* table = route.child("retry")) apply_retry_rules(*table, timeout, *settings.retry);
+    if (TableReader* table = route.child("rate_limit")) apply_rate_limit_rules(*table, *settings.rate_limit);
+    if (TableReader* table = route.child("concurrency")) check_concurrency(*table, *settings.concurrency);
+    if (TableReader* table = route.child("fault")) check_fault(route, *table, *settings.fault);
+    if (TableReader* table = route.child("idempotency"))
+        apply_idempotency_rules(*table, *settings.idempotency);
+    if (TableReader* table = route.child("batch"))
+        check_batch(route, *table, settings.match, *settings.batch);
+    if (TableReader* table = route.child("idempotency")) apply_fence_rules(*table, settings);
 }
 
 }  // namespace outrider::config

@@ -16,24 +16,32 @@
 
 namespace outrider::config {
 
-void apply_rules(TableReader& table, ListenerSettings& s);
-void apply_rules(TableReader& table, RouteSettings& s);
-void apply_rules(TableReader& table, ClusterSettings& s);
-void apply_rules(TableReader& table, StoreSettings& s);
-void apply_rules(TableReader& table, LeadershipSettings& s);
-void apply_rules(TableReader& table, QuorumSettings& s);
+// Each overload applies all rules of one kind of table. FieldReader must have filled `settings` from `table`.
+// Errors and warnings are reported through `table`.
+void apply_rules(TableReader& table, ListenerSettings& settings);
+void apply_rules(TableReader& table, RouteSettings& settings);
+void apply_rules(TableReader& table, ClusterSettings& settings);
+void apply_rules(TableReader& table, StoreSettings& settings);
+void apply_rules(TableReader& table, LeadershipSettings& settings);
+void apply_rules(TableReader& table, QuorumSettings& settings);
 
-// Checks the keys tls and server_name of a table that describes a server.
+// Checks the keys tls and server_name of a table that describes a server. The mode kOptional is an error, and
+// is reset to kOff.
 void check_client_tls(TableReader& table, tls::Mode& mode, const std::string& server_name);
 
-// Reads the table of header = value under `key`. With `several`, a value may be an array, which gives one
-// header line for each element.
-void read_header_lines(TableReader& rules, std::string_view key, bool several,
+// Reads the table of header = value under `key`, and appends its names and values to `out`. With
+// `allow_arrays`, a value may be an array, which gives one header line for each element.
+void read_header_lines(TableReader& rules, std::string_view key, bool allow_arrays,
                        std::vector<std::pair<std::string, std::string>>& out);
 
-// These three are parts of the rules of a route.
-void apply_policy_rules(TableReader& route, RouteSettings& s);
-void apply_idempotency_rules(TableReader& table, IdempotencySettings& s);
-void apply_fence_rules(TableReader& table, RouteSettings& s);
+// Applies the rules of a route's retry, rate_limit, concurrency, fault, idempotency and batch.
+void apply_policy_rules(TableReader& route, RouteSettings& settings);
+
+// Applies the rules within [route.idempotency], and sets the defaults that depend on its mode.
+void apply_idempotency_rules(TableReader& table, IdempotencySettings& settings);
+
+// Refuses the settings of a route that contradict on_unknown = "fence". The route must have
+// [route.idempotency], and `table` is the reader of that table.
+void apply_fence_rules(TableReader& table, RouteSettings& settings);
 
 }  // namespace outrider::config

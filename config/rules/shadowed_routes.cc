@@ -4,6 +4,7 @@
 #include <string>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/path_pattern.h"
 
 namespace outrider::config {
@@ -25,7 +26,7 @@ bool path_covers(const MatchSettings& earlier, const MatchSettings& later) {
            path_matches(earlier.path, earlier.path_prefix, path_or_prefix(later));
 }
 
-// Returns the path condition of `match`, with the segments that `other` has in place of its ids.
+// Returns the path condition of `match`, with each {id} replaced by the segment that `other` has there.
 MatchSettings path_within(const MatchSettings& match, const MatchSettings& other) {
     MatchSettings out;
     out.path = with_ids_from(match.path, path_or_prefix(other));
@@ -38,6 +39,7 @@ std::optional<MatchSettings> path_overlap(const MatchSettings& a, const MatchSet
     if (path_covers(a, b)) return b;
     if (path_covers(b, a)) return a;
     if (count_ids(path_or_prefix(a)) + count_ids(path_or_prefix(b)) == 0) return std::nullopt;
+
     // "/a/{x}" and "/{y}/b" share "/a/b", although neither covers the other.
     constexpr std::size_t kWorkOfCopies = 10;
     work += kWorkOfCopies;
@@ -52,9 +54,8 @@ bool methods_cover(const MatchSettings& earlier, const MatchSettings& later, std
     if (earlier.methods.empty()) return true;
     if (later.methods.empty()) return false;
     work += earlier.methods.size() * later.methods.size();
-    return std::all_of(later.methods.begin(), later.methods.end(), [&](const std::string& method) {
-        return std::find(earlier.methods.begin(), earlier.methods.end(), method) != earlier.methods.end();
-    });
+    return std::all_of(later.methods.begin(), later.methods.end(),
+                       [&](const std::string& method) { return contains(earlier.methods, method); });
 }
 
 // Says whether `later` requires every header that `earlier` requires, with the same value.
@@ -80,7 +81,6 @@ bool shadows(const MatchSettings& earlier, const MatchSettings& later) {
     return shadows(earlier, later, work);
 }
 
-// Two hosts that share a request are nested, so the narrower one is their overlap.
 std::optional<MatchSettings> overlap(const MatchSettings& a, const MatchSettings& b, std::size_t& work) {
     work += 1 + a.headers.size() * b.headers.size() + a.methods.size() * b.methods.size();
     if (!host_covers(a.host, b.host) && !host_covers(b.host, a.host)) return std::nullopt;
@@ -91,13 +91,17 @@ std::optional<MatchSettings> overlap(const MatchSettings& a, const MatchSettings
     }
     const std::optional<MatchSettings> path = path_overlap(a, b, work);
     if (!path) return std::nullopt;
-    MatchSettings out{host_covers(a.host, b.host) ? b.host : a.host, path->path, path->path_prefix,
-                      a.methods.empty() ? b.methods : a.methods, a.headers};
+
+    // If two host patterns overlap, one covers the other. So the narrower pattern is their overlap.
+    MatchSettings out{.host = host_covers(a.host, b.host) ? b.host : a.host,
+                      .path = path->path,
+                      .path_prefix = path->path_prefix,
+                      .methods = a.methods.empty() ? b.methods : a.methods,
+                      .headers = a.headers};
     out.headers.insert(out.headers.end(), b.headers.begin(), b.headers.end());
+
     if (b.methods.empty()) return out;
-    std::erase_if(out.methods, [&](const std::string& method) {
-        return std::find(b.methods.begin(), b.methods.end(), method) == b.methods.end();
-    });
+    std::erase_if(out.methods, [&](const std::string& method) { return !contains(b.methods, method); });
     if (out.methods.empty()) return std::nullopt;
     return out;
 }

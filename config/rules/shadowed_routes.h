@@ -1,4 +1,5 @@
-// Finds routes that never match, because an earlier route matches all their requests.
+// Compares the sets of requests that routes match. A route shadows a later route if it matches all requests
+// of that route, which then never gets one.
 #pragma once
 
 #include <cstddef>
@@ -8,16 +9,20 @@
 
 namespace outrider::config {
 
-inline constexpr std::size_t kShadowWorkMax = 100'000'000;  // comparisons; under a second
+// Comparing all pairs of routes takes quadratic time. Callers stop when `work` exceeds this number of
+// comparisons, which take less than a second.
+inline constexpr std::size_t kShadowWorkMax = 100'000'000;
 
-// Says whether `earlier` matches every request that `later` matches. Shadowing by several routes together is
-// not detected.
+// Returns whether `earlier` matches every request that `later` matches. Shadowing by several routes together
+// is not detected.
 bool shadows(const MatchSettings& earlier, const MatchSettings& later);
+
 // This overload adds an upper bound on its comparisons to `work`.
 bool shadows(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work);
 
-// Returns the match for the requests that both match, if there are any. Two values of one header exclude each
-// other, although a request could repeat the header.
+// Returns a match for the requests that both `a` and `b` match, or nothing if there are none. Two values of
+// one header exclude each other, although a request could repeat the header. The number of comparisons is
+// added to `work`.
 std::optional<MatchSettings> overlap(const MatchSettings& a, const MatchSettings& b, std::size_t& work);
 
 }  // namespace outrider::config

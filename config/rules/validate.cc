@@ -10,6 +10,7 @@
 #include <arpa/inet.h>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/path_pattern.h"
 #include "base/url_path.h"
 #include "config/rules/shadowed_routes.h"
@@ -21,21 +22,24 @@ namespace {
 
 constexpr std::size_t kSuggestedMax = 20;  // names that get a suggestion
 
+// Runs the checks that belong to no single feature.
 class Checks {
   public:
     Checks(const Settings& settings, Diagnostics& diagnostics)
         : settings_(settings), diagnostics_(diagnostics) {}
 
-    void errors() {
+    void report_errors() {
         listeners_ = unique_names("listener", settings_.listeners);
         clusters_ = unique_names("cluster", settings_.clusters);
         for (const StoreSettings& store : settings_.stores)
             stores_.push_back(store.name);
         for (const LeadershipSettings& group : settings_.leadership)
             groups_.push_back(group.name);
+
         unique_names("route", settings_.routes);
-        references();
-        addresses();
+        check_references();
+        check_addresses();
+
         // A sidecar may do nothing but elect a leader, for a scheduler or a queue's consumer.
         if (settings_.listeners.empty() && settings_.leadership.empty() &&
             !diagnostics_.located("listener")) {
@@ -43,13 +47,13 @@ class Checks {
         }
     }
 
-    void warnings() {
-        unused();
-        paths();
-        shadowed();
-        guards_without_head();
-        shares();
-        holds();
+    void report_warnings() {
+        warn_about_unused();
+        warn_about_paths();
+        warn_about_shadowed_routes();
+        warn_about_unguarded_head();
+        warn_about_limits_below_workers();
+        warn_about_long_holds();
     }
 
   private:
@@ -59,8 +63,8 @@ class Checks {
         return "line " + std::to_string(diagnostics_.position_of(key).line);
     }
 
-    template <typename T>
     // Reports duplicates, and returns the sorted names.
+    template <typename T>
     std::vector<std::string> unique_names(std::string_view kind, const std::vector<T>& entries) {
         std::map<std::string, std::size_t> first;
         for (std::size_t i = 0; i < entries.size(); ++i) {
@@ -73,6 +77,7 @@ class Checks {
                                                       line_of(indexed(kind, it->second)) + ")");
             }
         }
+
         std::vector<std::string> names;
         names.reserve(first.size());
         for (const auto& [name, index] : first)
@@ -80,38 +85,47 @@ class Checks {
         return names;
     }
 
-    void refer(const std::string& key, std::string_view kind, const std::string& name,
-               const std::vector<std::string>& known) {
+    // Reports an error at `key` if `name` is not in the sorted list `known`. An empty name is ignored.
+    void check_reference(const std::string& key, std::string_view kind, const std::string& name,
+                         const std::vector<std::string>& known) {
         if (name.empty() || std::binary_search(known.begin(), known.end(), name)) return;
+
         // Comparing each of many wrong names with 10,000 others would block the main loop.
         const bool suggest = suggested_ < kSuggestedMax;
         if (suggest) ++suggested_;
-        const std::string near = suggest ? did_you_mean(name, known) : "";
+        const std::string suggestion = suggest ? did_you_mean(name, known) : "";
+
         const bool is_table = kind == "store" || kind == "leadership";
         const std::string header = is_table ? "[" + std::string(kind) + "." + key_text(name) + "]"
                                             : "a [[" + std::string(kind) + "]] with that name";
         error(key, "there is no " + std::string(kind) + " named " + in_quotes(name) +
-                       (near.empty() ? "; add " + header : near));
+                       (suggestion.empty() ? "; add " + header : suggestion));
     }
 
-    void references() {
+    void check_references() {
         for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
             const RouteSettings& route = settings_.routes[i];
             const std::string path = indexed("route", i);
-            refer(path + ".listener", "listener", route.listener, listeners_);
-            const bool single = diagnostics_.located(path + ".cluster");
-            for (std::size_t k = 0; k < route.clusters.size() && !route.ranges; ++k) {
-                const std::string key = single ? path + ".cluster" : indexed(path + ".clusters", k) + ".name";
-                refer(key, "cluster", route.clusters[k].name, clusters_);
+            check_reference(path + ".listener", "listener", route.listener, listeners_);
+
+            if (route.ranges) {
+                for (std::size_t k = 0; k < route.ranges->starts.size(); ++k) {
+                    check_reference(path + ".ranges.from." + key_text(route.ranges->starts[k]), "cluster",
+                                    route.clusters[route.ranges->clusters[k]].name, clusters_);
+                }
+            } else {
+                const bool single = diagnostics_.located(path + ".cluster");
+                for (std::size_t k = 0; k < route.clusters.size(); ++k) {
+                    const std::string key =
+                        single ? path + ".cluster" : indexed(path + ".clusters", k) + ".name";
+                    check_reference(key, "cluster", route.clusters[k].name, clusters_);
+                }
             }
-            for (std::size_t k = 0; route.ranges && k < route.ranges->starts.size(); ++k) {
-                refer(path + ".ranges.from." + key_text(route.ranges->starts[k]), "cluster",
-                      route.clusters[route.ranges->clusters[k]].name, clusters_);
-            }
+
             if (route.idempotency) {
-                refer(path + ".idempotency.store", "store", route.idempotency->store, stores_);
+                check_reference(path + ".idempotency.store", "store", route.idempotency->store, stores_);
             }
-            refer(path + ".leader_guard", "leadership", route.leader_guard, groups_);
+            check_reference(path + ".leader_guard", "leadership", route.leader_guard, groups_);
         }
     }
 
@@ -127,20 +141,22 @@ class Checks {
         return host;
     }
 
-    // A listener on [::] may share its port with an IPv4 listener, which then gets the IPv4 clients.
+    // Returns whether two addresses cannot both be bound. A listener on [::] may share its port with an IPv4
+    // listener, which then gets the IPv4 clients.
     static bool collide(const HostPort& a, const HostPort& b) {
         if (is_unix_socket(a.host)) return a.host == b.host;
         if (a.port == 0 || a.port != b.port) return false;
         const std::string host_a = canonical(a.host);
         const std::string host_b = canonical(b.host);
         if (host_a == host_b) return true;
+
         const bool ipv6_a = host_a.find(':') != std::string::npos;
         const bool ipv6_b = host_b.find(':') != std::string::npos;
         const std::string wildcard = ipv6_a ? "::" : "0.0.0.0";
         return ipv6_a == ipv6_b && (host_a == wildcard || host_b == wildcard);
     }
 
-    void addresses() {
+    void check_addresses() {
         std::vector<std::pair<std::string, HostPort>> all;
         all.emplace_back("admin.listen", settings_.admin.listen);
         if (settings_.admin.status_listen) {
@@ -150,6 +166,7 @@ class Checks {
             if (settings_.listeners[i].listen.host.empty()) continue;
             all.emplace_back(indexed("listener", i) + ".listen", settings_.listeners[i].listen);
         }
+
         // The error points at the later key in the file. A default (admin.listen) has no position.
         for (std::size_t i = 0; i < all.size(); ++i) {
             for (std::size_t k = 0; k < i; ++k) {
@@ -169,7 +186,7 @@ class Checks {
         }
     }
 
-    void unused() {
+    void warn_about_unused() {
         std::set<std::string> used_listeners;
         std::set<std::string> used_clusters;
         for (const RouteSettings& route : settings_.routes) {
@@ -177,20 +194,21 @@ class Checks {
             for (const WeightedCluster& cluster : route.clusters)
                 used_clusters.insert(cluster.name);
         }
+
         for (std::size_t i = 0; i < settings_.listeners.size(); ++i) {
-            if (used_listeners.count(settings_.listeners[i].name) > 0) continue;
+            if (used_listeners.contains(settings_.listeners[i].name)) continue;
             warning(indexed("listener", i), "listener " + in_quotes(settings_.listeners[i].name) +
                                                 " has no route: every request gets 404");
         }
         for (std::size_t i = 0; i < settings_.clusters.size(); ++i) {
-            if (used_clusters.count(settings_.clusters[i].name) > 0) continue;
+            if (used_clusters.contains(settings_.clusters[i].name)) continue;
             warning(indexed("cluster", i),
                     "cluster " + in_quotes(settings_.clusters[i].name) + " is not used by any route");
         }
     }
 
-    // Warns about a path to match that no request can have.
-    void paths() {
+    // Warns about each match.path and match.path_prefix that no request can have.
+    void warn_about_paths() {
         for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
             const RouteSettings& route = settings_.routes[i];
             for (const ListenerSettings& listener : settings_.listeners) {
@@ -201,7 +219,8 @@ class Checks {
         }
     }
 
-    // Other routers write an id as `*`, `:id`, `<int:id>` or `{id:int}`, or allow `{id}.json`.
+    // Rewrites the placeholders of other routers in outrider's form. Those routers write `*`, `:id`,
+    // `<int:id>` or `{id:int}`, or allow `{id}.json`.
     static std::string with_placeholders_as_ids(std::string_view path) {
         std::string out;
         for (std::string_view rest = path.substr(1); !rest.empty();) {
@@ -226,6 +245,7 @@ class Checks {
             warning(key, in_quotes(path) + " has a placeholder that matches only its own text; " + advice);
             return;
         }
+
         if (!listener.normalize_path) return;
         if (!listener.normalize_path_given &&
             percent_decoded(path).value_or(path).find(';') != std::string::npos) {
@@ -234,6 +254,7 @@ class Checks {
                              "get 400; set normalize_path = true on the listener");
             return;
         }
+
         const Result<std::string> sent = normal_path(path);
         if (sent && *sent == path) return;
         warning(key, in_quotes(path) + " matches no request: " +
@@ -242,7 +263,7 @@ class Checks {
     }
 
     // A limit that is divided among the workers gives each worker at least 1.
-    void shares() {
+    void warn_about_limits_below_workers() {
         const unsigned workers = settings_.runtime.workers;
         const auto check = [&](const std::string& key, std::uint32_t limit) {
             if (limit == 0 || limit >= workers) return;
@@ -261,12 +282,12 @@ class Checks {
     }
 
     // A request that waits longer than its route allows gets the route's 504 instead.
-    void holds() {
+    void warn_about_long_holds() {
         for (std::size_t i = 0; i < settings_.clusters.size(); ++i) {
             const ClusterSettings& cluster = settings_.clusters[i];
             if (!diagnostics_.located(indexed("cluster", i) + ".limits.hold")) continue;
             for (const RouteSettings& route : settings_.routes) {
-                const auto uses = [&](const WeightedCluster& c) { return c.name == cluster.name; };
+                const auto uses = [&](const WeightedCluster& choice) { return choice.name == cluster.name; };
                 if (route.timeout == 0s || route.timeout >= cluster.limits.hold ||
                     std::none_of(route.clusters.begin(), route.clusters.end(), uses))
                     continue;
@@ -279,15 +300,13 @@ class Checks {
     }
 
     // Most applications run the handler of GET for HEAD too (RFC 9110 section 9.3.2).
-    void guards_without_head() {
+    void warn_about_unguarded_head() {
         for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
             const RouteSettings& route = settings_.routes[i];
-            const auto lists = [&](std::string_view method) {
-                return std::ranges::find(route.match.methods, method) != route.match.methods.end();
-            };
+            const std::vector<std::string>& methods = route.match.methods;
             const bool refuses =
                 !route.callers.empty() || route.rate_limit || (route.respond && route.respond->status >= 400);
-            if (!refuses || !lists("GET") || lists("HEAD")) continue;
+            if (!refuses || !contains(methods, "GET") || contains(methods, "HEAD")) continue;
             warning(indexed("route", i) + ".match.methods",
                     "a HEAD request evades this route's guard, and most applications treat HEAD as GET; add "
                     "\"HEAD\"");
@@ -295,7 +314,7 @@ class Checks {
     }
 
     // Each route is compared with all earlier ones. This is the only quadratic check, so its work is bounded.
-    void shadowed() {
+    void warn_about_shadowed_routes() {
         std::size_t work = 0;
         std::unordered_map<std::string, std::vector<std::size_t>> by_listener;
         for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
@@ -332,14 +351,15 @@ class Checks {
 
 void validate(const Settings& settings, Diagnostics& diagnostics) {
     Checks checks(settings, diagnostics);
-    checks.errors();
+    checks.report_errors();
     check_stores(settings, diagnostics);
     check_leadership(settings, diagnostics);
     check_tls(settings, diagnostics);
     check_members(settings, diagnostics);
-    // A wrong value keeps its default, about which no warning would be true.
+
+    // An invalid value keeps its default, so a warning could be about a value that the user never wrote.
     if (diagnostics.has_errors()) return;
-    checks.warnings();
+    checks.report_warnings();
     warn_about_stores(settings, diagnostics);
     warn_about_leadership(settings, diagnostics);
     warn_about_tls(settings, diagnostics);

@@ -8,14 +8,28 @@
 
 namespace outrider::config {
 
-// `diagnostics` knows the positions of the keys that `settings` was read from. Fields that were already
-// reported as invalid are empty in `settings`, and are not reported again.
+// Runs all checks of this header, and adds their findings to `diagnostics`. That must be the collector with
+// which `settings` was read, because it knows the positions of the keys. A name or address that was already
+// reported as invalid is empty in `settings`, and is not reported again.
 void validate(const Settings& settings, Diagnostics& diagnostics);
 
-// True if the routes have the same listener, clusters and header match. Weights and order do not count.
+// Returns whether two routes appear to lead to one service, so that they may share idempotency keys. Such
+// routes have the same listener, clusters and match.headers. Weights and order do not count.
 bool same_service(const RouteSettings& a, const RouteSettings& b);
-// Gives node.service to each route whose keys are in a shared store and have no namespace.
+
+// Sets node.service as the namespace of each route that has none and keeps its keys in Redis or PostgreSQL.
 void default_namespaces(Settings& settings);
+
+// Returns whether a cluster discovers its endpoints in the quorum's registry.
+bool uses_registry(const Settings& settings);
+
+// Returns the listener that the registry and gossip announce: the first TCP listener that is not on loopback.
+// If there is none and node.address is loopback, returns the first TCP listener. Otherwise returns null. The
+// result points into `settings`.
+const ListenerSettings* advertised_listener(const Settings& settings);
+
+// The remaining functions are the parts of validate(). It calls the warn_about functions only for a file
+// without errors.
 
 // These check [store.NAME] and [route.idempotency].
 void check_stores(const Settings& settings, Diagnostics& diagnostics);
@@ -23,16 +37,12 @@ void warn_about_stores(const Settings& settings, Diagnostics& diagnostics);
 
 // Checks [gossip], and the clusters that need gossip or the registry.
 void check_members(const Settings& settings, Diagnostics& diagnostics);
-bool uses_registry(const Settings& settings);
-// Returns the listener that the registry and gossip announce: the first that is not on loopback. A node whose
-// address is on loopback takes its first TCP listener otherwise. Null if no listener fits.
-const ListenerSettings* advertised_listener(const Settings& settings);
 
 // These check [leadership.NAME] and the routes that it guards.
 void check_leadership(const Settings& settings, Diagnostics& diagnostics);
 void warn_about_leadership(const Settings& settings, Diagnostics& diagnostics);
 
-// These check TLS and callers.
+// These check [tls], the tables that need it, and the settings that rely on a caller's certificate.
 void check_tls(const Settings& settings, Diagnostics& diagnostics);
 void warn_about_tls(const Settings& settings, Diagnostics& diagnostics);
 

@@ -42,6 +42,7 @@ void check_group(const Settings& settings, const LeadershipSettings& group, Diag
         diagnostics.error(
             path + ".standby",
             "\"cold\" cannot be used with reads = \"followers\": no program runs beside a follower");
+
     if (group.backend == LeadershipBackend::kKubernetes) {
         if (!is_object_name(group.name))
             diagnostics.error(
@@ -57,6 +58,7 @@ void check_group(const Settings& settings, const LeadershipSettings& group, Diag
                 "needs [control] with endpoints = [\"HOST:2379\"]: outrider's quorum, or an etcd");
         return;
     }
+
     if (settings.node.state.empty())
         diagnostics.error(
             path,
@@ -69,6 +71,7 @@ void check_group(const Settings& settings, const LeadershipSettings& group, Diag
             diagnostics.error(path + ".members." + key_text(member.name),
                               "is also the address of " + same->name);
     }
+
     std::size_t bytes = 0;
     for (const LeadershipSettings::Member& member : group.members)
         bytes += member.name.size() + config::to_string(member.address).size() + 2;
@@ -80,30 +83,32 @@ void check_group(const Settings& settings, const LeadershipSettings& group, Diag
                                                  " ([node] name, by default the host name)");
 }
 
-bool has_colon(const std::string& ip) {
+bool is_ipv6_host(const std::string& ip) {
     return ip.find(':') != std::string::npos;
 }
 
-// Says why other members cannot forward to the guarded listener. Empty if they can, or if only DNS can tell.
-// A listener on [::] passes with an IPv4 address, because an inherited socket may accept both families.
+// Returns why other members cannot forward to the guarded listener. Returns "" if they can, or if only DNS
+// can tell. A listener on [::] is accepted with an IPv4 address, because an inherited socket may
+// serve both families.
 std::string why_unreachable(const NodeSettings& node, const LeadershipSettings& group,
                             const ListenerSettings& listener) {
     const std::string& host = listener.listen.host;
     const bool node_is_known =
         is_ip_literal(node.address) && !is_loopback(node.address) && !is_wildcard(node.address);
     const LeadershipSettings::Member* const self = find_named(group.members, node.name);
-    const std::string& own = self != nullptr ? self->address.host : node.address;
-    if (is_loopback(host) && is_ip_literal(own) && !is_loopback(own))
+    const std::string& member_host = self != nullptr ? self->address.host : node.address;
+
+    if (is_loopback(host) && is_ip_literal(member_host) && !is_loopback(member_host))
         return "needs a listener that other members can reach, but listener " + in_quotes(listener.name) +
-               " is on loopback and this member is at " + in_quotes(own) + "; listen on that address";
+               " is on loopback and this member is at " + in_quotes(member_host) + "; listen on that address";
     if (!is_wildcard(host)) return {};
     if (group.backend != LeadershipBackend::kMembers && !node_is_known)
         return "needs the IP address of this machine in [node] address, for example \"${POD_IP}\": other "
                "members forward their requests to it, and " +
                in_quotes(node.address) + " does not lead to this sidecar";
-    if (host == "0.0.0.0" && has_colon(own) && (!node_is_known || has_colon(node.address)))
+    if (host == "0.0.0.0" && is_ipv6_host(member_host) && (!node_is_known || is_ipv6_host(node.address)))
         return "needs a listener that other members can reach, but listener " + in_quotes(listener.name) +
-               " accepts only IPv4 and this member is at " + in_quotes(own) + "; listen on [::]";
+               " accepts only IPv4 and this member is at " + in_quotes(member_host) + "; listen on [::]";
     return {};
 }
 
@@ -114,6 +119,7 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
         diagnostics.error(path + ".leader_guard", "guards what an upstream gets; this route has no cluster");
         return;
     }
+
     for (const WeightedCluster& choice : route.clusters) {
         const ClusterSettings* const cluster = find_named(settings.clusters, choice.name);
         if (cluster != nullptr && !cluster->health)
@@ -122,6 +128,7 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
                                   ", for example health = { path = \"/healthz\" }: an application that "
                                   "is not healthy must not lead");
     }
+
     if (route.idempotency) {
         const StoreSettings* const store = find_named(settings.stores, route.idempotency->store);
         if (store != nullptr && !is_shared(store->kind))
@@ -129,6 +136,7 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
                               "keeps keys in this sidecar alone, and the next leader would not know "
                               "them; use a store of kind \"redis\" or \"postgres\"");
     }
+
     const auto other =
         std::find_if(settings.routes.begin(), settings.routes.end(),
                      [&](const RouteSettings& one) { return one.leader_guard == route.leader_guard; });
@@ -136,10 +144,12 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
         diagnostics.error(path + ".leader_guard",
                           "guards a route of listener " + in_quotes(other->listener) +
                               " already; all routes of a group have the same listener");
+
     const ListenerSettings* const listener = find_named(settings.listeners, route.listener);
     if (listener != nullptr && is_unix_socket(listener->listen.host))
         diagnostics.error(path + ".leader_guard",
                           "needs a TCP listener, since other members forward their requests to it");
+
     const LeadershipSettings* const group = find_named(settings.leadership, route.leader_guard);
     if (group == nullptr || listener == nullptr) return;
     if (const std::string why = why_unreachable(settings.node, *group, *listener); !why.empty())
@@ -154,7 +164,7 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
             "leads to partitions, so reads = \"followers\" cannot be used: a position belongs to one leader");
 }
 
-// Returns a cold group whose program is behind a cluster of `route`, but which does not guard that route.
+// Returns a group with a cold standby that guards a cluster of `route`, but not `route` itself, or null.
 const LeadershipSettings* other_cold_group(const Settings& settings, const RouteSettings& route) {
     for (const RouteSettings& other : settings.routes) {
         if (other.leader_guard.empty() || other.leader_guard == route.leader_guard) continue;
@@ -167,7 +177,8 @@ const LeadershipSettings* other_cold_group(const Settings& settings, const Route
     return nullptr;
 }
 
-// Such a route fails at each member that does not lead the cold group.
+// A cold standby's program runs only beside the leader. So a route that reaches the program without the
+// group's guard would fail at every follower.
 void check_cold_cluster(const Settings& settings, std::size_t index, Diagnostics& diagnostics) {
     const LeadershipSettings* const group = other_cold_group(settings, settings.routes[index]);
     if (group == nullptr) return;
@@ -196,6 +207,7 @@ void warn_about_leadership(const Settings& settings, Diagnostics& diagnostics) {
             if (!route.leader_guard.empty()) guarded.insert(choice.name);
         }
     }
+
     for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
         const ClusterSettings& cluster = settings.clusters[i];
         if (!guarded.contains(cluster.name)) continue;

@@ -11,12 +11,13 @@
 namespace outrider::config {
 namespace {
 
-// False for a name, and for the unspecified, multicast, broadcast and IPv6 link-local addresses.
+// Returns false for a DNS name, and for the unspecified, multicast, broadcast and IPv6 link-local addresses.
 bool is_unicast_address(const std::string& host) {
     in_addr v4{};
     if (::inet_pton(AF_INET, host.c_str(), &v4) == 1) {
         const std::uint32_t first_byte = ntohl(v4.s_addr) >> 24;
-        return first_byte != 0 && first_byte < 224;
+        constexpr std::uint32_t kFirstMulticastByte = 224;
+        return first_byte != 0 && first_byte < kFirstMulticastByte;
     }
     in6_addr v6{};
     return ::inet_pton(AF_INET6, host.c_str(), &v6) == 1 && !IN6_IS_ADDR_UNSPECIFIED(&v6) &&
@@ -29,26 +30,36 @@ void check_advertised_address(const Settings& settings, Diagnostics& diagnostics
     const ListenerSettings* const listener = advertised_listener(settings);
     const bool for_listener =
         (registers || settings.gossip) && listener != nullptr && is_wildcard(listener->listen.host);
-    if (!for_listener && !(settings.gossip && is_wildcard(settings.gossip->listen.host))) return;
+    const bool for_gossip = settings.gossip && is_wildcard(settings.gossip->listen.host);
+    if (!for_listener && !for_gossip) return;
 
     const std::string key = "node.address";
     const std::string& address = settings.node.address;
-    const std::string cure = "; write this machine's address here, for example \"${POD_IP}\"";
-    if (!is_unicast_address(address))
-        return diagnostics.error(key, in_quotes(address) + " is not the IP address of one machine" + cure);
-    if (for_listener && listener->listen.host == "0.0.0.0" && address.find(':') != std::string::npos) {
-        return diagnostics.error(key, "is an IPv6 address, but listener " + in_quotes(listener->name) +
-                                          " accepts only IPv4; listen on [::]");
+    const std::string advice = "; write this machine's address here, for example \"${POD_IP}\"";
+    if (!is_unicast_address(address)) {
+        diagnostics.error(key, in_quotes(address) + " is not the IP address of one machine" + advice);
+        return;
     }
+    if (for_listener && listener->listen.host == "0.0.0.0" && address.find(':') != std::string::npos) {
+        diagnostics.error(key, "is an IPv6 address, but listener " + in_quotes(listener->name) +
+                                   " accepts only IPv4; listen on [::]");
+        return;
+    }
+
     std::vector<HostPort> peers = settings.gossip ? settings.gossip->join : std::vector<HostPort>();
     if (registers && for_listener) std::ranges::copy(settings.control->endpoints, std::back_inserter(peers));
     const auto remote = std::ranges::find_if_not(peers, is_loopback, &HostPort::host);
     if (!is_loopback(address) || remote == peers.end()) return;
+
     const std::string why =
-        "other sidecars that use " + to_string(*remote) + " cannot reach this sidecar at " + address + cure;
-    // A name may lead to this machine. And "${POD_IP:-127.0.0.1}" must pass `validate` outside a pod.
-    if (diagnostics.located(key) && !is_ip_literal(remote->host)) return diagnostics.warning(key, why);
-    diagnostics.error(key, why);
+        "other sidecars that use " + to_string(*remote) + " cannot reach this sidecar at " + address + advice;
+    // A peer's DNS name may resolve to this machine, and "${POD_IP:-127.0.0.1}" must pass `validate` outside
+    // a pod. So an explicit address with a named peer gets only a warning.
+    if (diagnostics.located(key) && !is_ip_literal(remote->host)) {
+        diagnostics.warning(key, why);
+    } else {
+        diagnostics.error(key, why);
+    }
 }
 
 }  // namespace
@@ -72,11 +83,13 @@ bool uses_registry(const Settings& settings) {
 
 void check_members(const Settings& settings, Diagnostics& diagnostics) {
     // A sidecar that uses the quorum for leadership alone takes no part in rollouts or the registry.
-    const bool leads =
+    const bool elects_through_quorum =
         std::any_of(settings.leadership.begin(), settings.leadership.end(),
                     [](const auto& group) { return group.backend == LeadershipBackend::kControl; });
-    if (settings.control && settings.node.service.empty() && (!leads || uses_registry(settings)))
+    if (settings.control && settings.node.service.empty() &&
+        (!elects_through_quorum || uses_registry(settings)))
         diagnostics.error("node.service", "is required with [control], for example service = \"ledger\"");
+
     for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
         const ClusterSettings& cluster = settings.clusters[i];
         const std::string path = indexed("cluster", i);
@@ -89,12 +102,14 @@ void check_members(const Settings& settings, Diagnostics& diagnostics) {
         if (!settings.gossip || settings.node.service.empty())
             diagnostics.error(path + ".health.prober", "'emergent-leader' needs [gossip] and [node] service");
     }
+
     if (settings.gossip && !is_unicast_address(settings.node.address)) {
         diagnostics.error(
             "gossip", "needs the IP address of this machine in [node] address, for example \"${POD_IP}\"");
     } else {
         check_advertised_address(settings, diagnostics);
     }
+
     if (!settings.gossip) return;
     if (is_loopback(settings.gossip->listen.host) &&
         !std::ranges::all_of(settings.gossip->join, is_loopback, &HostPort::host))

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/units.h"
 #include "config/rules/validate.h"
 
@@ -15,7 +16,7 @@ namespace {
 
 // A store must have room for several responses.
 constexpr std::uint64_t kResponsesMin = 4;
-// A log keeps max_disk only if a response fits into one of its files.
+// A log store can stay within max_disk only if a response fits into one of its files.
 constexpr std::uint64_t kLoggedResponsesMin = 64;
 // A log record is below 16 MiB (base/wal/format.h). 1 MiB is left for the response's headers.
 constexpr Bytes kLoggedResponseMax{15 << 20};
@@ -31,30 +32,30 @@ const StoreSettings* find_store(const Settings& settings, const std::string& nam
     return nullptr;
 }
 
-void check_response_fits(const IdempotencySettings& s, const StoreSettings& store, const std::string& key,
+void check_response_fits(const IdempotencySettings& keys, const StoreSettings& store, const std::string& key,
                          Diagnostics& diagnostics) {
     if (is_shared(store.kind)) return;
-    const std::string size = outrider::to_string(s.max_response);
-    if (s.max_response.value > store.max_memory.value / kResponsesMin) {
+    const std::string size = outrider::to_string(keys.max_response);
+    if (keys.max_response.value > store.max_memory.value / kResponsesMin) {
         diagnostics.error(key,
                           size + " is above a quarter of max_memory of " + path_of(store) + " (" +
                               outrider::to_string(store.max_memory) +
                               (diagnostics.located(path_of(store) + ".max_memory") ? ")" : ", the default)") +
                               ": a few responses would fill the store");
-    } else if (store.kind == StoreKind::kLog && s.max_response > kLoggedResponseMax) {
+    } else if (store.kind == StoreKind::kLog && keys.max_response > kLoggedResponseMax) {
         diagnostics.error(key, size + " with its headers does not fit into a record of " + path_of(store) +
                                    " (kind = \"log\"): at most " + outrider::to_string(kLoggedResponseMax));
     } else if (store.max_disk.value != 0 &&
-               s.max_response.value > store.max_disk.value / kLoggedResponsesMin) {
+               keys.max_response.value > store.max_disk.value / kLoggedResponsesMin) {
         diagnostics.error(key, size + " is above a 64th of max_disk of " + path_of(store) + " (" +
                                    outrider::to_string(store.max_disk) +
                                    "): raise max_disk, or lower max_response");
     }
 }
 
-void check_fence(const IdempotencySettings& s, const StoreSettings& store, const std::string& key,
+void check_fence(const IdempotencySettings& keys, const StoreSettings& store, const std::string& key,
                  Diagnostics& diagnostics) {
-    if (s.on_unknown != OnUnknown::kFence || store.kind == StoreKind::kPostgres) return;
+    if (keys.on_unknown != OnUnknown::kFence || store.kind == StoreKind::kPostgres) return;
     diagnostics.error(
         key, "\"fence\" requires " + path_of(store) +
                  " to have kind = \"postgres\": the application marks the key in its own transaction");
@@ -85,23 +86,25 @@ void check_paths(const Settings& settings, Diagnostics& diagnostics) {
     }
 }
 
-// Two services in one namespace would each miss the requests whose keys the other has seen.
+// Requires explicit namespaces where several services may use one store. In a common namespace, a key that
+// one service has seen would keep a request from reaching the other service.
 void check_namespaces(const Settings& settings, const StoreSettings& store, Diagnostics& diagnostics) {
     std::vector<std::size_t> users;
-    bool mixed = false;
+    bool several_services = false;
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         const RouteSettings& route = settings.routes[i];
         if (!route.idempotency || route.idempotency->store != store.name) continue;
         users.push_back(i);
-        mixed = mixed || !same_service(settings.routes[users.front()], route);
+        several_services = several_services || !same_service(settings.routes[users.front()], route);
     }
+
     for (const std::size_t i : users) {
         const std::string& name = settings.routes[i].idempotency->key_namespace;
         const std::string key = indexed("route", i) + ".idempotency.namespace";
         if (is_shared(store.kind) && name.empty()) {
             diagnostics.error(key, "missing; other services may use " + path_of(store) +
                                        " too, so set namespace, or node.service, to this service's name");
-        } else if (mixed && !diagnostics.located(key)) {
+        } else if (several_services && !diagnostics.located(key)) {
             diagnostics.error(key, "missing; the routes of " + path_of(store) +
                                        " differ in listener, clusters or match.headers. Give each service "
                                        "its own namespace; namespace = \"" +
@@ -110,6 +113,7 @@ void check_namespaces(const Settings& settings, const StoreSettings& store, Diag
     }
 }
 
+// Warns where a route's idempotency settings conflict with its other settings, or with its listener.
 class RouteWarnings {
   public:
     RouteWarnings(const Settings& settings, std::size_t index, Diagnostics& diagnostics)
@@ -118,38 +122,40 @@ class RouteWarnings {
           path_(indexed("route", index)),
           diagnostics_(diagnostics) {}
 
-    void run(const IdempotencySettings& s) {
-        times(s);
-        bodies(s);
-        methods(s);
-        resends(s);
+    void run(const IdempotencySettings& keys) {
+        check_timeouts(keys);
+        check_body_limit(keys);
+        check_matched_methods(keys);
+        check_retries(keys);
     }
 
   private:
     void warning(const std::string& key, const std::string& reason) {
         diagnostics_.warning(path_ + "." + key, reason);
     }
-    // A default is not warned about: it means "as far as the route allows".
+
+    // Returns whether the file sets the key. A default gets no warning, because it means "as much as the
+    // route allows".
     bool given(const std::string& key) const { return diagnostics_.located(path_ + "." + key); }
 
-    void times(const IdempotencySettings& s) {
+    void check_timeouts(const IdempotencySettings& keys) {
         const std::string timeout = outrider::to_string(route_.timeout) + ")";
-        if (s.in_flight == InFlightPolicy::kWait && given("idempotency.wait_timeout") &&
-            s.wait_timeout > route_.timeout) {
+        if (keys.in_flight == InFlightPolicy::kWait && given("idempotency.wait_timeout") &&
+            keys.wait_timeout > route_.timeout) {
             warning("idempotency.wait_timeout", "is above the route's timeout (" + timeout +
                                                     ", so a waiting request gets 504 instead of 409");
         }
-        if (s.key_window() < route_.timeout) {
+        if (keys.key_window() < route_.timeout) {
             warning("idempotency.window", "is below the route's timeout (" + timeout +
                                               ": a key is always kept for at least this timeout");
         }
     }
 
-    void bodies(const IdempotencySettings& s) {
+    void check_body_limit(const IdempotencySettings& keys) {
         if (!given("idempotency.max_request")) return;
         for (const ListenerSettings& listener : settings_.listeners) {
             if (listener.name != route_.listener || listener.max_body_bytes.value == 0 ||
-                s.max_request <= listener.max_body_bytes)
+                keys.max_request <= listener.max_body_bytes)
                 continue;
             warning("idempotency.max_request",
                     "is above max_body_bytes of listener " + in_quotes(listener.name) + " (" +
@@ -157,16 +163,15 @@ class RouteWarnings {
         }
     }
 
-    void methods(const IdempotencySettings& s) {
+    void check_matched_methods(const IdempotencySettings& keys) {
         const std::vector<std::string>& matched = route_.match.methods;
-        const bool any = std::any_of(s.methods.begin(), s.methods.end(), [&](const std::string& method) {
-            return std::find(matched.begin(), matched.end(), method) != matched.end();
-        });
+        const bool any = std::any_of(keys.methods.begin(), keys.methods.end(),
+                                     [&](const std::string& method) { return contains(matched, method); });
         if (matched.empty() || any) return;
         warning("idempotency.methods", "has no effect: match.methods excludes all of these methods");
     }
 
-    void resends(const IdempotencySettings& s) {
+    void check_retries(const IdempotencySettings& keys) {
         const bool retries = route_.retry && (route_.retry->on.reset || route_.retry->on.timeout ||
                                               route_.retry->on.any_5xx || !route_.retry->on.statuses.empty());
         if (route_.upstream_deduplicates && route_.batch) {
@@ -180,8 +185,9 @@ class RouteWarnings {
                 "sends a key several times, and this route's store does not prevent that; remove it unless "
                 "the upstream itself executes each key once");
         }
+
         const bool idempotent =
-            std::any_of(s.methods.begin(), s.methods.end(),
+            std::any_of(keys.methods.begin(), keys.methods.end(),
                         [](const std::string& method) { return method == "PUT" || method == "DELETE"; });
         if (retries && idempotent && !route_.upstream_deduplicates) {
             warning(
@@ -221,6 +227,7 @@ void check_stores(const Settings& settings, Diagnostics& diagnostics) {
     check_paths(settings, diagnostics);
     for (const StoreSettings& store : settings.stores)
         check_namespaces(settings, store, diagnostics);
+
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         const RouteSettings& route = settings.routes[i];
         if (!route.idempotency) continue;
@@ -240,6 +247,7 @@ void check_stores(const Settings& settings, Diagnostics& diagnostics) {
                 "\"content\" with match.path_prefix also merges intended repeats at each path below that "
                 "prefix; name the whole path in match.path, such as \"/orders/{id}/pay\"");
         }
+
         if (const StoreSettings* store = find_store(settings, route.idempotency->store)) {
             check_response_fits(*route.idempotency, *store, path + ".idempotency.max_response", diagnostics);
             check_fence(*route.idempotency, *store, path + ".idempotency.on_unknown", diagnostics);
@@ -255,8 +263,9 @@ void warn_about_stores(const Settings& settings, Diagnostics& diagnostics) {
         used.insert(idempotency->store);
         RouteWarnings(settings, i, diagnostics).run(*idempotency);
     }
+
     for (const StoreSettings& store : settings.stores) {
-        if (used.count(store.name) > 0) continue;
+        if (used.contains(store.name)) continue;
         diagnostics.warning(path_of(store), "store " + in_quotes(store.name) + " is not used by any route");
     }
 }

@@ -14,17 +14,19 @@ std::string key_of(std::string_view table, std::size_t index, std::string_view k
     return indexed(table, index) + "." + std::string(key);
 }
 
+// Returns whether each endpoint has a host against which its certificate can be verified.
 bool has_host_names(const ClusterSettings& cluster) {
     if (cluster.discover) return cluster.discover->kind == DiscoverKind::kDns;
     return std::none_of(cluster.endpoints.begin(), cluster.endpoints.end(),
                         [](const HostPort& endpoint) { return is_unix_socket(endpoint.host); });
 }
 
-bool names_callers(tls::Mode listener) {
+bool asks_for_certificate(tls::Mode listener) {
     return listener == tls::Mode::kMutual || listener == tls::Mode::kOptional;
 }
 
-// True for a forwarding field that has no verified value, such as X-Forwarded-User (filters/selector.h).
+// Returns true for a forwarding field that outrider cannot compute itself, such
+// as X-Forwarded-User (filters/selector.h).
 bool needs_trust(const Selector& selector) {
     constexpr std::string_view kPrefix = "X-Forwarded-";
     const std::string_view name = selector.name;
@@ -43,7 +45,8 @@ constexpr auto names_caller_field = [](const auto& entry) {
     return equal_to_cgi(entry.name, "Outrider-Caller");
 };
 
-// These settings read the head as the client wrote it.
+// Returns whether the route decides by the field Outrider-Caller. These settings read the head as the client
+// wrote it, so the client could forge that field.
 bool trusts_caller_field(const RouteSettings& route) {
     return std::any_of(route.match.headers.begin(), route.match.headers.end(), names_caller_field) ||
            (route.rate_limit && route.rate_limit->key && names_caller_field(*route.rate_limit->key)) ||
@@ -60,11 +63,13 @@ void check_tls(const Settings& settings, Diagnostics& diagnostics) {
             (!settings.tls || settings.tls->ca.empty()))
             diagnostics.error(key, "needs a [tls] section with certificate, key and ca");
     };
+
     for (std::size_t i = 0; i < settings.listeners.size(); ++i) {
         check_files(key_of("listener", i, "tls"), settings.listeners[i].tls);
         if (settings.listeners[i].tls == tls::Mode::kPublic && !settings.tls)
             diagnostics.error(key_of("listener", i, "tls"), "needs a [tls] section with certificate and key");
     }
+
     for (std::size_t i = 0; i < settings.clusters.size(); ++i) {
         const ClusterSettings& cluster = settings.clusters[i];
         if (cluster.tls == tls::Mode::kOff) continue;
@@ -78,13 +83,14 @@ void check_tls(const Settings& settings, Diagnostics& diagnostics) {
                               "needs server_name, because the cluster's endpoints have no host name");
     }
     if (settings.control) check_files("control.tls", settings.control->tls);
+
     constexpr std::string_view kForgeable =
         "reads the field Outrider-Caller, which any client can send; use callers = [...] or the key "
         "\"caller\"";
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         const RouteSettings& route = settings.routes[i];
         if (trusts_caller_field(route)) diagnostics.error(indexed("route", i), kForgeable);
-        if (scoped_by_caller_alone(route) && !names_callers(listener_tls(settings, route)))
+        if (scoped_by_caller_alone(route) && !asks_for_certificate(listener_tls(settings, route)))
             diagnostics.error(
                 key_of("route", i, "idempotency.scope"),
                 "all clients would share their keys, because the listener asks for no certificate; add "
@@ -110,21 +116,24 @@ void warn_about_tls(const Settings& settings, Diagnostics& diagnostics) {
         const auto listener = std::find_if(settings.listeners.begin(), settings.listeners.end(),
                                            [&](const auto& one) { return one.name == route.listener; });
         if (listener == settings.listeners.end()) continue;
+
         if (route.rate_limit && route.rate_limit->key == Selector{Selector::Kind::kCaller} &&
-            !names_callers(listener->tls))
+            !asks_for_certificate(listener->tls))
             warn("rate_limit.key",
                  "all clients share one bucket, because the listener asks for no certificate");
+
         if (!listener->trust_forwarded && route.idempotency &&
             std::any_of(route.idempotency->scope.begin(), route.idempotency->scope.end(), needs_trust))
             warn("idempotency.scope",
                  "the listener drops this field unless the peer is in pass_forwarded, and then the field "
                  "keeps no keys apart; add \"credentials\", or "
                  "set trust_forwarded = true if a proxy in front writes the field");
+
         if (route.callers.empty()) {
             if (scoped_by_caller_alone(route) && listener->tls == tls::Mode::kOptional)
                 warn("idempotency.scope",
                      "clients in plain text share their keys; add \"credentials\", or callers = [\"*\"]");
-        } else if (!names_callers(listener->tls)) {
+        } else if (!asks_for_certificate(listener->tls)) {
             warn("callers",
                  "every request gets 403, because the listener asks for no certificate; set its tls = "
                  "\"mutual\"");

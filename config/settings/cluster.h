@@ -1,4 +1,5 @@
-// Declares [[cluster]] and its tables.
+// Declares [[cluster]] and its tables. A cluster is a named set of upstream servers, its endpoints. The
+// describe() below each struct documents the members (config/text/fields.h).
 #pragma once
 
 #include <cstddef>
@@ -19,11 +20,13 @@ enum class HealthKind : std::uint8_t { kHttp, kTcp, kGrpc };
 inline constexpr Choice<HealthKind> kHealthKinds[] = {
     {"http", HealthKind::kHttp}, {"tcp", HealthKind::kTcp}, {"grpc", HealthKind::kGrpc}};
 
+// Says which sidecars run the health checks: each for itself, or one that gossip chooses for the service.
 enum class Prober : std::uint8_t { kAll, kEmergentLeader };
+
 inline constexpr Choice<Prober> kProbers[] = {{"all", Prober::kAll},
                                               {"emergent-leader", Prober::kEmergentLeader}};
 
-// The main thread makes these checks for the whole process.
+// Holds [cluster.health]. The main thread runs these active checks for all workers.
 struct HealthSettings {
     HealthKind kind = HealthKind::kHttp;
     std::string path = "/";
@@ -99,6 +102,7 @@ inline void describe(FieldVisitor& v, HealthSettings& s) {
                     "`[node] service`."});
 }
 
+// Holds [cluster.outlier], which ejects an endpoint after real requests to it have failed.
 struct OutlierSettings {
     std::uint32_t consecutive_failures = 5;
     Duration ejection = 30s;
@@ -121,7 +125,7 @@ inline void describe(FieldVisitor& v, OutlierSettings& s) {
                     "whole load, even if the requests themselves are at fault."});
 }
 
-// A maximum of 0 means no limit.
+// Holds [cluster.limits]. A maximum of 0 means no limit.
 struct LimitSettings {
     std::uint32_t max_connections = 0;
     std::uint32_t max_pending = 1024;
@@ -159,7 +163,8 @@ enum class ChannelMode : std::uint8_t { kPooled, kPipelined };
 inline constexpr Choice<ChannelMode> kChannelModes[] = {{"pooled", ChannelMode::kPooled},
                                                         {"pipelined", ChannelMode::kPipelined}};
 
-// How requests share connections to an endpoint, each worker for itself.
+// Holds [cluster.channel], which turns on HTTP/1.1 pipelining. The numbers apply to each pair of a worker and
+// an endpoint.
 struct ChannelSettings {
     ChannelMode mode = ChannelMode::kPooled;
     std::uint32_t connections = 2;
@@ -191,7 +196,7 @@ inline constexpr Choice<BalancerKind> kBalances[] = {{"round-robin", BalancerKin
 enum class Protocol : std::uint8_t { kHttp1, kHttp2 };
 inline constexpr Choice<Protocol> kProtocols[] = {{"http1", Protocol::kHttp1}, {"http2", Protocol::kHttp2}};
 
-// Whether different client connections may use the same upstream connection.
+// Says whether different client connections may use the same upstream connection.
 enum class Reuse : std::uint8_t {
     kAuto,  // see Http1Pool and Http2Pool
     kAlways,
@@ -208,7 +213,10 @@ struct ClusterSettings {
     std::optional<Selector> hash_key;
     Duration connect_timeout = 2s;
     Duration read_timeout = 5min;
-    bool read_timeout_given = false;  // then also for gRPC
+
+    // True if the file sets read_timeout. Only then does the timeout apply to gRPC calls.
+    bool read_timeout_given = false;
+
     Duration idle_timeout = 55s;
     std::optional<HealthSettings> health;
     std::optional<OutlierSettings> outlier;

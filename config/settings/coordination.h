@@ -1,4 +1,5 @@
 // Declares the tables by which sidecars work together: [control], [gossip] and [leadership.NAME].
+// The describe() below each struct documents the members (config/text/fields.h).
 #pragma once
 
 #include <cstdint>
@@ -14,7 +15,8 @@ namespace outrider::config {
 
 inline constexpr std::size_t kSecretsMax = 4;
 
-// [control]: the quorum that keeps leases and settings for sidecars, outrider's or an etcd.
+// Holds a sidecar's [control]: how to reach the quorum that keeps leases and configuration. The quorum may be
+// `outrider control` or etcd.
 struct QuorumSettings {
     std::vector<QuorumEndpoint> endpoints;
     std::string prefix = "outrider/";
@@ -55,7 +57,7 @@ inline void describe(FieldVisitor& v, QuorumSettings& s) {
              .doc = "The name that a server's certificate must have."});
 }
 
-// [gossip]: sidecars that know each other without a quorum.
+// Holds [gossip], by which sidecars find each other without a quorum.
 struct GossipSettings {
     HostPort listen{"0.0.0.0", 7946};
     std::vector<HostPort> join;
@@ -79,32 +81,35 @@ inline void describe(FieldVisitor& v, GossipSettings& s) {
          .doc = "`outrider ctl gossip keygen` makes a key. The first key encrypts, and all keys decrypt."});
 }
 
-// How a group agrees on its leader.
+// Chooses how a group agrees on its leader.
 enum class LeadershipBackend : std::uint8_t {
-    kMembers,     // its three or five members vote
-    kControl,     // the leader has a lease of [control]
-    kKubernetes,  // the leader holds a Lease object
+    kMembers,     // the members vote
+    kControl,     // a lease from the quorum
+    kKubernetes,  // a Kubernetes Lease object
 };
 inline constexpr Choice<LeadershipBackend> kLeadershipBackends[] = {
     {"members", LeadershipBackend::kMembers},
     {"control", LeadershipBackend::kControl},
     {"kubernetes", LeadershipBackend::kKubernetes}};
 
-// Chooses whose application serves GET and HEAD on guarded routes.
+// Chooses whose application serves GET and HEAD on the routes that have a leader_guard.
 enum class Reads : std::uint8_t { kLeader, kFollowers };
+
 inline constexpr Choice<Reads> kReads[] = {{"leader", Reads::kLeader}, {"followers", Reads::kFollowers}};
 
-// Chooses where the application runs.
+// Chooses where the application runs. For a cold standby, `outrider exec` starts and stops it.
 enum class Standby : std::uint8_t {
     kHot,   // beside every member
-    kCold,  // only beside the leader, under `outrider exec`
+    kCold,  // only beside the leader
 };
 inline constexpr Choice<Standby> kStandbys[] = {{"hot", Standby::kHot}, {"cold", Standby::kCold}};
 
-// An API server pauses for longer than a quorum does. Kubernetes' own controllers use the same time.
+// This is the default of `lease` with a Kubernetes Lease. It is longer than with a quorum, because an API
+// server pauses for longer. Kubernetes' own controllers use the same time.
 inline constexpr Duration kKubernetesLease = 15s;
 
-// [leadership.NAME]: a group of sidecars of which one lets requests through.
+// Holds [leadership.NAME]: a group of sidecars that elect a leader. On the routes that the group guards, only
+// the leader passes writes to its application.
 struct LeadershipSettings {
     struct Member {
         std::string name;
@@ -112,20 +117,27 @@ struct LeadershipSettings {
         friend bool operator==(const Member&, const Member&) = default;
     };
     std::string name;
-    std::vector<std::string> secrets;  // empty: the Lease has one
+
+    // May be empty with kKubernetes. The members then take the secret from the Lease.
+    std::vector<std::string> secrets;
+
     LeadershipBackend backend = LeadershipBackend::kMembers;
     std::vector<Member> members;  // sorted by name
     std::uint32_t partitions = 0;
     std::optional<Selector> partition_by;
     Duration lease = 5s;  // or kKubernetesLease
-    Duration hold{};      // 0: long enough for a crash
+
+    // Is 0 if the file does not set the key; hold_of() supplies the default.
+    Duration hold{};
+
     Standby standby = Standby::kHot;
     Reads reads = Reads::kLeader;
     Duration max_staleness = 2s;
     friend bool operator==(const LeadershipSettings&, const LeadershipSettings&) = default;
 };
 
-// Returns `hold`, or its default for a hot standby. leadership::HandOverLimits::hold() covers cold ones.
+// Returns how long a request waits for a leader: `hold`, or by default long enough to replace a crashed
+// leader. A cold standby needs longer, which leadership::HandOverLimits::hold() computes.
 inline Duration hold_of(const LeadershipSettings& group) {
     return group.hold != 0s ? group.hold : group.lease + 2s;
 }
@@ -173,7 +185,8 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
             {.doc = "Three or five members vote. For groups of any size, the quorum of "
                     "[`[control]`](#control-a-quorum-for-sidecars) decides, or a [Kubernetes "
                     "Lease](../explanations/leadership.md#with-a-kubernetes-lease) with the group's name."});
-    // A rule refuses these keys with a Lease, and says why.
+
+    // The next two keys are also known with kKubernetes, so that a rule can explain why it refuses them.
     const bool knows_partitions = s.backend != LeadershipBackend::kMembers;
     v.field("partitions", s.partitions, {2, 1024},
             {.unset = "none",

@@ -1,4 +1,5 @@
-// Declares [route.idempotency], and [store.NAME], which keeps its keys.
+// Declares [route.idempotency], and [store.NAME], which keeps the idempotency keys and their responses. The
+// describe() below each struct documents the members (config/text/fields.h).
 #pragma once
 
 #include <algorithm>
@@ -17,6 +18,7 @@
 
 namespace outrider::config {
 
+// Says what identifies a repeated request: the client's key, the id of a webhook's event, or the content.
 enum class KeyMode : std::uint8_t { kRequest, kWebhook, kContent };
 inline constexpr Choice<KeyMode> kKeyModes[] = {
     {"request", KeyMode::kRequest}, {"webhook", KeyMode::kWebhook}, {"content", KeyMode::kContent}};
@@ -24,19 +26,25 @@ inline constexpr Choice<KeyMode> kKeyModes[] = {
 inline constexpr Choice<InFlightPolicy> kInFlights[] = {{"wait", InFlightPolicy::kWait},
                                                         {"conflict", InFlightPolicy::kConflict}};
 
+// Says what happens to a request with a key while the store fails.
 enum class OnStoreError : std::uint8_t { kReject, kForward };
 inline constexpr Choice<OnStoreError> kOnStoreErrors[] = {{"reject", OnStoreError::kReject},
                                                           {"forward", OnStoreError::kForward}};
 
+// Says what happens to a retry if nobody knows whether the first request was executed.
 enum class OnUnknown : std::uint8_t { kReject, kReexecute, kFence };
 inline constexpr Choice<OnUnknown> kOnUnknowns[] = {
     {"reject", OnUnknown::kReject}, {"reexecute", OnUnknown::kReexecute}, {"fence", OnUnknown::kFence}};
 
+// A key that a client sends is remembered for this long by default.
 inline constexpr Duration kKeyWindow = 24h;
 
 struct IdempotencySettings {
     std::vector<Selector> key{{Selector::Kind::kHeader, "Idempotency-Key"}};
-    std::string header;  // its rule moves it to `key`
+
+    // Is empty after loading, because a rule converts this short form into `key`.
+    std::string header;
+
     KeyMode mode = KeyMode::kRequest;
     bool require = false;
     std::vector<std::string> methods{"POST", "PATCH"};
@@ -45,7 +53,10 @@ struct IdempotencySettings {
     std::vector<std::string> ignore_headers;
     Duration window = kKeyWindow;
     std::string store;
-    std::string key_namespace;  // see default_namespaces()
+
+    // Holds the key `namespace`. default_namespaces() in config/rules/validate.h supplies its default.
+    std::string key_namespace;
+
     InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = 10s;
     Bytes max_request{1024 * 1024};
@@ -69,22 +80,30 @@ struct IdempotencySettings {
 
     bool webhook() const { return mode == KeyMode::kWebhook; }
     bool content() const { return mode == KeyMode::kContent; }
-    // Returns the window of a key that a client has sent. The short window of content mode must not cut it.
+
+    // Returns how long a key that a client has sent is remembered. In content mode `window` is short, because
+    // it is meant for requests without a key.
     Duration key_window() const { return content() ? std::max(window, kKeyWindow) : window; }
-    // True if the key is one header field in the syntax of Idempotency-Key. Other keys have no syntax.
+
+    // Returns whether the key is one header field that must follow the syntax of Idempotency-Key. Any other
+    // key is taken as opaque bytes.
     bool key_has_syntax() const {
         return !webhook() && key.size() == 1 && key[0].kind == Selector::Kind::kHeader;
     }
+
+    // Returns whether a part of the key is in the request's JSON body.
     bool key_in_body() const {
         return std::any_of(key.begin(), key.end(),
                            [](const Selector& part) { return part.kind == Selector::Kind::kJson; });
     }
-    // True if the header field `name` carries the key, or a part of the key.
+
+    // Returns whether the header field `name` carries the key, or a part of the key. Letter case is ignored.
     bool key_in_field(std::string_view name) const {
         return std::any_of(key.begin(), key.end(), [name](const Selector& part) {
             return part.kind == Selector::Kind::kHeader && iequals(part.name, name);
         });
     }
+
     friend bool operator==(const IdempotencySettings&, const IdempotencySettings&) = default;
 };
 
@@ -208,14 +227,16 @@ inline constexpr Choice<StoreKind> kStoreKinds[] = {{"memory", StoreKind::kMemor
                                                     {"redis", StoreKind::kRedis},
                                                     {"postgres", StoreKind::kPostgres}};
 
-// True if the keys are on a server, where all sidecars see them.
+// Returns whether the store is a server, whose keys all sidecars see.
 constexpr bool is_shared(StoreKind kind) {
     return kind == StoreKind::kRedis || kind == StoreKind::kPostgres;
 }
 
+// Says whether a log store waits for the disk. kGroup is group commit: concurrent requests share one sync.
 enum class SyncMode : std::uint8_t { kGroup, kNone };
 inline constexpr Choice<SyncMode> kSyncModes[] = {{"group", SyncMode::kGroup}, {"none", SyncMode::kNone}};
 
+// Holds [store.NAME]. Most members apply to only some kinds of store.
 struct StoreSettings {
     std::string name;
     StoreKind kind = StoreKind::kMemory;
@@ -224,8 +245,11 @@ struct StoreSettings {
     std::string path;
     SyncMode sync = SyncMode::kGroup;
     Bytes max_disk{};  // 0: not set
+
+    // The key `url` sets `url` for kRedis, and `postgres_url` for kPostgres.
     RedisUrl url;
     PostgresUrl postgres_url;
+
     Duration operation_timeout = 1s;
     Duration connect_timeout = 1s;
     std::uint32_t max_connections = 4;

@@ -1,4 +1,5 @@
-// Declares [[listener]].
+// Declares [[listener]]: an address at which requests arrive, and the limits for its clients. The describe()
+// below the struct documents the members (config/text/fields.h).
 #pragma once
 
 #include <cstdint>
@@ -27,24 +28,34 @@ struct ListenerSettings {
     std::uint32_t max_pipelined = 16;
     bool http2 = true;
     std::uint32_t max_streams = 1000;
-    // The key trust_forwarded sets one of these two.
+
+    // The key trust_forwarded sets the first member if its value is a boolean, and the second if it
+    // is a list.
     bool trust_forwarded = false;
     std::vector<Network> trusted_networks{};
-    // The key pass_forwarded sets one of these two.
+
+    // The key pass_forwarded sets these two members in the same way.
     bool pass_forwarded = false;
     std::vector<Network> passed_networks = local_networks();
+
     bool normalize_path = true;
-    bool normalize_path_given = false;  // otherwise the routes decide
+
+    // True if the file sets normalize_path. Otherwise a path stays unchanged, unless an application could
+    // read it as a path of another route.
+    bool normalize_path_given = false;
+
     bool half_close = false;
-    // The file has these keys, so their limits hold for gRPC calls, too.
+
+    // Each is true if the file sets that key. Only then does the limit apply to gRPC calls.
     bool body_idle_timeout_given = false;
     bool min_body_rate_given = false;
+
     tls::Mode tls = tls::Mode::kOff;
     friend bool operator==(const ListenerSettings&, const ListenerSettings&) = default;
 };
 
 inline void describe(FieldVisitor& v, ListenerSettings& s) {
-    // A shorter timeout is a mistyped unit, not a limit that a client could keep.
+    // No client could meet a shorter timeout, so such a value must have a mistyped unit.
     constexpr Range<Duration> kClientTimeout{10ms, 24h};
     v.field("name", s.name, parse_name,
             {.required = "name = \"inbound\"",

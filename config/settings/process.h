@@ -1,4 +1,5 @@
 // Declares the tables that a process has once: [node], [runtime], [admin], [log], [drain] and [trace].
+// The describe() below each struct documents the members (config/text/fields.h).
 #pragma once
 
 #include <cstdint>
@@ -50,7 +51,9 @@ inline void describe(FieldVisitor& v, NodeSettings& s) {
 inline constexpr unsigned kWorkersMax = 256;
 
 struct RuntimeSettings {
+    // May be 0, for one worker on each core. worker_count() in config/resources.h gives the real number.
     unsigned workers = 0;
+
     std::uint32_t max_connections = 20000;
     friend bool operator==(const RuntimeSettings&, const RuntimeSettings&) = default;
 };

@@ -1,4 +1,5 @@
 // Declares [[route]]: which requests it matches, where they go, and how they are changed.
+// The describe() below each struct documents the members (config/text/fields.h).
 #pragma once
 
 #include <cstddef>
@@ -25,7 +26,7 @@ struct HeaderMatch {
     friend bool operator==(const HeaderMatch&, const HeaderMatch&) = default;
 };
 
-// A request must meet every condition that is not empty.
+// Holds a route's `match`. A request must meet every condition that is not empty.
 struct MatchSettings {
     std::string host;
     std::string path;
@@ -80,17 +81,20 @@ inline void describe(FieldVisitor& v, WeightedCluster& s) {
                     "must be above 0."});
 }
 
-// The key `cluster` is the short form of `clusters` with one entry.
+// Parses the key `cluster`, which is the short form of `clusters` with one entry.
 inline Result<std::vector<WeightedCluster>> parse_single_cluster(std::string_view text) {
     Result<std::string> name = parse_name(text);
     if (!name) return name.error();
     return std::vector<WeightedCluster>{{std::move(*name)}};
 }
+
+// Prints the key `cluster`: the name of the first entry, or "" if there is none.
 inline std::string to_string(const std::vector<WeightedCluster>& single) {
     return single.empty() ? std::string() : single.front().name;
 }
 
-// [route.ranges]: a request's key decides which of the route's clusters gets it.
+// Holds [route.ranges], which shards by ranges of keys. A request whose key is at least starts[i], and below
+// starts[i + 1], goes to clusters[i].
 struct RangesSettings {
     Selector key;
     std::vector<std::string> starts;      // sorted; begins with ""
@@ -129,7 +133,7 @@ inline void describe(FieldVisitor& v, RespondSettings& s) {
             {.doc = "The `Content-Type` of the response."});
 }
 
-// A part that is empty is taken from the request.
+// Holds a route's `redirect`. An empty scheme, host or path is taken from the request.
 struct RedirectSettings {
     int status = 308;
     std::string scheme;
@@ -179,7 +183,7 @@ inline void describe(FieldVisitor& v, RewriteSettings& s) {
              .doc = "The `Host` that the cluster gets."});
 }
 
-// `remove` is applied first, then `set`, then `add`.
+// Holds headers.request or headers.response. `remove` is applied first, then `set`, then `add`.
 struct HeaderRules {
     std::vector<std::pair<std::string, std::string>> set;
     std::vector<std::pair<std::string, std::string>> add;
@@ -202,13 +206,19 @@ struct RouteSettings {
     std::string name;
     std::string listener;
     MatchSettings match;
-    // Exactly one of these: clusters (one entry for `cluster = "…"`), respond, redirect.
+
+    // A route has exactly one of `clusters`, `respond` and `redirect`. The keys `cluster` and `ranges` also
+    // fill `clusters`.
     std::vector<WeightedCluster> clusters;
     std::optional<RangesSettings> ranges;  // chooses among `clusters`
     std::optional<RespondSettings> respond;
     std::optional<RedirectSettings> redirect;
+
     Duration timeout = 5min;
-    bool timeout_given = false;  // then always total
+
+    // True if the file sets `timeout`, which then limits the whole exchange of every request.
+    bool timeout_given = false;
+
     Bytes buffer_body{0};
     bool upgrade_with_body = false;
     bool safe = false;
@@ -225,7 +235,10 @@ struct RouteSettings {
     std::optional<BatchSettings> batch;
     std::vector<std::string> callers{};
     std::string leader_guard;
+
+    // Returns whether duplicate requests on this route are counted.
     bool is_observed() const { return observe_duplicates || (idempotency && idempotency->content()); }
+
     friend bool operator==(const RouteSettings&, const RouteSettings&) = default;
 };
 

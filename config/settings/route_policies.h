@@ -1,4 +1,5 @@
-// Declares the tables of a route that deal with failure and load.
+// Declares the tables of a route that deal with failure and load: retry, rate_limit, concurrency, fault and
+// batch. The describe() below each struct documents the members (config/text/fields.h).
 #pragma once
 
 #include <cstddef>
@@ -25,6 +26,7 @@ struct RetrySettings {
     friend bool operator==(const RetrySettings&, const RetrySettings&) = default;
 };
 
+// Bounds the length of the list retry.on.
 inline constexpr Range<std::size_t> kRetryConditions{0, 256};
 
 inline void describe_backoff(FieldVisitor& v, RetrySettings& s) {
@@ -131,7 +133,10 @@ inline void describe(FieldVisitor& v, ConcurrencySettings& s) {
 struct FaultSettings {
     double percent = 100;
     Duration delay{0};
+
+    // Holds the status of the injected response, or 0 for a delay alone.
     int abort = 0;
+
     friend bool operator==(const FaultSettings&, const FaultSettings&) = default;
 };
 
@@ -149,7 +154,7 @@ inline constexpr Choice<BatchFormat> kBatchFormats[] = {
     {"json-field", BatchFormat::kJsonField}, {"json-array", BatchFormat::kJsonArray},
     {"ndjson", BatchFormat::kNdjson},        {"json-rpc", BatchFormat::kJsonRpc}};
 
-// [route.batch]: small POST requests leave together, in one call of the upstream's bulk interface.
+// Holds [route.batch], which combines small POST requests into one call to the upstream's bulk interface.
 struct BatchSettings {
     BatchFormat format = BatchFormat::kJsonArray;
     std::string path{};  // empty: the request's own
@@ -164,11 +169,14 @@ struct BatchSettings {
     Bytes max_bytes{1024 * 1024};
     std::uint32_t max_in_flight = 1;
     Duration linger{};
-    // True if a call has the format of a request, so that a request can go alone as it is.
+
+    // Returns whether a combined call has the same format as one client's request. If so, a request that
+    // cannot join a batch can be forwarded unchanged.
     bool keeps_format() const {
         return format == BatchFormat::kLines || format == BatchFormat::kInflux ||
                format == BatchFormat::kJsonField;
     }
+
     friend bool operator==(const BatchSettings&, const BatchSettings&) = default;
 };
 

@@ -1,7 +1,7 @@
 // Holds the settings of one sidecar as plain structs, after defaults, environment substitution and
 // validation. Parts refer to each other by name, never by pointer.
 //
-// The headers in config/settings/ declare each key once, in the describe() below its struct (fields.h).
+// Each key is declared once, in the describe() below its struct. config/text/fields.h explains how.
 #pragma once
 
 #include <optional>
@@ -29,15 +29,15 @@ struct Settings {
     std::vector<ListenerSettings> listeners;
     std::vector<RouteSettings> routes;
     std::vector<ClusterSettings> clusters;
-    std::vector<StoreSettings> stores;  // by name
+    std::vector<StoreSettings> stores;  // sorted by name
     std::optional<QuorumSettings> control;
     std::optional<GossipSettings> gossip;
-    std::vector<LeadershipSettings> leadership;  // by name
+    std::vector<LeadershipSettings> leadership;  // sorted by name
     friend bool operator==(const Settings&, const Settings&) = default;
 };
 
-// A service's version replaces the routes and clusters of a sidecar's own file, so those have their own
-// visitor.
+// Presents the routes and clusters to `routing`, and all other sections to `v`. After a rollout these two
+// parts come from different texts (config/overlay.h).
 inline void describe(FieldVisitor& v, FieldVisitor& routing, Settings& s) {
     v.table("node", s.node, {.doc = "The identity of this sidecar."});
     v.table("runtime", s.runtime, {.doc = "Threads and limits of the process."});

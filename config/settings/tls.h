@@ -1,4 +1,5 @@
-// Declares [tls], and what the keys about TLS in other tables share.
+// Declares [tls], which names the files of this process's identity, and the values of the key `tls`
+// in other tables.
 #pragma once
 
 #include <cstddef>
@@ -16,6 +17,7 @@ inline constexpr Choice<tls::Mode> kTlsModes[] = {{"off", tls::Mode::kOff},
                                                   {"mutual", tls::Mode::kMutual},
                                                   {"public", tls::Mode::kPublic}};
 
+// Bounds the length of a list of callers, such as a route's `callers`.
 inline constexpr Range<std::size_t> kCallersCount{1, 256};
 
 inline void describe(FieldVisitor& v, tls::Files& s) {
@@ -31,7 +33,7 @@ inline void describe(FieldVisitor& v, tls::Files& s) {
                     "`\"optional\"` require it."});
 }
 
-// The file of a control-plane node has this table, too.
+// Declares the table [tls] itself, both for a sidecar and for a node of the quorum.
 inline void describe_tls(FieldVisitor& v, std::optional<tls::Files>& files) {
     v.optional_table("tls", files,
                      {.doc = "The certificate, private key and trusted roots of this process."});

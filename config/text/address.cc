@@ -13,13 +13,16 @@ namespace {
 
 constexpr std::size_t kDnsNameMax = 253;  // RFC 1035 section 2.3.4, as text
 constexpr std::size_t kDnsLabelMax = 63;
+constexpr std::uint64_t kPortMax = 65535;
+constexpr std::size_t kPortDigitsMax = 5;
 
+// `family` is AF_INET or AF_INET6.
 bool is_ip(int family, std::string_view text) {
     in6_addr storage{};
     return text.size() < INET6_ADDRSTRLEN && inet_pton(family, std::string(text).c_str(), &storage) == 1;
 }
 
-bool is_label(std::string_view label) {
+bool is_dns_label(std::string_view label) {
     return !label.empty() && label.size() <= kDnsLabelMax && label.front() != '-' && label.back() != '-' &&
            std::all_of(label.begin(), label.end(),
                        [](char c) { return ascii_letter(c) || ascii_digit(c) || c == '-' || c == '_'; });
@@ -28,16 +31,18 @@ bool is_label(std::string_view label) {
 bool is_dns_name(std::string_view name) {
     if (!name.empty() && name.back() == '.') name.remove_suffix(1);
     if (name.empty() || name.back() == '.' || name.size() > kDnsNameMax) return false;
+
     std::string_view last;
     while (!name.empty()) {
         last = take_until(name, '.');
-        if (!is_label(last)) return false;
+        if (!is_dns_label(last)) return false;
     }
+
     // No top-level domain is a number (RFC 3696 section 2): "10.0.0.256" is a mistyped address.
     return !std::all_of(last.begin(), last.end(), ascii_digit);
 }
 
-struct Parts {
+struct AddressParts {
     std::string host;       // without brackets
     std::string_view port;  // as written
     bool has_port = false;
@@ -45,9 +50,10 @@ struct Parts {
 };
 
 // Splits "host[:port]". Returns nothing for unpaired brackets, an IPv6 address without brackets, or a URL.
-std::optional<Parts> split(std::string_view text) {
-    Parts parts;
+std::optional<AddressParts> split_address(std::string_view text) {
+    AddressParts parts;
     if (text.find("://") != std::string_view::npos) return std::nullopt;
+
     if (text.starts_with('[')) {
         const std::size_t end = text.find(']');
         if (end == std::string_view::npos) return std::nullopt;
@@ -60,6 +66,7 @@ std::optional<Parts> split(std::string_view text) {
         parts.port = text.substr(1);
         return parts;
     }
+
     const std::size_t colon = text.find(':');
     parts.host = text.substr(0, colon);
     if (colon == std::string_view::npos) return parts;
@@ -69,13 +76,13 @@ std::optional<Parts> split(std::string_view text) {
     return parts;
 }
 
-bool valid_host(const Parts& parts) {
+bool valid_host(const AddressParts& parts) {
     if (parts.bracketed) return is_ip(AF_INET6, parts.host);
     return is_ip(AF_INET, parts.host) || is_dns_name(parts.host);
 }
 
-// Guesses what a person meant by a text that is not a host.
-std::string hint(std::string_view text) {
+// Returns advice to append to the error about an invalid host, or "" if the mistake is not a common one.
+std::string address_hint(std::string_view text) {
     const std::size_t scheme = text.find("://");
     if (scheme != std::string_view::npos) {
         const std::string_view rest = text.substr(scheme + 3);
@@ -102,15 +109,16 @@ Result<HostPort> parse_unix_socket(std::string_view text) {
 }
 
 Result<HostPort> parse_with_port(std::string_view text, std::uint64_t port_min) {
-    const auto parts = split(text);
+    const auto parts = split_address(text);
     if (!parts || !valid_host(*parts)) {
         return Error{in_quotes(text) +
                      " is not an address (host:port; the host is an IPv4 address, an "
                      "IPv6 address in brackets or a DNS name" +
-                     hint(text) + ")"};
+                     address_hint(text) + ")"};
     }
+
     const auto port = parts->has_port ? parse_decimal(parts->port) : std::nullopt;
-    if (!port || *port < port_min || *port > 65535 || parts->port.size() > 5) {
+    if (!port || *port < port_min || *port > kPortMax || parts->port.size() > kPortDigitsMax) {
         return Error{in_quotes(text) + (parts->has_port ? " has a bad port (" : " lacks a port (") +
                      std::to_string(port_min) + " to 65535)"};
     }
@@ -135,10 +143,10 @@ std::string to_string(const HostPort& address) {
 
 Result<std::string> parse_host(std::string_view text) {
     if (is_ip(AF_INET6, text)) return std::string(text);
-    const auto parts = split(text);
+    const auto parts = split_address(text);
     if (!parts || parts->has_port || !valid_host(*parts)) {
         return Error{in_quotes(text) + " is not a host (an IP address or a DNS name, without port" +
-                     hint(text) + ")"};
+                     address_hint(text) + ")"};
     }
     return parts->host;
 }
@@ -148,7 +156,7 @@ Result<HostPort> parse_host_port(std::string_view text) {
 }
 
 Result<HostPort> parse_host_port_or(std::string_view text, std::uint16_t port) {
-    const auto parts = split(text);
+    const auto parts = split_address(text);
     if (parts && !parts->has_port && valid_host(*parts)) return HostPort{parts->host, port};
     return parse_host_port(text);
 }
@@ -165,11 +173,13 @@ Result<QuorumEndpoint> parse_quorum_endpoint(std::string_view text) {
     // The message must not quote the text, which may hold a password.
     if (text.find('@') != std::string_view::npos)
         return Error{"an endpoint takes no user name or password; identify the client by a certificate"};
+
     const bool https = text.starts_with("https://");
     if (https || text.starts_with("http://")) {
         text.remove_prefix(text.find("//") + 2);
         if (text.ends_with('/')) text.remove_suffix(1);
     }
+
     const Result<HostPort> address = parse_host_port(text);
     if (!address) return address.error();
     return QuorumEndpoint{*address, https};
@@ -184,6 +194,7 @@ Result<HostPort> parse_listen(std::string_view text) {
         return Error{in_quotes(text) + " lacks the address to listen on (0.0.0.0" +
                      std::string(text.substr(text.find(':'))) + " listens on every IPv4 address)"};
     }
+
     Result<HostPort> address = parse_with_port(text, 0);
     if (!address) return address;
     if (!is_ip_literal(address->host) && address->host != "localhost") {
@@ -194,19 +205,20 @@ Result<HostPort> parse_listen(std::string_view text) {
 }
 
 Result<std::string> parse_authority(std::string_view text) {
-    const auto parts = split(text);
+    const auto parts = split_address(text);
     const auto port = parts && parts->has_port ? parse_decimal(parts->port) : std::uint64_t{1};
-    if (!parts || !valid_host(*parts) || !port || *port < 1 || *port > 65535) {
-        return Error{in_quotes(text) + " is not a host or host:port" + hint(text)};
+    if (!parts || !valid_host(*parts) || !port || *port < 1 || *port > kPortMax) {
+        return Error{in_quotes(text) + " is not a host or host:port" + address_hint(text)};
     }
     return std::string(text);
 }
 
 Result<std::string> parse_host_pattern(std::string_view text) {
     if (text == "*") return Error{"'*' is not a host; leave the key out to match every host"};
+
     const std::string_view suffix = text.starts_with("*.") ? text.substr(2) : text;
     const bool wildcard = suffix.size() != text.size();
-    const auto parts = split(suffix);
+    const auto parts = split_address(suffix);
     if (parts && parts->has_port && valid_host(*parts)) {
         return Error{in_quotes(text) + " must be without a port; matching ignores the port of Host"};
     }
@@ -215,7 +227,7 @@ Result<std::string> parse_host_pattern(std::string_view text) {
         return Error{in_quotes(text) +
                      " is not a host to match (pay.example, or *.example.com for every "
                      "sub-domain" +
-                     hint(text) + ")"};
+                     address_hint(text) + ")"};
     }
     return to_lower(text);
 }

@@ -4,12 +4,14 @@
 
 #include "base/bytes.h"
 #include "base/cgi_name.h"
+#include "base/contains.h"
 
 namespace outrider::config {
 namespace {
-// Looks at the pieces of a folded field name.
+
+// Returns whether `wanted` accepts one of the words between the hyphens of `name`, a result of cgi_name().
 template <typename Wanted>
-bool any_piece(std::string_view name, Wanted wanted) {
+bool any_word(std::string_view name, Wanted wanted) {
     for (std::size_t begin = 0; begin <= name.size();) {
         const std::size_t end = std::min(name.find('-', begin), name.size());
         if (wanted(name.substr(begin, end - begin))) return true;
@@ -17,6 +19,7 @@ bool any_piece(std::string_view name, Wanted wanted) {
     }
     return false;
 }
+
 }  // namespace
 
 bool carries_credentials(std::string_view header) {
@@ -26,9 +29,9 @@ bool carries_credentials(std::string_view header) {
           "session", "credential", "api-key", "apikey"}) {
         if (name.find(part) != std::string::npos) return true;
     }
-    return any_piece(name, [](std::string_view piece) {
-        return piece.ends_with("auth") || piece.ends_with("key") || piece == "jwt" || piece == "pwd" ||
-               piece == "cert";
+    return any_word(name, [](std::string_view word) {
+        return word.ends_with("auth") || word.ends_with("key") || word == "jwt" || word == "pwd" ||
+               word == "cert";
     });
 }
 
@@ -37,9 +40,8 @@ bool identifies_caller(std::string_view header) {
     const std::string name = cgi_name(header);
     constexpr std::string_view kCallers[] = {"user",     "username", "userid",  "email",
                                              "consumer", "identity", "subject", "tenant"};
-    return !iequals(header, "User-Agent") && any_piece(name, [&](std::string_view piece) {
-        return std::find(std::begin(kCallers), std::end(kCallers), piece) != std::end(kCallers);
-    });
+    return !iequals(header, "User-Agent") &&
+           any_word(name, [&](std::string_view word) { return contains(kCallers, word); });
 }
 
 bool varies_per_request(std::string_view header) {
@@ -58,13 +60,13 @@ bool can_name_person(const Selector& entry) {
         "cookie",           "host",      "origin",          "referer",
         "user-agent",       "forwarded", "x-forwarded-for", "x-forwarded-host",
         "x-forwarded-proto"};
-    return !name.ends_with("-ip") && std::count(std::begin(kShared), std::end(kShared), name) == 0;
+    return !name.ends_with("-ip") && !contains(kShared, name);
 }
 
 bool names_group(const Selector& entry) {
     const std::string name = cgi_name(entry.name);
-    return name.find("user") == std::string::npos && any_piece(name, [](std::string_view piece) {
-               return piece.starts_with("tenant") || piece.starts_with("org") || piece == "team";
+    return name.find("user") == std::string::npos && any_word(name, [](std::string_view word) {
+               return word.starts_with("tenant") || word.starts_with("org") || word == "team";
            });
 }
 

@@ -1,4 +1,6 @@
-// Tells which header fields carry credentials.
+// Guesses from the name of a header field whether its value is a credential, or identifies a caller. The
+// answers decide which values /config hides, and which requests may share an idempotency key. All functions
+// ignore letter case.
 #pragma once
 
 #include <string_view>
@@ -7,23 +9,27 @@
 
 namespace outrider::config {
 
-// Matches Authorization, Cookie, and names that contain "token", "secret", "password", "signature", "session"
-// and the like. It also matches a part between punctuation that ends in "auth" or "key", or is "cert". So
-// X-Auth, Private-Key, X-AccessKey and Client-Cert match, but X-Keyboard does not.
+// Returns true for Authorization, Cookie, and names that contain "token", "secret", "password", "signature",
+// "session" and the like. A word of the name that ends in "auth" or "key", or is "cert", "jwt" or "pwd", also
+// counts. So X-Auth, Private-Key, X-AccessKey and Client-Cert match, but X-Keyboard does not.
 bool carries_credentials(std::string_view name);
 
-// Matches credentials, and the fields in which a gateway names the caller (X-Forwarded-User, Remote-User,
-// X-Auth-Request-Email, X-Consumer-Id).
+// Returns true for credentials, and for the fields in which a gateway names the caller, such as
+// X-Forwarded-User, Remote-User, X-Auth-Request-Email and X-Consumer-Id.
 bool identifies_caller(std::string_view name);
-// Matches fields that differ between the requests of one caller: signatures, CSRF tokens, nonces.
+
+// Returns true for fields that differ between the requests of one caller: signatures, CSRF tokens and nonces.
 bool varies_per_request(std::string_view name);
 
-// True for an entry of `scope` that can name one person. Many people share an address, a browser's name, or
-// the cookie consent=yes, which is also a credential.
+// Returns whether `entry`, an element of the setting idempotency.scope, could identify one person. An address
+// or a User-Agent cannot, because many people share one. Neither can "credentials", which includes cookies
+// such as consent=yes.
 bool can_name_person(const Selector& entry);
-// True if the entry's name says that a group shares its value, as with X-Tenant or X-Org-Id.
+
+// Returns whether the entry's name suggests a value that a group shares, such as X-Tenant or X-Org-Id.
 bool names_group(const Selector& entry);
-// True if the entry's name says that its value belongs to one person, as with Authorization or X-User.
+
+// Returns whether the entry's name suggests a value of one person, such as Authorization or X-User.
 bool is_personal(const Selector& entry);
 
 }  // namespace outrider::config

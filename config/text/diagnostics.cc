@@ -54,13 +54,14 @@ std::string in_quotes(std::string_view text) {
     return "'" + printable(text) + "'";
 }
 
-std::string to_string(const Diagnostic& d) {
-    std::string out = d.file;
-    if (d.line > 0) out += ":" + std::to_string(d.line) + ":" + std::to_string(d.column);
+std::string to_string(const Diagnostic& diagnostic) {
+    std::string out = diagnostic.file;
+    if (diagnostic.line > 0)
+        out += ":" + std::to_string(diagnostic.line) + ":" + std::to_string(diagnostic.column);
     out += ": ";
-    if (d.severity == Diagnostic::Severity::kWarning) out += "warning: ";
-    if (!d.key.empty()) out += d.key + ": ";
-    return out + d.reason;
+    if (diagnostic.severity == Diagnostic::Severity::kWarning) out += "warning: ";
+    if (!diagnostic.key.empty()) out += diagnostic.key + ": ";
+    return out + diagnostic.reason;
 }
 
 void Diagnostics::error(Position at, std::string_view key, std::string_view reason) {
@@ -88,6 +89,7 @@ void Diagnostics::add(Diagnostic::Severity severity, Position at, std::string_vi
         overflowed_ = true;
         return;
     }
+
     list_.push_back({.severity = severity,
                      .file = file_,
                      .line = at.line,
@@ -109,6 +111,7 @@ std::vector<Diagnostic> Diagnostics::take() {
     std::stable_sort(list_.begin(), list_.end(), [](const Diagnostic& a, const Diagnostic& b) {
         return std::tie(a.line, a.column) < std::tie(b.line, b.column);
     });
+
     if (overflowed_) {
         const Diagnostic& last = list_.back();
         list_.push_back(
@@ -120,6 +123,7 @@ std::vector<Diagnostic> Diagnostics::take() {
              .reason =
                  "there are more; only the first " + std::to_string(kDiagnosticsMax) + " found are listed"});
     }
+
     errors_ = 0;
     overflowed_ = false;
     return std::exchange(list_, {});

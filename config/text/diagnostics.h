@@ -1,4 +1,5 @@
-// Collects a file's errors and warnings in any order, and returns them in file order.
+// Collects the errors and warnings about a configuration file in any order, and returns them in file order. A
+// key is named by its dotted path, such as "route[2].match.host".
 //
 // Invariants:
 //   * Reasons and keys are one printable line: control bytes are written as \xNN.
@@ -18,51 +19,71 @@ namespace outrider::config {
 
 inline constexpr std::size_t kDiagnosticsMax = 1000;
 
-// Line and column count from 1. {0, 0} means no position and is never printed.
+// A place in a file. Line and column count from 1. {0, 0} means no position and is never printed.
 struct Position {
     unsigned line = 0;
     unsigned column = 0;
     friend auto operator<=>(const Position&, const Position&) = default;
 };
 
+// One error or warning. An error prevents the use of the file, and a warning does not.
 struct Diagnostic {
     enum class Severity : std::uint8_t { kError, kWarning };
     Severity severity = Severity::kError;
     std::string file;
-    // Lines and columns (in characters) count from 1. Both are 0 for the whole file, e.g. an unreadable one.
+
+    // Lines and columns count from 1, and columns count characters. Both are 0 if the diagnostic is about the
+    // whole file, such as an unreadable one.
     unsigned line = 0;
     unsigned column = 0;
+
     std::string key;  // empty for syntax errors
     std::string reason;
+
+    // True if the error is that this version of outrider does not know the key.
     bool unknown_key = false;
-    std::string guardrail{};  // the word of `--allow` that lifts this error, if any
+
+    // Names the guardrail (config/guardrails.h) whose loss this error reports. Empty for other diagnostics.
+    std::string guardrail{};
 };
+
 // Returns one printable line: "file:line:col: key: reason" or "file:line:col: warning: key: reason".
-std::string to_string(const Diagnostic& d);
+std::string to_string(const Diagnostic& diagnostic);
 
 class Diagnostics {
   public:
+    // `file` is the name that each diagnostic shows. The file is never opened.
     explicit Diagnostics(std::string file) : file_(std::move(file)) {}
 
+    // These two add a diagnostic at the given position. `key` is empty if no key is at fault.
     void error(Position at, std::string_view key, std::string_view reason);
     void warning(Position at, std::string_view key, std::string_view reason);
+
     // Reports the error "unknown key", followed by `hint`.
     void unknown_key(Position at, std::string_view key, const std::string& hint);
+
+    // Adds an error at position_of(key), which the operator can override with `--allow GUARDRAIL`.
     void lost_guardrail(std::string_view key, std::string_view reason, std::string_view guardrail);
+
     bool has_errors() const { return errors_ > 0; }
-    bool full() const { return list_.size() >= kDiagnosticsMax; }  // further diagnostics are dropped
+
+    // Returns whether further diagnostics would be dropped. A dropped error still counts in has_errors().
+    bool full() const { return list_.size() >= kDiagnosticsMax; }
 
     // Records the position of a dotted key ("route[2].match.host").
     void locate(std::string key, Position at) { positions_.insert_or_assign(std::move(key), at); }
+
     // Returns the position of the key, or else of its nearest enclosing table in the file, or else 1:1.
     Position position_of(std::string_view key) const;
+
+    // Returns whether locate() has recorded the key, which means that the file sets the key.
     bool located(std::string_view key) const { return positions_.find(key) != positions_.end(); }
 
     // These two report at position_of(key).
     void error(std::string_view key, std::string_view reason) { error(position_of(key), key, reason); }
     void warning(std::string_view key, std::string_view reason) { warning(position_of(key), key, reason); }
 
-    // Returns the diagnostics in file order, and empties the collector.
+    // Returns the diagnostics in file order, and resets has_errors(). The recorded positions stay.
     std::vector<Diagnostic> take();
 
   private:
@@ -77,11 +98,13 @@ class Diagnostics {
 
 // Formats a key for a dotted path: bare where TOML allows it, else in quotes.
 std::string key_text(std::string_view key);
-// Returns "route[2]" for the entry with index 1.
+
+// Returns the path of an array's element, counted from 1: indexed("route", 1) is "route[2]".
 std::string indexed(std::string_view path, std::size_t index);
 
-// Makes the text one printable line of readable length, for use inside a reason.
+// Prepares a user's text for a message. Control bytes are escaped, and "..." replaces all after 80 bytes.
 std::string printable(std::string_view text);
+
 // Returns printable(text) in single quotes.
 std::string in_quotes(std::string_view text);
 

@@ -24,29 +24,34 @@ class TableScan {
   public:
     explicit TableScan(std::string_view text) : text_(text) {}
 
-    // Reports the first violation and returns true.
+    // Returns true if the text exceeds a limit, and then reports the first violation.
     bool exceeds_limits(Diagnostics& diagnostics) {
-        while (pos_ < text_.size()) {
-            const char c = text_[pos_];
+        while (offset_ < text_.size()) {
+            const char c = text_[offset_];
             if (c == '"' || c == '\'') {
                 skip_string();
                 continue;
             }
             if (c == '#') {
-                pos_ = std::min(text_.find('\n', pos_), text_.size());
+                offset_ = std::min(text_.find('\n', offset_), text_.size());
                 continue;
             }
-            if (c == '.' || (c == '[' && blank_line_)) {
-                if (c == '.' && ++dots_ >= kDottedPartsMax) {
-                    return report(diagnostics, "a key of more than ", kDottedPartsMax, " dotted parts");
-                }
-                if (!in_value_ && ++parts_ > kTablePartsMax) {
-                    return report(diagnostics, "more than ", kTablePartsMax,
-                                  " table headers and dots in keys");
-                }
+
+            if (c == '.') ++dots_;
+            if (dots_ >= kDottedPartsMax) {
+                report(diagnostics, "a key of more than ", kDottedPartsMax, " dotted parts");
+                return true;
             }
+
+            const bool opens_header = c == '[' && line_is_blank_so_far_;
+            if (!in_value_ && (c == '.' || opens_header)) ++parts_;
+            if (parts_ > kTablePartsMax) {
+                report(diagnostics, "more than ", kTablePartsMax, " table headers and dots in keys");
+                return true;
+            }
+
             step(c);
-            ++pos_;
+            ++offset_;
         }
         return false;
     }
@@ -55,41 +60,43 @@ class TableScan {
     void step(char c) {
         if (c == '\n') {
             dots_ = 0;
-            blank_line_ = true;
+            line_is_blank_so_far_ = true;
             in_value_ = false;
-            new_line(pos_);
+            new_line(offset_);
             return;
         }
-        if (c != ' ' && c != '\t') blank_line_ = false;
+        if (c != ' ' && c != '\t') line_is_blank_so_far_ = false;
         if (std::string_view("=,[]{}").find(c) != std::string_view::npos) {
             dots_ = 0;
             in_value_ = c == '=';  // keys may follow '{', ','
         }
     }
+
     void new_line(std::size_t at) {
         ++line_;
         line_start_ = at + 1;
     }
-    bool report(Diagnostics& diagnostics, std::string_view before, std::size_t max, std::string_view after) {
-        const Position at{line_, static_cast<unsigned>(pos_ - line_start_ + 1)};
+
+    void report(Diagnostics& diagnostics, std::string_view before, std::size_t max, std::string_view after) {
+        const Position at{line_, static_cast<unsigned>(offset_ - line_start_ + 1)};
         diagnostics.error(at, "", std::string(before) + std::to_string(max) + std::string(after));
-        return true;
     }
+
     void skip_string() {
-        const std::size_t end = end_of_string(text_, pos_);
-        for (; pos_ < end; ++pos_) {
-            if (text_[pos_] == '\n') new_line(pos_);
+        const std::size_t end = end_of_string(text_, offset_);
+        for (; offset_ < end; ++offset_) {
+            if (text_[offset_] == '\n') new_line(offset_);
         }
-        blank_line_ = false;
+        line_is_blank_so_far_ = false;
     }
 
     std::string_view text_;
-    std::size_t pos_ = 0;
+    std::size_t offset_ = 0;
     std::size_t line_start_ = 0;
     unsigned line_ = 1;
     std::size_t dots_ = 0;   // in this key
     std::size_t parts_ = 0;  // in all keys and headers
-    bool blank_line_ = true;
+    bool line_is_blank_so_far_ = true;
     bool in_value_ = false;
 };
 
@@ -102,7 +109,7 @@ Value convert_table(const toml::table& table) {
     for (const auto& [key, node] : table) {
         out.members.push_back({std::string(key.str()), begin_of(key.source()), convert(node)});
     }
-    // The library sorts by key; people think in file order.
+    // The library sorts the members by key, so this restores the order of the file.
     std::stable_sort(out.members.begin(), out.members.end(),
                      [](const Member& a, const Member& b) { return a.at < b.at; });
     return out;
@@ -190,7 +197,7 @@ std::size_t end_of_string(std::string_view text, std::size_t at) {
 
 namespace {
 
-// For the most common mistake, the library's message names only the consequence.
+// The library reports a missing closing quote as a control character (the newline) inside a string.
 std::string_view hint_for(std::string_view description) {
     const bool line_end = description.find("control characters") != std::string_view::npos;
     return line_end ? " (is a closing quote missing on this line?)" : "";

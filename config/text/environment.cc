@@ -17,7 +17,7 @@ bool is_variable_name(std::string_view name) {
            std::all_of(name.begin(), name.end(), [&](char c) { return letter(c) || ascii_digit(c); });
 }
 
-// `inside` is the text between the braces.
+// Appends the value of one variable to `out`, or an error. `inside` is the text between the braces.
 void expand_one(std::string_view inside, const EnvLookup& env, Expansion& out) {
     const std::size_t separator = inside.find(":-");
     const std::string name(inside.substr(0, separator));
@@ -27,6 +27,7 @@ void expand_one(std::string_view inside, const EnvLookup& env, Expansion& out) {
                              "${NAME:-default}; $${ for a literal ${)");
         return;
     }
+
     const std::optional<std::string> value = env ? env(name) : std::nullopt;
     if (separator != std::string_view::npos && (!value || value->empty())) {
         out.text += inside.substr(separator + 2);

@@ -21,10 +21,13 @@ using EnvLookup = std::function<std::optional<std::string>(const std::string&)>;
 
 struct Expansion {
     std::string text;
-    // Each mistake adds one sentence. After any error `text` is unusable.
+
+    // Holds one sentence for each mistake. If there is any, `text` must not be used.
     std::vector<std::string> errors;
 };
 
+// Replaces the variables in `text`. An empty `env` has no variables. Errors are a malformed or unset
+// variable, a value that exceeds 64 KiB or is not UTF-8, and a result that grows above 1 MiB.
 Expansion expand_environment(std::string_view text, const EnvLookup& env);
 
 // Escapes every "${", so that expand_environment() returns the original text.

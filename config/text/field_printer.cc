@@ -60,42 +60,61 @@ void FieldPrinter::field(Key key, bool& value, const Notes& notes) {
 
 void FieldPrinter::field(Key key, int& value, Range<int> range, const Notes& notes) {
     on_value(key,
-             {PrintedField::Type::kInteger, std::to_string(value), value == 0, std::to_string(range.min),
-              std::to_string(range.max)},
+             {.type = PrintedField::Type::kInteger,
+              .literal = std::to_string(value),
+              .empty = value == 0,
+              .min = std::to_string(range.min),
+              .max = std::to_string(range.max)},
              notes);
 }
 
 void FieldPrinter::field(Key key, std::uint32_t& value, Range<std::uint32_t> range, const Notes& notes) {
     on_value(key,
-             {PrintedField::Type::kInteger, std::to_string(value), value == 0, std::to_string(range.min),
-              std::to_string(range.max)},
+             {.type = PrintedField::Type::kInteger,
+              .literal = std::to_string(value),
+              .empty = value == 0,
+              .min = std::to_string(range.min),
+              .max = std::to_string(range.max)},
              notes);
 }
 
 void FieldPrinter::field(Key key, double& value, Range<double> range, const Notes& notes) {
     on_value(key,
-             {PrintedField::Type::kNumber, number_text(value), value == 0, number_text(range.min),
-              number_text(range.max)},
+             {.type = PrintedField::Type::kNumber,
+              .literal = number_text(value),
+              .empty = value == 0,
+              .min = number_text(range.min),
+              .max = number_text(range.max)},
              notes);
 }
 
 void FieldPrinter::field(Key key, Duration& value, Range<Duration> range, const Notes& notes) {
     on_value(key,
-             {PrintedField::Type::kString, literal(outrider::to_string(value)), value == 0s,
-              outrider::to_string(range.min), outrider::to_string(range.max)},
+             {.type = PrintedField::Type::kString,
+              .literal = literal(outrider::to_string(value)),
+              .empty = value == 0s,
+              .min = outrider::to_string(range.min),
+              .max = outrider::to_string(range.max)},
              notes);
 }
 
 void FieldPrinter::field(Key key, Bytes& value, Range<Bytes> range, const Notes& notes) {
     on_value(key,
-             {PrintedField::Type::kString, literal(outrider::to_string(value)), value == Bytes{0},
-              outrider::to_string(range.min), outrider::to_string(range.max)},
+             {.type = PrintedField::Type::kString,
+              .literal = literal(outrider::to_string(value)),
+              .empty = value == Bytes{0},
+              .min = outrider::to_string(range.min),
+              .max = outrider::to_string(range.max)},
              notes);
 }
 
 void FieldPrinter::map(Key key, const Entries& entries, MapKind kind, const Notes& notes) {
     const bool lists = kind == MapKind::kHeaderLists;
-    PrintedField out{lists ? PrintedField::Type::kMapOfLists : PrintedField::Type::kMap, "", entries.empty()};
+    PrintedField out{.type = lists ? PrintedField::Type::kMapOfLists : PrintedField::Type::kMap,
+                     .literal = "",
+                     .empty = entries.empty()};
+
+    // Adjacent entries with the same name are the elements of one list.
     std::vector<std::string> assignments;
     for (std::size_t i = 0; i < entries.size();) {
         const std::string& name = entries[i].first;
@@ -106,6 +125,7 @@ void FieldPrinter::map(Key key, const Entries& entries, MapKind kind, const Note
         out.entries.emplace_back(name, lists ? "[" + joined(values, ", ") + "]" : values.front());
         assignments.push_back(toml_string(name) + " = " + out.entries.back().second);
     }
+
     out.literal = inline_table(assignments);
     on_value(key, out, notes);
 }
@@ -118,9 +138,14 @@ std::optional<std::size_t> FieldPrinter::on_choice(Key key, const std::vector<st
 }
 
 void FieldPrinter::on_text(Key key, const std::string& current, Parse, const Notes& notes) {
+    // A path may have a query with a token in it.
     const bool hide = secrets() == Secrets::kHide && current.starts_with('/');
     const std::string shown = hide ? without_query_credentials(current) : current;
-    on_value(key, {PrintedField::Type::kString, literal(shown, notes.secret), current.empty()}, notes);
+    on_value(key,
+             {.type = PrintedField::Type::kString,
+              .literal = literal(shown, notes.secret),
+              .empty = current.empty()},
+             notes);
 }
 
 bool FieldPrinter::on_list(Key key, const std::vector<std::string>& current, Parse, Range<std::size_t> count,
@@ -128,12 +153,17 @@ bool FieldPrinter::on_list(Key key, const std::vector<std::string>& current, Par
     std::vector<std::string> elements;
     for (const std::string& text : current)
         elements.push_back(notes.numbers && parse_decimal(text) ? text : literal(text, notes.secret));
+
     std::string whole = "[" + joined(elements, ", ") + "]";
     if (notes.or_string && elements.size() == 1) whole = elements.front();
     if (notes.or_boolean != nullptr && current.empty()) whole = *notes.or_boolean ? "true" : "false";
+
     on_value(key,
-             {PrintedField::Type::kList, whole, current.empty(), std::to_string(count.min),
-              std::to_string(count.max)},
+             {.type = PrintedField::Type::kList,
+              .literal = whole,
+              .empty = current.empty(),
+              .min = std::to_string(count.min),
+              .max = std::to_string(count.max)},
              notes);
     return false;
 }

@@ -1,5 +1,5 @@
-// The base of all visitors that only look at settings. It turns each value into text, so that a derived class
-// handles just two cases: a value, and the tables under a key.
+// The base of the visitors (fields.h) that print settings: as TOML, as a JSON Schema, or as documentation.
+// FieldPrinter turns each value into text, so a derived class implements only on_value() and on_tables().
 #pragma once
 
 #include <string>
@@ -10,24 +10,35 @@
 
 namespace outrider::config {
 
+// The value of one key, and the limits of that value, as text.
 struct PrintedField {
     enum class Type : std::uint8_t { kBoolean, kInteger, kNumber, kString, kList, kMap, kMapOfLists };
     Type type;
-    // The value as TOML that reads back equal. Except for a map, this is also valid JSON.
+
+    // Holds the value as TOML that parses to the same value. Except for a map, the text is also valid JSON.
     std::string literal;
+
     bool empty = false;  // "", 0, [] or {}
-    // The range as a user writes it, or the bounds of a list's length. Both are empty without a range.
+
+    // These hold the range as a user writes it, or the bounds of a list's length. Both are empty for a type
+    // without a range.
     std::string min{};
     std::string max{};
-    std::vector<std::string> words{};  // of a closed set
-    Entries entries{};                 // of a map; values are literals
+
+    // Lists the allowed words, if the key takes one word of a closed set.
+    std::vector<std::string> words{};
+
+    // Lists the entries of a map. Each value is a TOML literal.
+    Entries entries{};
 };
 
-// Returns a TOML basic string, without protection against environment substitution. Keys are written this
-// way.
+// Returns `text` as a quoted TOML string. A "${" is not escaped, so this suits keys, and values whose
+// variables are to be expanded later.
 std::string toml_string(std::string_view text);
+
 // Returns a TOML string that reads back as `text`, even if that contains "${".
 std::string string_literal(std::string_view text);
+
 // Returns "{ a, b }" for the assignments a and b.
 std::string inline_table(const std::vector<std::string>& assignments);
 
@@ -44,6 +55,7 @@ class FieldPrinter : public FieldVisitor {
     void map(Key key, const Entries& entries, MapKind kind, const Notes& notes) final;
 
   protected:
+    // Receives each key that is not a table of declared keys. The arguments are valid only during the call.
     virtual void on_value(Key key, const PrintedField& value, const Notes& notes) = 0;
 
   private:
@@ -53,6 +65,7 @@ class FieldPrinter : public FieldVisitor {
     bool on_list(Key key, const std::vector<std::string>& current, Parse append, Range<std::size_t> count,
                  const Notes& notes) final;
 
+    // Returns string_literal(text), or "***" for a secret if this printer hides secrets.
     std::string literal(std::string_view text, bool secret = false) const;
 };
 

@@ -8,6 +8,7 @@ bool FieldReader::read(Key key, const Notes& notes, FunctionRef<bool()> read_val
     if (!notes.known) return false;
     const bool present = notes.required.empty() ? reader_.has(key) : reader_.require_key(key, notes.required);
     if (!present || notes.read_by_rule) return false;
+
     const bool valid = read_value();
     if (!valid) reader_.mark_invalid(key);
     if (notes.given != nullptr) *notes.given = valid;
@@ -72,10 +73,12 @@ bool FieldReader::on_list(Key key, const std::vector<std::string>&, Parse append
             return false;
         });
     }
+
     if (notes.or_string && !reader_.holds(key, Value::Kind::kArray)) {
         on_text(key, {}, append, notes);
         return false;
     }
+
     const auto integers = notes.numbers ? TableReader::Integers::kAsText : TableReader::Integers::kRefused;
     return read(key, notes, [&] { return reader_.for_each_text(key, count, integers, append); });
 }
@@ -99,13 +102,15 @@ void FieldReader::read_table(Key key, const Tables& all, TableReader inner, std:
 }
 
 void FieldReader::read_named(Key key, const Tables& all) {
-    const bool explained = !all.unnamed.empty();
-    if (explained && reader_.has(key) && !reader_.holds(key, Value::Kind::kTable)) {
+    const bool has_custom_error = !all.unnamed.empty();
+    if (has_custom_error && reader_.has(key) && !reader_.holds(key, Value::Kind::kTable)) {
         reader_.error(key, all.unnamed);
         return;
     }
+
     reader_.for_each_key(key, all.count.max, [&](TableReader& outer, const std::string& name) {
-        if (explained && !outer.holds(name, Value::Kind::kTable) && !outer.holds(name, Value::Kind::kArray)) {
+        if (has_custom_error && !outer.holds(name, Value::Kind::kTable) &&
+            !outer.holds(name, Value::Kind::kArray)) {
             outer.error(name, all.unnamed);
             return;
         }

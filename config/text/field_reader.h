@@ -1,8 +1,8 @@
-// Reads the keys that describe() declares from a TOML table, and reports wrong types, ranges and unknown
-// keys.
+// The visitor (fields.h) that fills a struct of settings from a TOML table. It reports wrong types, values
+// out of range and unknown keys through the table's TableReader.
 //
-// The TableReader afterwards knows which keys were invalid and holds the readers of its sub-tables. The rules
-// across keys (config/rules/) run on that tree. The caller calls finish() on the outermost table.
+// Afterwards the TableReader knows which keys were invalid, and holds the readers of its sub-tables. The
+// rules in config/rules/ then run on that tree of readers.
 #pragma once
 
 #include "config/text/fields.h"
@@ -12,6 +12,8 @@ namespace outrider::config {
 
 class FieldReader final : public FieldVisitor {
   public:
+    // `reader` must outlive this object. The caller calls reader.finish() after the last key is read;
+    // FieldReader does so only for sub-tables.
     explicit FieldReader(TableReader& reader) : reader_(reader) {}
 
     using FieldVisitor::field;
@@ -34,7 +36,11 @@ class FieldReader final : public FieldVisitor {
 
     // Calls `read_value` if the table has the key, and records the outcome. Returns true for a valid value.
     bool read(Key key, const Notes& notes, FunctionRef<bool()> read_value);
+
+    // Adds one table to `all`, fills the table from `inner`, and stores `inner` as a child of reader_.
     void read_table(Key key, const Tables& all, TableReader inner, std::string_view name = {});
+
+    // Reads each table of the form [key.NAME].
     void read_named(Key key, const Tables& all);
 
     TableReader& reader_;

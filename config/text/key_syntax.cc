@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/ed25519.h"
 #include "base/grpc_code_names.h"
 #include "base/secret.h"
@@ -21,6 +22,7 @@ constexpr std::size_t kKeyPrefixMax = 64;
 constexpr std::size_t kQuorumPrefixMax = 200;
 constexpr std::size_t kSecretMin = 32;
 constexpr std::size_t kSecretMax = 256;
+constexpr std::size_t kGrpcServiceMax = 127;
 
 }  // namespace
 
@@ -70,7 +72,8 @@ Result<std::string> parse_keyed_method(std::string_view text) {
 Result<std::string> parse_not_executed(std::string_view text) {
     std::vector<std::string> words{"4xx", "5xx"};
     words.insert(words.end(), grpc::kCodeNames.begin() + 1, grpc::kCodeNames.end());  // all but OK
-    if (std::find(words.begin(), words.end(), text) != words.end()) return std::string(text);
+    if (contains(words, text)) return std::string(text);
+
     std::string_view number = text;
     if (number.ends_with(kWithRetryAfter)) number.remove_suffix(kWithRetryAfter.size());
     const std::uint64_t status = parse_decimal(number).value_or(0);
@@ -87,7 +90,7 @@ Result<std::string> parse_expected_status(std::string_view text) {
     return Error{in_quotes(text) + " is neither a status from 200 to 599 nor a class from 2xx to 5xx"};
 }
 
-// Clients get the URL in a field and in JSON, so it must need no escaping.
+// The URL is sent to clients in a header field and in JSON, so characters that need escaping are refused.
 Result<std::string> parse_policy_url(std::string_view text) {
     if (text.empty()) return std::string();  // the default
     const std::string_view rest = text.substr(std::min(text.find("://") + 3, text.size()));
@@ -110,9 +113,9 @@ Result<std::string> parse_key_prefix(std::string_view text) {
     return std::string(text);
 }
 
-// The length of the name takes one byte in the check's message.
+// The health check encodes the name's length as a varint of one byte.
 Result<std::string> parse_grpc_service(std::string_view text) {
-    if (text.size() > 127) return Error{"is longer than 127 bytes"};
+    if (text.size() > kGrpcServiceMax) return Error{"is longer than 127 bytes"};
     return std::string(text);
 }
 

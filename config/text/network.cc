@@ -13,12 +13,14 @@ namespace {
 
 constexpr std::string_view kUnixPeer = "unix:";
 
-// Returns the network that holds only this address.
+// Returns the network that holds only this address, or nothing if `text` is not an address.
 std::optional<Network> single_address(std::string_view text) {
     if (text == kUnixPeer) return Network{.family = Network::Family::kUnix};
+
     std::array<char, INET6_ADDRSTRLEN> terminated{};
     if (text.size() >= terminated.size() || text.find('\0') != std::string_view::npos) return {};
     std::copy(text.begin(), text.end(), terminated.begin());
+
     const bool ipv6 = text.find(':') != std::string_view::npos;
     Network network{.family = ipv6 ? Network::Family::kIpv6 : Network::Family::kIpv4};
     network.prefix_bits = ipv6 ? 128 : 32;
@@ -26,6 +28,7 @@ std::optional<Network> single_address(std::string_view text) {
     return network;
 }
 
+// Returns `network` with a prefix of `bits` bits, and with all later bits cleared.
 Network with_prefix(Network network, std::uint8_t bits) {
     network.prefix_bits = bits;
     int left = bits;
@@ -42,9 +45,11 @@ Result<Network> parse_network(std::string_view text) {
     const std::size_t slash = text.find('/');
     const std::optional<Network> address = single_address(text.substr(0, slash));
     if (address && slash == std::string_view::npos) return *address;
+
     const std::optional<std::uint64_t> bits = parse_decimal(text.substr(slash + 1));
     if (!address || !bits || *bits > address->prefix_bits)
         return Error{in_quotes(text) + " is not a network (10.0.0.0/8, fd00::/8, one address, or unix:)"};
+
     const Network network = with_prefix(*address, static_cast<std::uint8_t>(*bits));
     if (network.address != address->address) {
         return Error{in_quotes(text) + " has bits beyond its prefix; write " + in_quotes(to_string(network)) +

@@ -11,11 +11,12 @@
 #endif
 
 #include "base/bytes.h"
+#include "base/contains.h"
 
 namespace outrider::config {
 namespace {
 
-// Returns the text before "://", or nothing if `text` is no URL.
+// Returns the text before "://", or "" if `text` is not a URL.
 std::string_view url_scheme(std::string_view text) {
     const std::size_t end = text.find("://");
     return end < text.find_first_of("=/") ? text.substr(0, end) : std::string_view();
@@ -60,6 +61,7 @@ bool has_unencoded_password(std::string_view url) {
     return rest.find('@') < rest.find('?');
 }
 
+// Quotes a value for libpq's keyword=value form, if the value needs quotes.
 std::string quote_conninfo(std::string_view value) {
     if (!value.empty() && value.find_first_of(" \t\n\v\f\r'\\") == std::string_view::npos)
         return std::string(value);
@@ -71,7 +73,7 @@ std::string quote_conninfo(std::string_view value) {
     return out + "'";
 }
 
-// libpq's own message quotes the string.
+// Replaces an error message of libpq, which may quote the password.
 Error conninfo_error(std::string_view message) {
     if (message.starts_with("invalid connection option")) {
         return Error{
@@ -91,7 +93,7 @@ bool is_framework_parameter(std::string_view name) {
         // Doctrine, Django, SQLAlchemy, Ecto and pgx
         "serverVersion", "charset", "currentSchema", "conn_max_age", "prepared_statement_cache_size",
         "pool_size", "search_path", "pool_max_conns", "pool_min_conns"};
-    return std::ranges::find(kNames, name) != std::end(kNames);
+    return contains(kNames, name);
 }
 
 bool libpq_accepts(std::string_view parameter) {
@@ -101,7 +103,8 @@ bool libpq_accepts(std::string_view parameter) {
     return options != nullptr;
 }
 
-// What looks like a name may be the rest of a password with an unencoded '?' or '&'.
+// Returns the error for a parameter that libpq refuses; `number` counts from 1. The error gives only that
+// number if the name could be the rest of a password with an unencoded '?' or '&'.
 Error parameter_error(std::string_view query, std::string_view name, unsigned number) {
     const auto has = [&](std::string_view part) { return query.find(part) != std::string_view::npos; };
     const bool is_word = !name.empty() && name.size() <= 40 &&
@@ -109,12 +112,14 @@ Error parameter_error(std::string_view query, std::string_view name, unsigned nu
     const bool may_be_secret = !is_word || has("@") || has("pass") || has("secret");
     const std::string which = may_be_secret ? "number " + std::to_string(number) + " after the '?'"
                                             : std::string("`").append(name).append("`");
+
     if (libpq_accepts(std::string(name) + "="))
         return Error{"the parameter " + which + " has a malformed value; write '=' as %3D and '%' as %25"};
-    // Without such a parameter, the connection could fall back to plain text.
-    const char* const cure =
+
+    // If the user just removed a parameter about TLS, the connection could fall back to plain text.
+    const char* const advice =
         name.starts_with("ssl") ? "replace it with sslmode=verify-full, require or disable" : "remove it";
-    return Error{"libpq does not accept the parameter " + which + "; " + cure};
+    return Error{"libpq does not accept the parameter " + which + "; " + advice};
 }
 
 // Rewrites an application's URL for libpq.
@@ -123,6 +128,7 @@ Result<std::string> url_for_libpq(std::string_view url) {
         return Error{"expected postgres:// at the beginning; replace the URL's scheme"};
     if (has_unencoded_password(url))
         return Error{"in a user, password or database, write '@' as %40 and '/' as %2F"};
+
     url.remove_prefix(url.find("://") + 3);
     // libpq allows a '?' in the password.
     const std::size_t host = url.find('@') < url.find('/') ? url.find('@') : 0;
@@ -166,6 +172,7 @@ Result<PostgresUrl> parse_postgres_url(std::string_view text) {
         const std::string_view value = option->val;
         if (keyword == "port" && value.find_first_not_of("0123456789,") != std::string_view::npos)
             return Error{"a port must be a number"};
+
         // libpq marks passwords with "*", and keys with "D".
         const bool secret = option->dispchar[0] != '\0';
         url.without_secrets += keyword + "=" + (secret ? "***" : quote_conninfo(value)) + " ";
@@ -175,6 +182,7 @@ Result<PostgresUrl> parse_postgres_url(std::string_view text) {
             url.parameters += keyword + "=" + quote_conninfo(value) + " ";
         }
     }
+
     if (url.without_secrets.empty()) {
         url.without_secrets = "postgres://";
     } else {

@@ -5,11 +5,11 @@
 //   host=h1,h2 dbname=database user=user password=password
 //
 // libpq itself parses the string, so whatever `validate` accepts means the same when the store connects.
-// A URL may be the application's own: a driver in its scheme and a framework's parameters are dropped.
+// The user may reuse the application's URL: a driver in the scheme and a framework's parameters are dropped.
 // The static binary has no libpq. It refuses every string, with an error that names the binaries that work.
 //
-// Invariant: no error quotes a part of the string that may be the password. In a malformed one, most parts
-// may.
+// Invariant: no error quotes a part of the string that could be the password. In a malformed string, that is
+// true of almost every part.
 #pragma once
 
 #include <string_view>
@@ -19,11 +19,15 @@
 
 namespace outrider::config {
 
-// True if `text` begins with postgres://, postgresql:// or postgis://, perhaps with a "+driver".
+// Returns whether the scheme of `text` is postgres, postgresql or postgis, with or without a "+driver".
 bool has_postgres_scheme(std::string_view text);
-// True if `text` has a similar scheme, or looks like libpq's keyword=value pairs.
+
+// Guesses whether the user meant PostgreSQL: the scheme contains "postg", or `text` looks like libpq's
+// keyword=value pairs. The text need not be valid.
 bool is_for_postgres(std::string_view text);
 
+// Fails if the string is empty or malformed, or has a parameter that libpq does not know. The function opens
+// no connection.
 Result<PostgresUrl> parse_postgres_url(std::string_view text);
 
 }  // namespace outrider::config

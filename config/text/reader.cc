@@ -11,24 +11,21 @@
 namespace outrider::config {
 namespace {
 
-// Guesses what a person meant by a value of the wrong type.
-std::string type_hint(std::string_view wanted, const Value& found) {
-    if (found.kind == Value::Kind::kInteger && wanted.starts_with("a duration")) {
-        return "; a unit is needed: \"" + std::to_string(found.integer) + "s\"";
-    }
-    if (found.kind == Value::Kind::kInteger && wanted.starts_with("a size")) {
-        return "; a unit is needed: \"" + std::to_string(found.integer) + "B\"";
-    }
-    if (found.kind == Value::Kind::kString && !wanted.starts_with("a string") &&
-        (wanted.find("integer") != std::string_view::npos || wanted == "true or false")) {
-        return "; write it without quotes";
-    }
-    return "";
+// Returns advice for a user who wrote a bare integer where a unit is needed, and otherwise "".
+std::string missing_unit_hint(const Value& found, const char* unit) {
+    if (found.kind != Value::Kind::kInteger) return "";
+    return "; a unit is needed: \"" + std::to_string(found.integer) + unit + "\"";
+}
+
+// Returns advice for a user who wrote a string where an integer or a boolean is needed, and otherwise "".
+std::string_view needless_quotes_hint(const Value& found) {
+    return found.kind == Value::Kind::kString ? "; write it without quotes" : "";
 }
 
 // A key that belongs to more tables than this gives no useful hint.
 constexpr std::size_t kTablesNamedMax = 3;
 
+// Returns a hint such as "; 'retry' belongs in [[route]]", or "".
 std::string belongs_in(std::string_view key, const KeyIndex& index) {
     const auto found = index.find(key);
     if (found == index.end() || found->second.size() > kTablesNamedMax) return "";
@@ -38,10 +35,14 @@ std::string belongs_in(std::string_view key, const KeyIndex& index) {
     return out;
 }
 
+// A key, or a value of a key, that an older version accepted.
 struct Removed {
     std::string_view table;
     std::string_view key;
-    std::string_view value;  // a prefix; empty: the whole key
+
+    // The removed values begin with this text. Empty if the whole key was removed.
+    std::string_view value;
+
     std::string_view advice;
 };
 constexpr Removed kRemoved[] = {
@@ -66,6 +67,7 @@ std::optional<std::string_view> removal_advice(std::string_view path, std::strin
     if (path.starts_with("store.")) path = "store";
     if (path.ends_with(']')) path = path.substr(0, path.rfind('['));
     if (const std::size_t dot = path.rfind('.'); dot != std::string_view::npos) path.remove_prefix(dot + 1);
+
     for (const Removed& removed : kRemoved) {
         const bool same_value = removed.value.empty() ? value.empty() : value.starts_with(removed.value);
         if (removed.table == path && removed.key == key && same_value) return removed.advice;
@@ -121,12 +123,12 @@ bool TableReader::require_key(std::string_view key, std::string_view example) {
     return false;
 }
 
-bool TableReader::expect(const Member& member, Value::Kind kind, std::string_view wanted) {
+bool TableReader::expect(const Member& member, Value::Kind kind, std::string_view wanted,
+                         std::string_view hint) {
     if (member.value.kind == kind) return true;
     context_.diagnostics.error(member.value.at, path_of(member.key),
                                "expected " + std::string(wanted) + ", found " +
-                                   std::string(kind_name(member.value.kind)) +
-                                   type_hint(wanted, member.value));
+                                   std::string(kind_name(member.value.kind)) + std::string(hint));
     return false;
 }
 
@@ -146,6 +148,7 @@ bool TableReader::text(std::string_view key, std::string& out) {
         !expand(member->value, path_of(key), out)) {
         return false;
     }
+
     const std::optional<std::string_view> advice = removal_advice(path_, key, out);
     if (advice) error(key, *advice);
     return !advice;
@@ -153,20 +156,23 @@ bool TableReader::text(std::string_view key, std::string& out) {
 
 bool TableReader::boolean(std::string_view key, bool& out) {
     const Member* member = find(key);
-    if (member == nullptr || !expect(*member, Value::Kind::kBoolean, "true or false")) return false;
+    if (member == nullptr) return false;
+    if (!expect(*member, Value::Kind::kBoolean, "true or false", needless_quotes_hint(member->value)))
+        return false;
     out = member->value.boolean;
     return true;
 }
 
 template <typename T>
 bool TableReader::quantity(std::string_view key, T& out, Range<T> range, Result<T> (*parse)(std::string_view),
-                           const char* expected) {
+                           const char* expected, const char* unit) {
     const Member* member = find(key);
-    std::string raw;
-    if (member == nullptr || !expect(*member, Value::Kind::kString, expected) ||
-        !expand(member->value, path_of(key), raw)) {
+    if (member == nullptr) return false;
+    if (!expect(*member, Value::Kind::kString, expected, missing_unit_hint(member->value, unit)))
         return false;
-    }
+    std::string raw;
+    if (!expand(member->value, path_of(key), raw)) return false;
+
     const Result<T> value = parse(raw);
     if (!value) {
         error(key, value.error().message);
@@ -182,16 +188,17 @@ bool TableReader::quantity(std::string_view key, T& out, Range<T> range, Result<
 }
 
 bool TableReader::duration(std::string_view key, Duration& out, Range<Duration> range) {
-    return quantity(key, out, range, parse_duration, "a duration such as \"250ms\"");
+    return quantity(key, out, range, parse_duration, "a duration such as \"250ms\"", /*unit=*/"s");
 }
 
 bool TableReader::size(std::string_view key, Bytes& out, Range<Bytes> range) {
-    return quantity(key, out, range, parse_bytes, "a size such as \"64KiB\"");
+    return quantity(key, out, range, parse_bytes, "a size such as \"64KiB\"", /*unit=*/"B");
 }
 
 bool TableReader::number(std::string_view key, double& out, Range<double> range) {
     const Member* member = find(key);
     if (member == nullptr) return false;
+
     double value = 0;
     if (member->value.kind == Value::Kind::kInteger) {
         value = static_cast<double>(member->value.integer);
@@ -200,6 +207,7 @@ bool TableReader::number(std::string_view key, double& out, Range<double> range)
     } else {
         return false;
     }
+
     if (!(value >= range.min && value <= range.max)) {  // so that NaN is refused
         error(key, number_text(value) + " is out of range (" + number_text(range.min) + " to " +
                        number_text(range.max) + ")");
@@ -212,9 +220,10 @@ bool TableReader::number(std::string_view key, double& out, Range<double> range)
 std::optional<std::int64_t> TableReader::integer_within(std::string_view key, std::int64_t min,
                                                         std::int64_t max) {
     const Member* member = find(key);
-    if (member == nullptr || !expect(*member, Value::Kind::kInteger, "an integer")) {
+    if (member == nullptr) return std::nullopt;
+    if (!expect(*member, Value::Kind::kInteger, "an integer", needless_quotes_hint(member->value)))
         return std::nullopt;
-    }
+
     const std::int64_t value = member->value.integer;
     if (value < min || value > max) {
         error(key, std::to_string(value) + " is out of range (" + std::to_string(min) + " to " +
@@ -243,6 +252,7 @@ bool TableReader::for_each_text(std::string_view key, Range<std::size_t> count, 
                                    ? "an array such as [" + std::to_string(member->value.integer) + "]"
                                    : "an array of strings";
     if (!expect(*member, Value::Kind::kArray, wanted)) return false;
+
     const std::vector<Value>& elements = member->value.elements;
     if (elements.size() < count.min) {
         error(key, "is empty; give at least one element or leave the key out");
@@ -252,6 +262,7 @@ bool TableReader::for_each_text(std::string_view key, Range<std::size_t> count, 
         error(key, "has more than " + std::to_string(count.max) + " elements");
         return false;
     }
+
     bool all_valid = true;
     for (std::size_t i = 0; i < elements.size(); ++i) {
         const Value& element = elements[i];
@@ -269,6 +280,7 @@ bool TableReader::for_each_text(std::string_view key, Range<std::size_t> count, 
             all_valid = false;
             continue;
         }
+
         if (const Result<void> taken = take(raw); !taken) {
             context_.diagnostics.error(element.at, path, taken.error().message);
             all_valid = false;
@@ -302,12 +314,14 @@ std::vector<TableReader> TableReader::tables(std::string_view key, Range<std::si
         out.emplace_back(context_, value, indexed(path, 0));
         return out;
     }
+
     if (!expect(*member, Value::Kind::kArray, "an array of tables")) return out;
     if (value.elements.size() < count.min) error(key, "is empty; at least one is needed");
     if (value.elements.size() > count.max) {
         error(key, "there are more than " + std::to_string(count.max));
         return out;
     }
+
     out.reserve(value.elements.size());
     for (std::size_t i = 0; i < value.elements.size(); ++i) {
         const Value& element = value.elements[i];
@@ -322,7 +336,7 @@ std::vector<TableReader> TableReader::tables(std::string_view key, Range<std::si
 }
 
 void TableReader::for_each_key(std::string_view key, std::size_t max,
-                               const std::function<void(TableReader&, const std::string&)>& f) {
+                               const std::function<void(TableReader&, const std::string&)>& visit) {
     std::optional<TableReader> inner = table(key);
     if (!inner) return;
     if (inner->table_->members.size() > max) {
@@ -330,7 +344,7 @@ void TableReader::for_each_key(std::string_view key, std::size_t max,
         return;
     }
     for (const Member& member : inner->table_->members)
-        f(*inner, member.key);
+        visit(*inner, member.key);
 }
 
 bool TableReader::texts(std::string_view key, std::size_t max, std::vector<std::string>& out) {
@@ -389,15 +403,19 @@ void TableReader::finish() {
     std::size_t unknown = 0;
     for (std::size_t i = 0; i < asked_.size(); ++i) {
         if (asked_[i]) continue;
+
+        ++unknown;
+        if (unknown > kDiagnosticsMax + 1) return;  // diagnostics are capped anyway
+
         const Member& member = table_->members[i];
-        if (++unknown > kDiagnosticsMax + 1) return;  // diagnostics are capped anyway
         if (const auto advice = removal_advice(path_, member.key)) {
             context_.diagnostics.error(member.at, path_of(member.key), *advice);
             continue;
         }
-        std::string near = context_.diagnostics.full() ? "" : did_you_mean(member.key, known_);
-        if (context_.all_keys != nullptr) near += belongs_in(member.key, context_.all_keys());
-        context_.diagnostics.unknown_key(member.at, path_of(member.key), near);
+
+        std::string hint = context_.diagnostics.full() ? "" : did_you_mean(member.key, known_);
+        if (context_.all_keys != nullptr) hint += belongs_in(member.key, context_.all_keys());
+        context_.diagnostics.unknown_key(member.at, path_of(member.key), hint);
     }
 }
 

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/hex.h"
 #include "base/secret.h"
 #include "config/text/syntax.h"
@@ -20,7 +21,7 @@ std::string scheme_of(const RedisUrl& url) {
     return std::string(url.tls ? "rediss" : "redis") + (url.sentinel ? "-sentinel://" : "://");
 }
 
-Result<std::string> decode(std::string_view text) {
+Result<std::string> decode_userinfo(std::string_view text) {
     const std::optional<std::string> out = percent_decoded(text);
     if (!out) {
         return Error{
@@ -32,7 +33,7 @@ Result<std::string> decode(std::string_view text) {
 }
 
 // Escapes all but the unreserved characters of RFC 3986 section 2.3, so the result is also safe in TOML.
-std::string encode(std::string_view text) {
+std::string encode_userinfo(std::string_view text) {
     std::string out;
     for (const char c : text) {
         const auto byte = static_cast<unsigned char>(c);
@@ -57,17 +58,20 @@ Result<void> read_credentials(std::string_view text, RedisUrl& out) {
         return Error{
             "there is a user without a password; write user:password@, or :password@ without a user"};
     }
-    Result<std::string> user = decode(text.substr(0, colon));
+
+    Result<std::string> user = decode_userinfo(text.substr(0, colon));
     if (!user) return user.error();
-    Result<std::string> password = decode(text.substr(colon + 1));
+    Result<std::string> password = decode_userinfo(text.substr(colon + 1));
     if (!password) return password.error();
     if (password->empty())
         return Error{"the password before the '@' is empty; without one leave out the '@' too"};
+
     out.user = std::move(*user);
     out.password = std::move(*password);
     return {};
 }
 
+// Reads the hosts, which commas separate.
 Result<void> read_hosts(std::string_view text, RedisUrl& out) {
     const std::uint16_t port = out.sentinel ? kSentinelPort : kRedisPort;
     const bool listed = out.sentinel || text.find(',') != std::string_view::npos;
@@ -81,10 +85,10 @@ Result<void> read_hosts(std::string_view text, RedisUrl& out) {
                          " is not an IPv4 address, an IPv6 address in brackets or a DNS name, with or "
                          "without :port (1 to 65535)"};
         }
-        if (std::find(out.hosts.begin(), out.hosts.end(), *host) != out.hosts.end())
-            return Error{which + " is listed twice"};
+        if (contains(out.hosts, *host)) return Error{which + " is listed twice"};
         if (out.hosts.size() == kRedisHostsMax)
             return Error{"there are more than " + std::to_string(kRedisHostsMax) + " " + noun + "s"};
+
         out.hosts.push_back(*host);
         if (comma == std::string_view::npos) return {};
         text.remove_prefix(comma + 1);
@@ -124,6 +128,7 @@ Result<RedisUrl> parse_redis_url(std::string_view text) {
     if (std::any_of(text.begin(), text.end(), [](char c) { return c <= ' ' || c >= 0x7f; })) {
         return Error{"the URL has a character that must be percent-encoded (a space is %20)"};
     }
+
     out.tls = text.starts_with("rediss");
     out.sentinel = text.starts_with(out.tls ? "rediss-" : "redis-");
     const std::string scheme = scheme_of(out);
@@ -134,6 +139,7 @@ Result<RedisUrl> parse_redis_url(std::string_view text) {
             "rediss-sentinel://)"};
     }
     text.remove_prefix(scheme.size());
+
     if (const std::size_t at = text.rfind('@'); at != std::string_view::npos) {
         if (Result<void> read = read_credentials(text.substr(0, at), out); !read) return read.error();
         text.remove_prefix(at + 1);
@@ -142,6 +148,7 @@ Result<RedisUrl> parse_redis_url(std::string_view text) {
         return Error{
             "the URL has a '?' or '#'; it takes neither query nor fragment (in a password: %3F, %23)"};
     }
+
     if (Result<void> read = read_hosts(take_until(text, '/'), out); !read) return read.error();
     if (Result<void> read = read_path(text, out); !read) return read.error();
     return out;
@@ -150,8 +157,8 @@ Result<RedisUrl> parse_redis_url(std::string_view text) {
 std::string to_string(const RedisUrl& url, Secrets secrets) {
     std::string out = scheme_of(url);
     if (!url.password.empty()) {
-        out += encode(url.user) + ":" + (secrets == Secrets::kHide ? kHiddenPassword : encode(url.password)) +
-               "@";
+        out += encode_userinfo(url.user) + ":" +
+               (secrets == Secrets::kHide ? kHiddenPassword : encode_userinfo(url.password)) + "@";
     }
     for (std::size_t i = 0; i < url.hosts.size(); ++i)
         out += (i > 0 ? "," : "") + config::to_string(url.hosts[i]);

@@ -14,6 +14,7 @@ namespace outrider::config {
 namespace {
 
 constexpr std::size_t kFileMax = 4 * 1024 * 1024;
+constexpr std::size_t kHostNameBytesMax = 253;
 
 struct FileCloser {
     void operator()(std::FILE* file) const { std::fclose(file); }
@@ -22,7 +23,7 @@ struct FileCloser {
 }  // namespace
 
 std::string usable_host_name(std::string name) {
-    if (name.size() > 253) name.resize(253);
+    if (name.size() > kHostNameBytesMax) name.resize(kHostNameBytesMax);
     std::replace_if(
         name.begin(), name.end(),
         [](char c) { return !(ascii_digit(c) || ascii_letter(c) || c == '.' || c == '-' || c == '_'); }, '-');
@@ -34,8 +35,10 @@ bool is_text(std::string_view text, Diagnostics& diagnostics) {
         diagnostics.error({}, "", "is larger than 4 MiB");
         return false;
     }
+
     const std::size_t nul = text.find('\0');
     if (nul == std::string_view::npos) return true;
+
     const std::string_view before = text.substr(0, nul);
     const auto lines = std::count(before.begin(), before.end(), '\n');
     const std::size_t start = before.rfind('\n');
@@ -48,13 +51,14 @@ bool is_text(std::string_view text, Diagnostics& diagnostics) {
 Result<std::string> read_file(const std::string& path) {
     const std::unique_ptr<std::FILE, FileCloser> file(std::fopen(path.c_str(), "rbe"));
     if (!file) return errno_error("cannot be read", errno);
+
     std::string text;
     std::string chunk(64 * 1024, '\0');
     while (text.size() <= kFileMax) {
         errno = 0;
-        const std::size_t n = std::fread(chunk.data(), 1, chunk.size(), file.get());
-        text.append(chunk, 0, n);
-        if (n == chunk.size()) continue;
+        const std::size_t bytes_read = std::fread(chunk.data(), 1, chunk.size(), file.get());
+        text.append(chunk, 0, bytes_read);
+        if (bytes_read == chunk.size()) continue;
         if (std::ferror(file.get()) != 0) return errno_error("cannot be read", errno);
         break;
     }

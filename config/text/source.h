@@ -10,15 +10,21 @@
 
 namespace outrider::config {
 
-// Reads at most 4 MiB plus one byte, so is_text() can detect an oversized file. Works for pipes.
+// Returns the content of a file or a pipe. Reading stops a little above 4 MiB, so that is_text() can report
+// an oversized file. An error has the system's reason, but not the path.
 Result<std::string> read_file(const std::string& path);
-// Reports an oversized text, or a NUL byte at its position.
+
+// Returns false, and reports an error, if `text` exceeds 4 MiB or has a NUL byte.
 bool is_text(std::string_view text, Diagnostics& diagnostics);
 
+// Returns a lookup that calls getenv().
 EnvLookup process_environment();
-// Returns "" when gethostname() fails.
+
+// Returns the name of this machine, or "" if gethostname() fails.
 std::string host_name();
-// Sanitizes a host name for use as node.name, which appears in Via and Proxy-Status.
+
+// Makes a valid node.name from a host name, for use in Via and Proxy-Status. Each forbidden character becomes
+// '-', a long name is truncated, and an empty name becomes "localhost".
 std::string usable_host_name(std::string name);
 
 }  // namespace outrider::config

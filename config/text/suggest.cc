@@ -11,10 +11,11 @@ namespace {
 
 constexpr std::size_t kWordMax = 64;
 constexpr std::size_t kPrefixMin = 3;
-constexpr std::size_t kFar = std::numeric_limits<std::size_t>::max();
+constexpr std::size_t kInfiniteDistance = std::numeric_limits<std::size_t>::max();
 
 constexpr std::size_t kEditsMax = 3;
 
+// Removes the differences that a comparison ignores.
 char folded(char c) {
     return c == '-' ? '_' : ascii_lower(c);
 }
@@ -31,39 +32,39 @@ bool begins_with(std::string_view candidate, std::string_view wanted) {
 }
 
 // Maps a key of other proxies to outrider's key.
-struct OtherWord {
+struct Synonym {
     std::string_view theirs;
     std::string_view ours;
 };
-constexpr OtherWord kOtherWords[] = {{"retries", "attempts"},
-                                     {"num_retries", "attempts"},
-                                     {"max_retries", "attempts"},
-                                     {"bind", "listen"},
-                                     {"port", "listen"},
-                                     {"address", "listen"},
-                                     {"frontend", "listener"},
-                                     {"server", "listener"},
-                                     {"upstream", "cluster"},
-                                     {"backend", "cluster"},
-                                     {"service", "cluster"},
-                                     {"location", "route"},
-                                     {"upstreams", "endpoints"},
-                                     {"backends", "endpoints"},
-                                     {"servers", "endpoints"},
-                                     {"hosts", "endpoints"},
-                                     {"addresses", "endpoints"},
-                                     {"prefix", "path_prefix"},
-                                     {"ttl", "window"},
-                                     {"type", "kind"},
-                                     {"health_check", "health"},
-                                     {"healthcheck", "health"},
-                                     {"lb_policy", "balance"},
-                                     {"algorithm", "balance"},
-                                     {"request_timeout", "timeout"}};
+constexpr Synonym kSynonyms[] = {{"retries", "attempts"},
+                                 {"num_retries", "attempts"},
+                                 {"max_retries", "attempts"},
+                                 {"bind", "listen"},
+                                 {"port", "listen"},
+                                 {"address", "listen"},
+                                 {"frontend", "listener"},
+                                 {"server", "listener"},
+                                 {"upstream", "cluster"},
+                                 {"backend", "cluster"},
+                                 {"service", "cluster"},
+                                 {"location", "route"},
+                                 {"upstreams", "endpoints"},
+                                 {"backends", "endpoints"},
+                                 {"servers", "endpoints"},
+                                 {"hosts", "endpoints"},
+                                 {"addresses", "endpoints"},
+                                 {"prefix", "path_prefix"},
+                                 {"ttl", "window"},
+                                 {"type", "kind"},
+                                 {"health_check", "health"},
+                                 {"healthcheck", "health"},
+                                 {"lb_policy", "balance"},
+                                 {"algorithm", "balance"},
+                                 {"request_timeout", "timeout"}};
 
-// Returns null when no known key corresponds to `wanted`.
-const std::string* in_our_words(std::string_view wanted, const std::vector<std::string>& known) {
-    for (const OtherWord& word : kOtherWords) {
+// Returns the known key for which other proxies use the name `wanted`, or null.
+const std::string* find_synonym(std::string_view wanted, const std::vector<std::string>& known) {
+    for (const Synonym& word : kSynonyms) {
         if (word.theirs != wanted) continue;
         const auto found = std::find(known.begin(), known.end(), word.ours);
         if (found != known.end()) return &*found;
@@ -74,13 +75,15 @@ const std::string* in_our_words(std::string_view wanted, const std::vector<std::
 }  // namespace
 
 std::size_t edit_distance(std::string_view a, std::string_view b) {
-    if (a.size() > kWordMax || b.size() > kWordMax) return kFar;
+    if (a.size() > kWordMax || b.size() > kWordMax) return kInfiniteDistance;
+
     using Row = std::array<std::size_t, kWordMax + 1>;
     Row before_last{};
     Row last{};
     Row current{};
     for (std::size_t j = 0; j <= b.size(); ++j)
         last[j] = j;
+
     for (std::size_t i = 1; i <= a.size(); ++i) {
         current[0] = i;
         for (std::size_t j = 1; j <= b.size(); ++j) {
@@ -98,24 +101,28 @@ std::size_t edit_distance(std::string_view a, std::string_view b) {
 
 std::string did_you_mean(std::string_view word, const std::vector<std::string>& known) {
     if (word.size() > kWordMax) return "";
+
     const std::string wanted = folded(word);
     const std::string* best = nullptr;
-    std::size_t best_distance = kFar;
+    std::size_t best_distance = kInfiniteDistance;
     std::size_t compared = 0;
     for (const std::string& candidate : known) {
-        const bool shortened = wanted.size() >= kPrefixMin && begins_with(candidate, wanted);
+        const bool is_prefix = wanted.size() >= kPrefixMin && begins_with(candidate, wanted);
         const std::size_t longer = std::max(wanted.size(), candidate.size());
         // The lengths alone differ by more than the allowed edits.
-        if (!shortened && longer - std::min(wanted.size(), candidate.size()) > kEditsMax) continue;
-        if (++compared > kComparedMax) break;
+        if (!is_prefix && longer - std::min(wanted.size(), candidate.size()) > kEditsMax) continue;
+        ++compared;
+        if (compared > kComparedMax) break;
+
         const std::size_t distance = edit_distance(wanted, folded(candidate));
         const std::size_t limit = std::clamp<std::size_t>(longer / 3, 1, kEditsMax);
-        if ((distance <= limit || shortened) && distance < best_distance) {
+        if ((distance <= limit || is_prefix) && distance < best_distance) {
             best = &candidate;
             best_distance = distance;
         }
     }
-    if (best == nullptr) best = in_our_words(wanted, known);
+
+    if (best == nullptr) best = find_synonym(wanted, known);
     return best == nullptr ? "" : " (did you mean '" + *best + "'?)";
 }
 

@@ -8,6 +8,7 @@
 #include <optional>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/http_syntax.h"
 #include "base/secret.h"
 #include "base/units.h"
@@ -24,9 +25,10 @@ constexpr std::size_t kPathMax = 8192;
 // The rest of PATH_MAX (4096) is left for the names of files in the directory.
 constexpr std::size_t kDirectoryMax = 3072;
 constexpr std::size_t kScopeNameMax = 256;
+constexpr std::size_t kMemberNameMax = 256;
 constexpr std::uint64_t kPathSegmentMax = 100;
 
-bool has_control(std::string_view text) {
+bool has_control_byte(std::string_view text) {
     return std::any_of(text.begin(), text.end(), [](char c) {
         const auto byte = static_cast<unsigned char>(c);
         return byte < 0x20 || byte == 0x7f;
@@ -46,7 +48,7 @@ Result<std::string> parse_limited_name(std::string_view text, std::size_t max) {
 
 // A file may name only these methods, so that a misspelt one is noticed. They are IANA's without CONNECT
 // (outrider is not a forward proxy), and those of UPnP, Varnish and Vault.
-const std::vector<std::string>& methods() {
+const std::vector<std::string>& known_methods() {
     static const std::vector<std::string> kMethods{"GET",
                                                    "HEAD",
                                                    "POST",
@@ -95,15 +97,15 @@ const std::vector<std::string>& methods() {
 }
 
 bool is_query_name(std::string_view name) {
-    return !name.empty() && !has_control(name) && name.find_first_of(" &=#") == std::string_view::npos;
+    return !name.empty() && !has_control_byte(name) && name.find_first_of(" &=#") == std::string_view::npos;
 }
 
-// RFC 6901 section 3. The empty pointer is refused, because it names the whole body.
+// Checks the grammar of RFC 6901 section 3. The empty pointer is refused, because it names the whole body.
 bool is_json_pointer(std::string_view text) {
     for (std::size_t at = text.find('~'); at != std::string_view::npos; at = text.find('~', at + 1)) {
         if (text.substr(at, 2) != "~0" && text.substr(at, 2) != "~1") return false;
     }
-    return text.starts_with('/') && !has_control(text);
+    return text.starts_with('/') && !has_control_byte(text);
 }
 
 std::optional<Selector> parse_any_selector(std::string_view text) {
@@ -111,6 +113,7 @@ std::optional<Selector> parse_any_selector(std::string_view text) {
     for (const Selector::Kind kind : {kPath, kSource, kCaller, kCredentials}) {
         if (text == to_string(Selector{kind})) return Selector{kind};
     }
+
     const std::size_t colon = text.find(':');
     if (colon == std::string_view::npos) return std::nullopt;
     const std::string_view word = text.substr(0, colon);
@@ -119,16 +122,17 @@ std::optional<Selector> parse_any_selector(std::string_view text) {
     if (word == "cookie" && http::is_token(name)) return Selector{kCookie, name};
     if (word == "query" && is_query_name(name)) return Selector{kQuery, name};
     if (word == "json" && is_json_pointer(name)) return Selector{kJson, name};
+
     const auto segment = parse_decimal(name);
     if (word == "path" && segment && *segment >= 1 && *segment <= kPathSegmentMax)
-        return Selector{kSegment, "", static_cast<std::uint32_t>(*segment)};
+        return Selector{.kind = kSegment, .segment = static_cast<std::uint32_t>(*segment)};
     return std::nullopt;
 }
 
 std::optional<Selector> parse_selector(std::string_view text,
                                        std::initializer_list<Selector::Kind> accepted) {
     std::optional<Selector> selector = parse_any_selector(text);
-    if (selector && std::count(accepted.begin(), accepted.end(), selector->kind) == 0) return std::nullopt;
+    if (selector && !contains(accepted, selector->kind)) return std::nullopt;
     return selector;
 }
 
@@ -169,7 +173,7 @@ Result<std::string> parse_header_name(std::string_view text) {
 }
 
 bool is_framing_field(std::string_view name) {
-    return std::find(kFramingFields.begin(), kFramingFields.end(), to_lower(name)) != kFramingFields.end();
+    return contains(kFramingFields, to_lower(name));
 }
 
 Result<std::string> parse_rule_header(std::string_view text) {
@@ -189,8 +193,8 @@ Result<std::string> parse_rule_header(std::string_view text) {
 }
 
 Result<std::string> parse_method(std::string_view text) {
-    const auto& known = methods();
-    if (std::find(known.begin(), known.end(), text) != known.end()) return std::string(text);
+    const auto& known = known_methods();
+    if (contains(known, text)) return std::string(text);
     if (text == "CONNECT") return Error{"CONNECT is not forwarded"};
     return Error{in_quotes(text) + " is not a known HTTP method" + did_you_mean(text, known)};
 }
@@ -217,13 +221,14 @@ Result<std::string> parse_json_pointer(std::string_view text) {
 }
 
 Result<std::string> parse_member_name(std::string_view text) {
-    if (!text.empty() && text.size() <= 256 && text.front() != '/') return std::string(text);
+    if (!text.empty() && text.size() <= kMemberNameMax && text.front() != '/') return std::string(text);
     return Error{in_quotes(text) + " is not the name of a member, such as \"index\""};
 }
 
 Result<std::string> parse_path_and_query(std::string_view text) {
     const std::size_t mark = std::min(text.find('?'), text.size());
     if (Result<std::string> path = parse_path(text.substr(0, mark)); !path) return path;
+
     const std::string_view query = text.substr(mark);
     // The messages do not quote the query, which may carry a token.
     if (query.size() > kPathMax) return Error{"a query of more than 8 KiB"};
@@ -233,14 +238,14 @@ Result<std::string> parse_path_and_query(std::string_view text) {
 }
 
 Result<std::string> parse_file_path(std::string_view text) {
-    if (text.find('/') == std::string_view::npos || text.back() == '/' || has_control(text)) {
+    if (text.find('/') == std::string_view::npos || text.back() == '/' || has_control_byte(text)) {
         return Error{in_quotes(text) + " is not a file path (with a '/' in it, not at its end)"};
     }
     return std::string(text);
 }
 
 Result<std::string> parse_directory(std::string_view text) {
-    if (text.find('/') == std::string_view::npos || has_control(text) || text.size() > kDirectoryMax) {
+    if (text.find('/') == std::string_view::npos || has_control_byte(text) || text.size() > kDirectoryMax) {
         return Error{in_quotes(text) +
                      " is not the path of a directory (with a '/' in it: \"./keys\", \"/var/lib/keys\")"};
     }
@@ -338,12 +343,14 @@ Result<ServicePort> parse_service_port(std::string_view text) {
         return !label.empty() && label.size() <= 63 && label.front() != '-' && label.back() != '-' &&
                label.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-") == std::string_view::npos;
     };
+
     const std::size_t colon = text.find(':');
     if (colon == std::string_view::npos || colon + 1 == text.size())
         return Error{in_quotes(text) +
                      " lacks a port; add the name of a port of the Service, as in ledger:http"};
     const std::string_view host = text.substr(0, colon);
     const std::string_view port = text.substr(colon + 1);
+
     const std::size_t dot = host.find('.');
     ServicePort out;
     out.service = host.substr(0, dot);
@@ -352,7 +359,9 @@ Result<ServicePort> parse_service_port(std::string_view text) {
         return Error{in_quotes(host) +
                      " is not a Service; write SERVICE or SERVICE.NAMESPACE, in lower case and without .svc"};
     }
+
     if (port.find_first_not_of("0123456789") == std::string_view::npos) {
+        // The host is a placeholder, because only the port is wanted.
         const Result<HostPort> numbered = parse_host_port("a:" + std::string(port));
         if (numbered) out.port_number = numbered->port;
     } else if (is_label(port)) {
@@ -378,11 +387,12 @@ Result<Discover> parse_discover(std::string_view text) {
     if (kind == "registry" || kind == "gossip") {
         Result<std::string> service = parse_name(rest);
         if (!service) return service.error();
-        return Discover{kind == "gossip" ? DiscoverKind::kGossip : DiscoverKind::kRegistry, *service, 0};
+        return Discover{.kind = kind == "gossip" ? DiscoverKind::kGossip : DiscoverKind::kRegistry,
+                        .name = *service};
     }
     if (kind == "kubernetes") {
         if (const Result<ServicePort> target = parse_service_port(rest); !target) return target.error();
-        return Discover{DiscoverKind::kKubernetes, std::string(rest), 0};
+        return Discover{.kind = DiscoverKind::kKubernetes, .name = std::string(rest)};
     }
     return Error{in_quotes(text) +
                  " is not a discovery (dns:NAME:PORT, registry:SERVICE, gossip:SERVICE or "
@@ -398,7 +408,7 @@ std::string to_string(const Discover& discover) {
 
 Result<std::string> parse_retry_condition(std::string_view text) {
     static const std::vector<std::string> kWords{"connect", "reset", "timeout", "5xx"};
-    if (std::find(kWords.begin(), kWords.end(), text) != kWords.end()) return std::string(text);
+    if (contains(kWords, text)) return std::string(text);
     const bool status = text.size() == 3 && (text[0] == '4' || text[0] == '5') && ascii_digit(text[1]) &&
                         ascii_digit(text[2]);
     if (status) return std::string(text);
@@ -419,6 +429,7 @@ RetryOn retry_on(const std::vector<std::string>& conditions) {
             on.statuses.push_back(static_cast<int>(*status));
         }
     }
+
     std::sort(on.statuses.begin(), on.statuses.end());
     on.statuses.erase(std::unique(on.statuses.begin(), on.statuses.end()), on.statuses.end());
     return on;

@@ -1,5 +1,5 @@
-// Makes toml++ safe for hostile or mistyped files. Only document.cc includes this header, because it is slow
-// to compile.
+// Includes toml++, configured to be safe for hostile or mistyped files. The library is slow to compile, so
+// only document.cc includes this header.
 //
 // The fuzz target found two inputs that toml++ treats as impossible:
 //   * toml++ asserts that a table header begins like a key. "[=" aborts a debug build, and under clang's

@@ -16,14 +16,16 @@ struct HostPort {
 };
 std::string to_string(const HostPort& address);
 
-// A node of the quorum. etcd's users write it as a URL, whose scheme may demand TLS.
+// The address of one node of the quorum. `https` is true if the file wrote an https:// URL, as etcd's users
+// do. The rules then require TLS.
 struct QuorumEndpoint : HostPort {
     bool https = false;
     friend bool operator==(const QuorumEndpoint&, const QuorumEndpoint&) = default;
 };
 std::string to_string(const QuorumEndpoint& endpoint);
 
-// Names a value of a request. Each setting accepts some of the kinds (syntax.h). filters/selector.h reads it.
+// Names a part of a request, such as one header field, by which requests are hashed, limited or told apart.
+// Each setting accepts some of the kinds (syntax.h). filters/selector.h extracts the value from a request.
 struct Selector {
     enum class Kind : std::uint8_t {
         kHeader,       // "header:NAME"
@@ -37,16 +39,25 @@ struct Selector {
         kJson,         // "json:POINTER": in the body
     };
     Kind kind = Kind::kSource;
+
+    // Holds NAME or POINTER, and is empty for the kinds that have neither.
     std::string name{};
-    std::uint32_t segment = 0;  // 1 is the first
+
+    // Holds the N of kSegment. The first segment of a path is 1.
+    std::uint32_t segment = 0;
+
     friend bool operator==(const Selector&, const Selector&) = default;
 };
 
 enum class DiscoverKind : std::uint8_t { kDns, kRegistry, kGossip, kKubernetes };
 
+// Says where a cluster finds its endpoints, if the file does not list them.
 struct Discover {
     DiscoverKind kind = DiscoverKind::kDns;
-    std::string name;        // all between kind and `port`
+
+    // Holds the DNS name for kDns. For the other kinds it holds all text after the first colon.
+    std::string name;
+
     std::uint16_t port = 0;  // dns only
     friend bool operator==(const Discover&, const Discover&) = default;
 };
@@ -54,26 +65,42 @@ struct Discover {
 // Holds the parts of "SERVICE[.NAMESPACE]:PORT", which is the `name` of a Discover of kind kKubernetes.
 struct ServicePort {
     std::string service;
-    std::string ns;  // empty: the pod's own
+
+    // Holds the Service's namespace. Empty means the namespace of this pod.
+    std::string ns;
+
     // Exactly one of these two is set.
     std::string port_name;
     std::uint16_t port_number = 0;
 };
 
-// The failures that allow a retry (`on`): a set of outcomes of an attempt and of response statuses.
+// Holds the setting retry.on: the results of an attempt that allow a retry.
 struct RetryOn {
-    bool reset = true;     // "reset": closed or reset before the response's head
-    bool timeout = true;   // "timeout": per_try_timeout or the cluster's read_timeout passed
-    bool any_5xx = false;  // "5xx": every status from 500 to 599
-    std::vector<int> statuses{502, 503, 504};  // "503": 400 to 599, sorted, each once
+    // The connection or stream ended before the head of the response.
+    bool reset = true;
+
+    // The route's per_try_timeout or the cluster's read_timeout passed.
+    bool timeout = true;
+
+    // The response has any status from 500 to 599.
+    bool any_5xx = false;
+
+    // The response has one of these statuses. They are from 400 to 599, sorted and distinct.
+    std::vector<int> statuses{502, 503, 504};
+
     friend bool operator==(const RetryOn&, const RetryOn&) = default;
 };
 
 // Says where a Redis store is. redis_url.h has the grammar.
 struct RedisUrl {
+    // True if `hosts` are Sentinels, which know the address of the master.
     bool sentinel = false;
+
     std::vector<HostPort> hosts;  // 1 to 16
-    std::string service;          // sentinel: the master's name
+
+    // Names the master that the Sentinels watch. Empty without `sentinel`.
+    std::string service;
+
     std::string user;
     std::string password;  // never printed
     std::uint32_t db = 0;
@@ -85,9 +112,12 @@ struct RedisUrl {
 struct PostgresUrl {
     std::string text{};             // as written; never printed
     std::string without_secrets{};  // as keyword=value pairs
-    // These two are for libpq, and are never printed. `parameters` has all pairs but the password.
+
+    // These two are passed to libpq, and are never printed. `parameters` has all keyword=value pairs except
+    // the password.
     std::string parameters{};
     std::string password{};
+
     friend bool operator==(const PostgresUrl&, const PostgresUrl&) = default;
 };
 
@@ -95,8 +125,11 @@ struct PostgresUrl {
 // (credentials.h), and for the password in a store's URL.
 enum class Secrets : std::uint8_t { kHide, kShow };
 
-// Spells out ports and database. kShow parses back to the same URL. kHide also parses.
+// Prints the URL with all ports and the database, even if they are the defaults. With kShow, the result
+// parses to the same URL. With kHide, the password is "***".
 std::string to_string(const RedisUrl& url, Secrets secrets);
+
+// Returns url.text for kShow, and url.without_secrets for kHide.
 std::string to_string(const PostgresUrl& url, Secrets secrets);
 
 }  // namespace outrider::config

@@ -9,24 +9,34 @@
 namespace outrider::config {
 namespace {
 
-// A shorter value would also be found in ordinary words and numbers.
+// A shorter value is concealed only between quotes, because it would also match ordinary words and numbers.
 constexpr std::size_t kBareValueMin = 4;
-// A longer value is no ordinary word, so it is also found inside one. So is a value that the file puts there.
+
+// A longer value is unlikely to match by accident, so it is concealed even in the middle of a word.
 constexpr std::size_t kWordBytesMax = 11;
 
 bool is_word_byte(std::string_view text, std::size_t at) {
     return at < text.size() && (ascii_digit(text[at]) || ascii_letter(text[at]));
 }
 
-// Returns how many bytes of `value` stand at text[at], or 0.
-std::size_t length_at(std::string_view text, std::size_t at, std::string_view value, bool in_word) {
+// Returns how many bytes at text[at] reveal `value` and must be concealed, or 0. With `in_word`, a match in
+// the middle of a word always counts.
+std::size_t matched_length(std::string_view text, std::size_t at, std::string_view value, bool in_word) {
     std::size_t length = 0;
     while (length < value.size() && at + length < text.size() &&
            ascii_lower(text[at + length]) == ascii_lower(value[length]))
         ++length;
     const std::string_view rest = text.substr(at + length);
-    if (length < value.size()) return length >= kBareValueMin && rest.starts_with("...") ? length : 0;
-    if (length < kBareValueMin) return at > 0 && text[at - 1] == '\'' && rest.starts_with('\'') ? length : 0;
+
+    if (length < value.size()) {
+        const bool truncated = length >= kBareValueMin && rest.starts_with("...");
+        return truncated ? length : 0;
+    }
+    if (length < kBareValueMin) {
+        const bool quoted = at > 0 && text[at - 1] == '\'' && rest.starts_with('\'');
+        return quoted ? length : 0;
+    }
+
     const auto splits_word = [&](std::size_t cut) {
         return cut > 0 && is_word_byte(text, cut - 1) && is_word_byte(text, cut);
     };
@@ -34,7 +44,17 @@ std::size_t length_at(std::string_view text, std::size_t at, std::string_view va
     return in_word || length > kWordBytesMax || whole_word ? length : 0;
 }
 
-// Empties each quotation of more than one byte. `text` may have apostrophes, but its quotations have none.
+// Returns whether `value` occurs in `text` at a place that matched_length() does not take for a whole word.
+bool occurs_inside_word(std::string_view text, std::string_view value) {
+    for (std::size_t at = text.find(value); at != std::string_view::npos;
+         at = text.find(value, at + value.size())) {
+        if (matched_length(text, at, value, /*in_word=*/false) == 0) return true;
+    }
+    return false;
+}
+
+// Replaces each quotation of more than one byte by '...'. `text` may have apostrophes, but not
+// inside a quotation.
 std::string without_quotations(std::string_view text) {
     std::string out;
     for (std::size_t at = 0; at < text.size(); ++at) {
@@ -54,10 +74,10 @@ std::string without_quotations(std::string_view text) {
 
 Variables::Variables(const Value& document, const EnvLookup& env) {
     for (const Member& section : document.members)
-        note(section.value, env, section.key == "node");
+        record(section.value, env, /*published=*/section.key == "node");
 }
 
-void Variables::note(const Value& value, const EnvLookup& env, bool published) {
+void Variables::record(const Value& value, const EnvLookup& env, bool published) {
     std::vector<std::string> names;
     Expansion expansion = expand_environment(value.string, [&](const std::string& name) {
         std::optional<std::string> found = env ? env(name) : std::nullopt;
@@ -66,18 +86,18 @@ void Variables::note(const Value& value, const EnvLookup& env, bool published) {
         if (!published) values_[name] = bare_secret(*found);
         return found;
     });
-    for (const std::string& name : published ? std::vector<std::string>() : names) {
-        const std::string &text = expansion.text, &found = values_[name];
-        for (std::size_t at = text.find(found); at != std::string::npos;
-             at = text.find(found, at + found.size())) {
-            if (length_at(text, at, found, false) == 0) in_words_.insert(name);
+
+    if (!published) {
+        for (const std::string& name : names) {
+            if (occurs_inside_word(expansion.text, values_[name])) used_inside_words_.insert(name);
         }
     }
     if (!names.empty()) strings_[value.at] = {value.string, std::move(expansion.text)};
+
     for (const Value& element : value.elements)
-        note(element, env, published);
+        record(element, env, published);
     for (const Member& member : value.members)
-        note(member.value, env, published);
+        record(member.value, env, published);
 }
 
 std::string Variables::conceal(std::string_view text) const {
@@ -86,12 +106,13 @@ std::string Variables::conceal(std::string_view text) const {
         std::size_t longest = 0;
         std::string_view name;
         for (const auto& [variable, value] : values_) {
-            const std::size_t length = length_at(text, at, value, in_words_.contains(variable));
+            const std::size_t length = matched_length(text, at, value, used_inside_words_.contains(variable));
             if (length > longest) {
                 longest = length;
                 name = variable;
             }
         }
+
         if (longest == 0) {
             out.append(1, text[at]);
         } else {
@@ -109,6 +130,7 @@ void Variables::conceal(Diagnostic& diagnostic) const {
         reason = conceal(reason);
         return;
     }
+
     const std::string written = in_quotes(found->second.written);
     const std::string& text = found->second.text;
     // An apostrophe in the value would hide where a quotation ends.
@@ -116,6 +138,7 @@ void Variables::conceal(Diagnostic& diagnostic) const {
         reason = written + " has a wrong value after its variables are replaced; check the environment";
         return;
     }
+
     std::string_view rest = reason;
     std::string out;
     for (const std::string& whole : {in_quotes(text), text + " "}) {

@@ -1,7 +1,7 @@
-// Keeps the values of environment variables out of messages, because a value may be a secret. Pure.
+// Keeps the values of environment variables out of messages, because a value may be a secret.
 //
-// Every diagnostic of a sidecar's file, and every text of its report to the quorum, passes through this
-// class. So the code that writes a message may quote what it likes.
+// Every diagnostic about a sidecar's file, and every text that a sidecar reports to the quorum, passes
+// through this class. So the code that writes a message may quote any value of the file.
 #pragma once
 
 #include <map>
@@ -17,26 +17,37 @@ namespace outrider::config {
 class Variables {
   public:
     Variables() = default;
-    // Notes each string of `document` that gets a value from `env`.
+
+    // Records the variables that the strings of `document` use, with their values in `env`. The object keeps
+    // no reference to either argument.
     Variables(const Value& document, const EnvLookup& env);
 
-    // Writes ${NAME} for each value in `text`, in any letter case, also for one that is cut off by "...". A
-    // value of up to three bytes is replaced only between quotes. The values in [node] stay, since the
-    // registry publishes them.
+    // Returns `text` with ${NAME} in place of each recorded value. A value is found in any letter case, and
+    // also if "..." truncates it. A value of up to three bytes is replaced only between quotes. Variables
+    // that only [node] uses are not concealed, because the registry publishes that table.
     std::string conceal(std::string_view text) const;
-    // A diagnostic about a string with a variable may quote a part of the value, or a form derived from it.
-    // So such a diagnostic quotes the string as it is written, and nothing else.
+
+    // Conceals the values in the diagnostic's reason. If the diagnostic points at a string with a variable,
+    // the reason may also quote a part of the value, or a derived form. In that case the string is quoted as
+    // the file writes it, and other quotations become '...'.
     void conceal(Diagnostic& diagnostic) const;
 
   private:
+    // One string of the file, before and after its variables are replaced.
     struct Expanded {
         std::string written;
         std::string text;
     };
-    void note(const Value& value, const EnvLookup& env, bool published);
+
+    // Records the variables in `value` and its descendants. If `published`, their values are no secrets.
+    void record(const Value& value, const EnvLookup& env, bool published);
 
     std::map<std::string, std::string> values_;  // by name
-    std::set<std::string> in_words_;             // names, as in "v${NAME}"
+
+    // Names the variables that the file joins to other letters or digits, as in "v${NAME}".
+    std::set<std::string> used_inside_words_;
+
+    // Holds each string that uses a variable, by its position in the file.
     std::map<Position, Expanded> strings_;
 };
 
