@@ -1,4 +1,5 @@
-// Says whether a request on a route with [route.batch] shared a call, or why it went alone.
+// Says whether a request on a route with [route.batch] shared an upstream call with other requests, or why it
+// was sent alone.
 #pragma once
 
 #include <cstdint>
@@ -7,6 +8,7 @@
 
 namespace outrider::policy {
 
+// kBatchOutcomes explains each value.
 enum class BatchOutcome : std::uint8_t {
     kShared,
     kLone,
@@ -24,7 +26,10 @@ enum class BatchOutcome : std::uint8_t {
 };
 
 struct BatchOutcomeText {
+    // Names the outcome in metrics.
     std::string_view label;
+
+    // Tells an operator why the request was sent alone.
     std::string_view reason;
 };
 

@@ -1,4 +1,4 @@
-// The filter stack, outermost first. Configuration cannot reorder it.
+// Defines the order of the filters, outermost first. The configuration cannot change this order.
 #include <bit>
 
 #include "base/bytes.h"
@@ -15,7 +15,7 @@ Chain::Chain() {
     // A request over the limit must cost neither an injected delay nor a key's digest.
     filters_.push_back(make_rate_limit());
     filters_.push_back(make_fault());
-    // The key precedes batch, which treats a request with a key differently.
+    // Idempotency precedes batching, which treats a request with a key differently.
     filters_.push_back(make_idempotency());
     filters_.push_back(make_batch());
     // The two filters above compare what the client sent, so the filters that edit the head follow them.
@@ -26,8 +26,10 @@ Chain::Chain() {
     filters_.push_back(make_rewrite());
     // The rules follow forwarding, so that they can replace or remove the fields that outrider adds.
     filters_.push_back(make_header_rules());
-    // The deadline follows the key, which makes the default timeout total.
+    // The deadline follows idempotency, because for a request with a key the default timeout limits
+    // the whole exchange.
     filters_.push_back(make_deadline());
+
     require(filters_.size() < 32, "a FilterSet must have a bit for every filter");
     all_ = (FilterSet{1} << filters_.size()) - 1;
 }
@@ -46,9 +48,9 @@ FilterSet Chain::filters_for(const config::RouteSettings& route) const {
 
 FilterStatus Chain::on_request(Context& context) const {
     for (;;) {
-        const FilterSet left = context.filters & all_ & (kAllFilters << context.position);
-        if (left == 0) return Continue{};
-        const auto next = static_cast<std::size_t>(std::countr_zero(left));
+        const FilterSet remaining = context.filters & all_ & (kAllFilters << context.position);
+        if (remaining == 0) return Continue{};
+        const auto next = static_cast<std::size_t>(std::countr_zero(remaining));
         context.position = next + 1;  // a filter may rewind this
         FilterStatus status = filters_[next]->on_request(context);
         if (std::holds_alternative<Continue>(status)) continue;
@@ -58,17 +60,17 @@ FilterStatus Chain::on_request(Context& context) const {
 }
 
 void Chain::on_response(Context& context) const {
-    for (FilterSet left = context.filters & all_; left != 0;) {
-        const auto innermost = static_cast<unsigned>(std::bit_width(left)) - 1;
-        left &= ~(FilterSet{1} << innermost);
+    for (FilterSet remaining = context.filters & all_; remaining != 0;) {
+        const auto innermost = static_cast<unsigned>(std::bit_width(remaining)) - 1;
+        remaining &= ~(FilterSet{1} << innermost);
         filters_[innermost]->on_response(context);
     }
 }
 
 void Additions::remove(std::string_view name) {
-    std::erase_if(fields_, [&](const http::Field& f) {
-        if (!iequals(f.name, name)) return false;
-        bytes_ -= f.name.size() + f.value.size() + 4;
+    std::erase_if(fields_, [&](const http::Field& field) {
+        if (!iequals(field.name, name)) return false;
+        bytes_ -= field.name.size() + field.value.size() + kLineOverhead;
         return true;
     });
 }

@@ -19,22 +19,24 @@ std::string addresses_in(std::string_view name, std::string_view value) {
     return list;
 }
 
-// The other fields with an id concern one hop, or count in a normal form.
-bool may_be_content(const Context& c, const http::FieldRef& f) {
+// Returns false for the well-known fields that concern only one hop, or that are compared separately.
+bool may_be_content(const Context& context, const http::FieldRef& field) {
     using enum http::FieldId;
-    if (f.id == kXForwardedHost || f.id == kXForwardedProto) return is_passed(c, f);
-    return f.id == kOther || f.id == kAccept || f.id == kDate || f.id == kOutrider;
+    if (field.id == kXForwardedHost || field.id == kXForwardedProto) return is_passed(context, field);
+    return field.id == kOther || field.id == kAccept || field.id == kDate || field.id == kOutrider;
 }
 
-bool application_gets(const Context& c, const http::FieldRef& f) {
-    const std::string_view name = c.request->name(f);
-    if (f.id == http::FieldId::kOutrider || rules_control(c.route->request_headers, name)) return false;
-    return !http::is_forwarding_field(name) || c.listener->trust_forwarded || is_passed(c, f);
+bool application_gets(const Context& context, const http::FieldRef& field) {
+    const std::string_view name = context.request->name(field);
+    if (field.id == http::FieldId::kOutrider || rules_control(context.route->request_headers, name))
+        return false;
+    return !http::is_forwarding_field(name) || context.listener->trust_forwarded || is_passed(context, field);
 }
 
-bool is_ignored_header(const Context& c, std::string_view name) {
-    return c.keys() && std::ranges::any_of(c.keys()->ignore_headers,
-                                           [name](const std::string& one) { return iequals(one, name); });
+bool is_ignored_header(const Context& context, std::string_view name) {
+    return context.keys() &&
+           std::ranges::any_of(context.keys()->ignore_headers,
+                               [name](const std::string& one) { return iequals(one, name); });
 }
 
 }  // namespace
@@ -42,6 +44,7 @@ bool is_ignored_header(const Context& c, std::string_view name) {
 std::optional<std::string> person_of(const Context& context, const config::IdempotencySettings& keys) {
     std::string person = named_cookies(context, keys.cookies);
     if (person.empty() && !keys.cookies.empty()) return std::nullopt;
+
     for (const config::Selector& entry : keys.scope) {
         if (!config::can_name_person(entry)) continue;
         const std::string_view value = select_scope(entry, context).value_or("");
@@ -54,11 +57,11 @@ std::optional<std::string> person_of(const Context& context, const config::Idemp
 
 std::string claimed_address(const Context& context) {
     std::string list = addresses_in("X-Forwarded-For", forwarded_for(context).value_or(""));
-    for (const http::FieldRef& f : context.edits.received_fields()) {
-        const std::string_view name = context.request->name(f);
-        if (f.id == http::FieldId::kOther && http::is_forwarding_field(name) &&
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        const std::string_view name = context.request->name(field);
+        if (field.id == http::FieldId::kOther && http::is_forwarding_field(name) &&
             field_kind(name) == FieldKind::kAddress)
-            list += addresses_in(name, context.request->value(f));
+            list += addresses_in(name, context.request->value(field));
     }
     return list.append(bare_address(client_address(context)));
 }
@@ -73,14 +76,17 @@ void for_each_content_field(const Context& context, FunctionRef<void(const Conte
     } else if (context.listener->trust_forwarded) {
         visit_address("X-Forwarded-For", forwarded_for(context).value_or(""));
     }
-    for (const http::FieldRef& f : context.edits.received_fields()) {
-        if (f.dropped || !may_be_content(context, f)) continue;
-        const std::string_view name = context.request->name(f);
-        const std::string_view value = context.request->value(f);
+
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (field.dropped || !may_be_content(context, field)) continue;
+        const std::string_view name = context.request->name(field);
+        const std::string_view value = context.request->value(field);
         const FieldKind kind = field_kind(name);
         if (kind == FieldKind::kNote || kind == FieldKind::kTrace) continue;
-        const bool counts = application_gets(context, f) && !is_ignored_header(context, name);
-        if (!counts && !is_compared_credential(context, f)) continue;
+
+        const bool counts = application_gets(context, field) && !is_ignored_header(context, name);
+        if (!counts && !is_compared_credential(context, field)) continue;
+
         if (kind != FieldKind::kAddress) {
             visit({.name = name, .value = value, .kind = kind});
             continue;
@@ -95,12 +101,14 @@ idempotency::Digest content_digest(const Context& context, std::string_view body
     for_each_content_field(context, [&](const ContentField& field) {
         lines.push_back(to_lower(field.name).append(": ").append(field.value));
     });
+
     std::string head(context.caller);
     // A redirect to https must not be replayed to the request that follows it.
     head.append("\n").append(client_scheme(context)).append("\n").append(sorted_lines(std::move(lines)));
     // The credentials add the cookies, and a connection that NTLM has authenticated.
     head.append("\n\n").append(select_verbatim({config::Selector::Kind::kCredentials}, context).value_or(""));
-    // The head stands in for the target, which is a part of the key's scope.
+
+    // `head` takes the place of the target, which the scope of the key already covers.
     return idempotency::request_fingerprint("POST", head,
                                             context.request->value_of(http::FieldId::kContentType), body);
 }

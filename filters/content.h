@@ -1,5 +1,6 @@
-// Says who sent a request, from where, and what the request's content is. Content mode and
-// `observe_duplicates` both ask this file, so the page predicts what that mode will do.
+// Extracts what two requests are compared by if they have no idempotency key: the person who sent them, the
+// client's address, and the content. Content mode executes equal requests once, and `observe_duplicates` only
+// counts them. Both use these functions, so the counts predict what content mode would do.
 //
 // Invariant: each function reads the request as it was received, so it may run before or after the filters.
 #pragma once
@@ -14,28 +15,31 @@
 
 namespace outrider::filters {
 
-// Returns the values by which `cookies` and `scope` identify one person, or nothing if one of them is absent.
-// The settings may be those of another route. The text contains secrets.
+// Returns the values by which keys.cookies and keys.scope identify one person. Returns nothing if the request
+// has none of the named cookies, lacks such a value of the scope, or has no identifying value at all. `keys`
+// may belong to another route. The result contains secrets, and must not be logged.
 std::optional<std::string> person_of(const Context& context, const config::IdempotencySettings& keys);
 
-// Lists every address that a field claims for the client, and then client_address(), all without ports. A
-// client can forge a claim, so the list may only serve to keep requests apart.
+// Returns each address that a forwarding field claims for the client, and then client_address(). Commas
+// separate the addresses, which have no ports. A client can forge these fields, so the result may only be
+// used to keep requests apart.
 std::string claimed_address(const Context& context);
 
-// The views are valid only during the visit, except for the name.
+// One field that for_each_content_field() visits. `name` lives as long as the request, but `value` is valid
+// only during the visit.
 struct ContentField {
     std::string_view name;
     std::string_view value;
     FieldKind kind = FieldKind::kContent;
 };
 
-// Visits the fields that two copies of a request must share: the credentials, the content that the
-// application gets, and an address from a trusted proxy. The route's `ignore_headers` are left out. So are
-// Host, Content-Type and Cookie, which count in a normal form.
+// Visits the fields that must be equal in two copies of a request: the credentials, the content that the
+// application gets, and an address from a trusted proxy. The route's `ignore_headers` are skipped. So are
+// Host, Content-Type and Cookie, which are normalized and compared separately.
 void for_each_content_field(const Context& context, FunctionRef<void(const ContentField&)> visit);
 
-// Hashes the caller, the scheme, the cookies that count, the content fields, the type and the body. The
-// route must have [route.idempotency].
+// Hashes the caller, the scheme, the credentials, the content fields, Content-Type and `body`. The target is
+// not included. The route must have [route.idempotency].
 idempotency::Digest content_digest(const Context& context, std::string_view body);
 
 }  // namespace outrider::filters

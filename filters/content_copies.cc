@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "config/text/credentials.h"
 #include "filters/content.h"
 #include "filters/selector.h"
@@ -25,6 +26,7 @@ std::optional<std::string> person_on_any_path(const Context& context,
         if (!pair.empty()) return pair;
     }
     if (!keys.cookies.empty()) return std::nullopt;
+
     std::string values;
     for (const config::Selector& entry : keys.scope) {
         if (config::is_personal(entry)) values += select_scope(entry, context).value_or("");
@@ -46,11 +48,11 @@ std::optional<idempotency::Digest> person_digest(const Context& context,
 // RFC 6265 section 5.2: the pair ends at the first semicolon, and white space around its parts is ignored.
 bool changes_cookie(const Context& context, std::span<const std::string> names,
                     const http::ResponseHead& head) {
-    return std::ranges::any_of(head.all(), [&](const http::FieldRef& f) {
-        if (f.dropped || !iequals(head.name(f), "Set-Cookie")) return false;
-        std::string_view pair = head.value(f).substr(0, head.value(f).find(';'));
+    return std::ranges::any_of(head.all(), [&](const http::FieldRef& field) {
+        if (field.dropped || !iequals(head.name(field), "Set-Cookie")) return false;
+        std::string_view pair = head.value(field).substr(0, head.value(field).find(';'));
         const std::string name(trim_ows(take_until(pair, '=')));
-        if (std::ranges::find(names, name) == names.end()) return false;
+        if (!contains(names, name)) return false;
         return named_cookies(context, {&name, 1}) != name + "=" + std::string(trim_ows(pair)) + ";";
     });
 }
@@ -64,6 +66,7 @@ bool take_recipient(const Context& context, http::ResponseHead& stored, bool wai
     http::FieldRef& last = stored.all().back();
     if (stored.name(last) != kRecipientField) return false;
     last.dropped = true;
+
     const std::string_view value = stored.value(last);
     return value == recipient_value(context, /*client_left=*/true) ||
            (waited && value == recipient_value(context, /*client_left=*/false));

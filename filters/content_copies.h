@@ -1,10 +1,14 @@
-// Decides which equal requests are copies in content mode (docs/recipes/double-clicks.md). Pure.
+// Keeps content mode (docs/recipes/double-clicks.md) from giving one person's response to another person. In
+// that mode, an equal request of the same person is a copy, and gets the stored response.
 //
 // A signed session cookie is equal for all guests who have made the same choices. A response that changes
-// such a cookie begins one guest's own session. So its stored head gets a last field that names its
-// recipient:
+// such a cookie begins one guest's own session, and must reach only that guest. So the stored head of that
+// response ends with a field that names the recipient:
 //
-//     Outrider-Recipient: the SHA-256 of the key and the client's address, and " left" if it had left
+//     Outrider-Recipient: DIGEST[ left]
+//
+// DIGEST is the SHA-256 of the key and the client's address. " left" means that the client disconnected
+// before it got the response.
 #pragma once
 
 #include <optional>
@@ -16,20 +20,26 @@
 
 namespace outrider::filters {
 
-// Identifies the request's person in the store of `keys`, which may belong to another route.
-// Other paths may lack a further cookie or a tenant, so only the first named cookie or the credentials count.
-// If two people thereby share a digest, a duplicate may pass. Their keys still differ.
+// Returns the id of the request's person in the store of `keys`, or nothing if the request identifies nobody.
+// `keys` may belong to another route.
+//
+// The person's requests to other paths may lack a further cookie or a tenant. So only the first named cookie
+// that is present counts, or else the personal values of the scope. If two people thereby share an id, a
+// duplicate may be executed, but their keys still differ.
 std::optional<idempotency::Digest> person_digest(const Context& context,
                                                  const config::IdempotencySettings& keys);
 
-// True if the response gives one of these cookies another value than the request has.
+// Returns whether the response `head` sets one of the cookies in `names` to another value than
+// the request has.
 bool changes_cookie(const Context& context, std::span<const std::string> names,
                     const http::ResponseHead& head);
 
-// Returns the line to append to the stored head. The request must have a key.
+// Returns the Outrider-Recipient line, with its CRLF, to append to the stored head. context.key must be set.
 std::string recipient_line(const Context& context, bool client_left);
 
-// Drops that line from a stored head. Returns true if this request may get the response.
+// Drops the Outrider-Recipient field from `stored`, and returns whether this request may get that response.
+// The request must come from the same address. In addition, the request must have `waited` for the response,
+// or the first client must have left. Returns false if `stored` lacks the field.
 bool take_recipient(const Context& context, http::ResponseHead& stored, bool waited);
 
 }  // namespace outrider::filters

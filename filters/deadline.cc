@@ -12,50 +12,52 @@
 namespace outrider::filters {
 namespace {
 
-bool is_deadline_field(const Context& c, const http::FieldRef& field) {
-    return field.id == http::FieldId::kOutrider && iequals(c.request->name(field), http::kDeadlineField);
+bool is_deadline_field(const Context& context, const http::FieldRef& field) {
+    return field.id == http::FieldId::kOutrider &&
+           iequals(context.request->name(field), http::kDeadlineField);
 }
 
 // Removes grpc-timeout from a call and returns its value. Every client is trusted with this field, since gRPC
 // promises that the server learns the deadline.
-std::optional<Duration> take_grpc_timeout(const Context& c) {
+std::optional<Duration> take_grpc_timeout(const Context& context) {
     std::optional<Duration> shortest;
-    while (http::FieldRef* const field = c.request->find("grpc-timeout")) {
+    while (http::FieldRef* const field = context.request->find("grpc-timeout")) {
         field->dropped = true;
-        const auto parsed = grpc::parse_timeout(c.request->value(*field));
+        const auto parsed = grpc::parse_timeout(context.request->value(*field));
         if (parsed) shortest = std::min(*parsed, shortest.value_or(policy::kDeadlineMax));
     }
     return shortest;
 }
 
-// The default timeout is total only for a keyed request, because its duplicates wait for it. For other
-// requests it limits only the wait to leave (Exchange::arm_timeout).
-bool timeout_is_total(const Context& c) {
-    return c.route->timeout_given || c.key != nullptr;
+// Returns whether the route's timeout limits the whole exchange. The default timeout does so only for a
+// request with an idempotency key, whose duplicates wait for it. For other requests, the default limits only
+// the wait until the request is sent upstream.
+bool timeout_is_total(const Context& context) {
+    return context.route->timeout_given || context.key != nullptr;
 }
 
-// Returns nullopt when there is no limit.
-std::optional<Duration> time_allowed(const Context& c) {
+// Returns how long the exchange may take, or nothing if there is no limit.
+std::optional<Duration> time_allowed(const Context& context) {
     std::optional<Duration> incoming;
-    if (c.grpc) incoming = take_grpc_timeout(c);
-    if (c.trusted()) {
-        for (const http::FieldRef& field : c.request->all()) {
-            if (!is_deadline_field(c, field)) continue;
-            const auto parsed = policy::parse_deadline_ms(c.request->value(field));
+    if (context.grpc) incoming = take_grpc_timeout(context);
+    if (context.trusted()) {
+        for (const http::FieldRef& field : context.request->all()) {
+            if (!is_deadline_field(context, field)) continue;
+            const auto parsed = policy::parse_deadline_ms(context.request->value(field));
             if (parsed) incoming = std::min(*parsed, incoming.value_or(*parsed));
         }
     }
-    return timeout_is_total(c) ? policy::exchange_time(c.route->timeout, incoming) : incoming;
+    return timeout_is_total(context) ? policy::exchange_time(context.route->timeout, incoming) : incoming;
 }
 
 class Deadline final : public Filter {
-    FilterStatus on_request(Context& c) const override {
-        c.time_left = time_allowed(c);
-        if (c.trusted()) {
-            for (http::FieldRef& field : c.request->all())
-                field.dropped |= is_deadline_field(c, field);  // the upstream gets one deadline
+    FilterStatus on_request(Context& context) const override {
+        context.time_left = time_allowed(context);
+        if (context.trusted()) {
+            for (http::FieldRef& field : context.request->all())
+                field.dropped |= is_deadline_field(context, field);  // the upstream gets one deadline
         }
-        if (c.time_left && *c.time_left == Duration(0)) return Refuse{Refusal::kDeadlinePassed};
+        if (context.time_left && *context.time_left == Duration(0)) return Refuse{Refusal::kDeadlinePassed};
         return Continue{};
     }
 };

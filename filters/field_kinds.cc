@@ -18,7 +18,8 @@ struct FieldRow {
     std::string_view patterns;
 };
 
-// The first match counts. look_up_field() adds the credentials and addresses, which lower layers know.
+// The first matching row counts. look_up_field() checks for credentials and further addresses before it reads
+// this table.
 constexpr FieldRow kFieldTable[] = {
     {.kind = FieldKind::kAddress, .patterns = "x-forwarded-for forwarded"},
     // These hold the target from before a rewrite.
@@ -35,7 +36,7 @@ constexpr FieldRow kFieldTable[] = {
      .patterns = "x-request-id x-request-start x-queue-start x-amzn-trace-id x-amz-cf-id "
                  "x-cloud-trace-context x-azure-ref x-appgw-trace-id cf-ray fly-request-id "
                  "x-kong-request-id x-client-trace-id x-varnish"},
-    // These are the relatives of the traces. Some can name a tenant.
+    // These resemble the trace fields, but some of them can name a tenant.
     {.kind = FieldKind::kNote,
      .patterns = "baggage *request-id* *requestid* *correlation* *trace-id* *traceid* *trace-context* "
                  "*traceparent* *span-context* *newrelic* x-datadog-* x-dynatrace* x-instana-*"},
@@ -59,6 +60,7 @@ FieldKind look_up_field(std::string_view name) {
     if (config::identifies_caller(name))
         return config::varies_per_request(name) ? FieldKind::kVaryingCredential : FieldKind::kCredential;
     if (http::is_client_address_field(name)) return FieldKind::kAddress;
+
     const std::string lower_name = to_lower(name);
     for (const FieldRow& row : kFieldTable) {
         for (std::string_view rest = row.patterns; !rest.empty();) {
@@ -68,8 +70,9 @@ FieldKind look_up_field(std::string_view name) {
     return FieldKind::kContent;
 }
 
-// The whole name is kept, so that no collision of hashes can turn a credential into a note.
-struct RememberedField {
+// An entry of the cache. It holds the whole name, so that a hash collision cannot give a credential the kind
+// of another field.
+struct CachedField {
     static constexpr std::size_t kNameMax = 46;
     std::array<char, kNameMax> name{};
     std::uint8_t size = 0;
@@ -92,14 +95,19 @@ bool is_forwarded_node(std::string_view text) {
 }  // namespace
 
 FieldKind field_kind(std::string_view name) {
-    if (name.size() > RememberedField::kNameMax) return look_up_field(name);
-    thread_local std::array<std::array<RememberedField, 4>, 64> buckets{};
+    if (name.size() > CachedField::kNameMax) return look_up_field(name);
+
+    constexpr std::size_t kBuckets = 64;
+    constexpr std::size_t kEntriesPerBucket = 4;
+    thread_local std::array<std::array<CachedField, kEntriesPerBucket>, kBuckets> buckets{};
     auto& bucket = buckets[XXH3_64bits(name.data(), name.size()) % buckets.size()];
-    for (const RememberedField& known : bucket) {
+    for (const CachedField& known : bucket) {
         if (name == std::string_view(known.name.data(), known.size)) return known.kind;
     }
+
+    // The new entry evicts the oldest one of its bucket.
     std::shift_right(bucket.begin(), bucket.end(), 1);
-    RememberedField& newest = bucket.front();
+    CachedField& newest = bucket.front();
     newest = {.size = static_cast<std::uint8_t>(name.size()), .kind = look_up_field(name)};
     name.copy(newest.name.data(), name.size());
     return newest.kind;
@@ -114,7 +122,7 @@ bool is_for_every_client(std::string_view field_name) {
         "Signature-Input", "Trailer",
         // These count the rows of all clients.
         "X-ClickHouse-Progress", "X-ClickHouse-Summary",
-        // These echo the request whose head the call had, as the trace fields do.
+        // These echo the one request whose head was used for the call, as the trace fields do.
         "Baggage", "X-ClickHouse-Query-Id",
         // InfluxDB quotes a refused line in this field.
         "X-Influxdb-Error"};

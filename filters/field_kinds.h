@@ -1,9 +1,10 @@
-// The one table that says what a request's header field means when two requests are compared. Idempotency
-// keys, content mode, `observe_duplicates`, batching and pipelining all read it.
+// Classifies the header fields of a request, for the features that compare two requests. Idempotency keys,
+// content mode, `observe_duplicates`, batching and pipelining all use this one classification.
 //
 // Invariants:
 //   * An unknown field is content. So a gap in the table keeps requests apart, and never merges them.
-//   * A name that looks like a credential is one, whatever else it looks like. Stored keys depend on that.
+//   * A name that looks like a credential is a credential, even if it also matches another kind. The digests
+//     of stored keys depend on this rule.
 #pragma once
 
 #include <cstdint>
@@ -13,34 +14,49 @@
 namespace outrider::filters {
 
 enum class FieldKind : std::uint8_t {
+    // The field may change what the application does, so requests that differ in it are different.
     kContent,
+
+    // The field identifies the caller (config::identifies_caller()).
     kCredential,
+
     // A signature or a CSRF token is a credential that differs between the requests of one caller.
     kVaryingCredential,
+
     // The field holds the client's address. Forwarded also holds content; see split_forwarded().
     kAddress,
-    // A note of one attempt names, counts or times that attempt. Two copies of a request may differ in it.
+
+    // The field names, counts or times one attempt, as X-Retry-Count does. Two copies of a request may differ
+    // in such a field.
     kNote,
-    // A trace is a note that says nothing about its sender. So even the parts of a batch may differ in it.
+
+    // The field is like a kNote, but cannot name its sender or a tenant. So even the requests of one batch
+    // may differ in such a field.
     kTrace,
 };
 
-// Case does not matter. Each thread remembers its latest answers, so a known name allocates nothing.
+// Returns the kind of the field, whatever its letter case. Each thread caches its recent results, and a
+// cached name causes no allocation.
 FieldKind field_kind(std::string_view name);
 
-// Judges a field of the response to a batch. It is false for a cookie, and for a field that describes the
-// call's whole body or only one of its requests.
+// Returns whether a field of the response to a batch may be copied to each client's response. That is false
+// for a cookie, and for a field that describes the call's whole body or only one of its requests.
 bool is_for_every_client(std::string_view field_name);
 
-// Returns one address without its quotes, brackets and port. Each connection of a client has another port.
+// Returns the part of `address` without quotes, brackets and port. The port must not be compared, because
+// each connection of a client has another one.
 std::string_view bare_address(std::string_view address);
 
 struct ForwardedParts {
-    std::string addresses;  // bare; a comma follows each
+    // Holds the bare_address() of each "for" parameter, each followed by a comma.
+    std::string addresses;
+
+    // Holds the field's value without these addresses.
     std::string rest;
 };
 
-// Takes the values of "for" out of a Forwarded field (RFC 7239 section 5.2). A malformed value stays.
+// Separates the addresses in a Forwarded field (RFC 7239 section 5.2) from its other parameters. A malformed
+// part stays in `rest`.
 ForwardedParts split_forwarded(std::string_view value);
 
 }  // namespace outrider::filters

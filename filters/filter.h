@@ -32,127 +32,183 @@ class RateLimiter;
 using FilterSet = std::uint32_t;
 constexpr FilterSet kAllFilters = ~FilterSet{0};
 
+// The idempotency key of one request, in the forms that the idempotency layer needs.
 struct IdempotencyKey {
-    idempotency::Digest digest;    // see idempotency::sender_key_digest()
-    idempotency::Digest shared;    // see idempotency::operation_digest()
-    std::string_view text;         // see KeyLabel::key
-    bool from_content = false;     // the request is its key
-    idempotency::Digest person{};  // with from_content
-    // An equal request's response has changed a named cookie, and this request must not get that response.
+    // The store keeps the key under this digest, which covers the sender (idempotency::sender_key_digest()).
+    idempotency::Digest digest;
+
+    // This digest omits the credentials, so that the store can recognise a retry with other credentials. It
+    // is an argument of idempotency::operation_digest().
+    idempotency::Digest shared;
+
+    // Holds the key as operators see it. The text lives in the arena.
+    std::string_view text;
+
+    // True in content mode if the client sent no key, so that the key is derived from the request itself.
+    bool from_content = false;
+
+    // Identifies the sender (person_digest()). It is set only if `from_content` is true.
+    idempotency::Digest person{};
+
+    // True if the response to an equal request has changed a session cookie, and this request must not get
+    // that response (content_copies.h).
     bool cookie_changed = false;
 };
 
-// The part of a context that the call of a batch takes over from one of its requests.
+// The part of a Context that is copied from one request of a batch to the batch's upstream call. The context
+// owns nothing that it points to.
 struct SharedContext {
-    // Fixed before the first filter runs.
+    // The members from here to `random` are set before the first filter runs.
     const config::ListenerSettings* listener = nullptr;
     const config::RouteSettings* route = nullptr;
-    // If the request took its route in another spelling, this is the path as the route spells it.
+
+    // Holds the path as the route spells it, if the request matched in another spelling. Otherwise
+    // it is empty.
     std::string_view route_spelling;
+
     const config::NodeSettings* node = nullptr;
     std::string_view peer_ip;
-    std::string_view caller;  // base/tls/caller.h; empty: anonymous
+
+    // Holds the name in the client's certificate (base/tls/caller.h). Empty for an anonymous client.
+    std::string_view caller;
+
     WallTime received{};
     const RoutePolicies* policies = nullptr;
     Random* random = nullptr;
 
-    // The filters set these.
+    // The filters set the remaining members.
     std::string_view target;     // path and query sent upstream
     std::string_view authority;  // sent upstream as Host
     std::string_view request_id;
+
     // Null unless this request is traced. The ids live in the arena.
     TraceIds* trace = nullptr;
-    std::optional<Duration> time_left;  // whole exchange; unset: no limit
-    // Indexes the route's clusters. A weighted choice is made later.
+
+    // Limits the time of the whole exchange. Empty if there is no limit.
+    std::optional<Duration> time_left;
+
+    // Holds the index into route->clusters that [route.ranges] has chosen. A choice by weight is made after
+    // the filters.
     std::uint32_t choice = 0;
 };
 
 // One request and its response as the filters see them.
 struct Context : SharedContext {
+    // Returns the route's [route.idempotency]. The request must have a route.
     const std::optional<config::IdempotencySettings>& keys() const { return route->idempotency; }
 
-    // Fixed before the first filter runs.
+    // The members from here to `from_balancer` are set before the first filter runs.
     const config::TraceSettings* tracing = nullptr;  // null without [trace]
     Instant now{};                                   // cached loop time
     RateLimiter* rate_limiter = nullptr;             // when the route has one
     Arena* arena = nullptr;
-    // Another member of a [leadership] group forwarded this request. Its forwarding fields are trusted.
+
+    // True if another member of a leadership group forwarded this request. Its forwarding fields are trusted.
     bool from_member = false;
-    // If set, that member passed the fields on without trusting them, and this is the scheme that it
-    // believed.
+
+    // If not empty, that member passed the client's forwarding fields on without trusting them. The value is
+    // the client's scheme as that member saw it.
     std::string_view member_scheme;
-    // This sidecar forwards the request to the member that leads.
+
+    // True if this sidecar forwards the request to the leader of its group.
     bool to_member = false;
-    bool grpc = false;  // the request is a gRPC call
+
+    bool grpc = false;  // true for a gRPC call
+
     // gRPC streams may be idle for hours, so default timeouts do not apply. A call with an idempotency key
     // keeps them, because its claim must end.
     bool skips_default_timeouts() const { return grpc && !key; }
+
     bool secured = false;  // the request came by TLS
-    // Non-zero when NTLM or Negotiate has authenticated the client connection. This id counts as a
-    // credential.
+
+    // Identifies the client's connection if NTLM or Negotiate has authenticated it, and is 0 otherwise. The
+    // id counts as a credential.
     std::uint64_t pin_id = 0;
-    bool from_balancer = false;  // trust_forwarded lists the peer
-    // True if all forwarding fields and Outrider-* fields are trusted.
+
+    // True if the peer is a load balancer: one of the networks that trust_forwarded lists.
+    bool from_balancer = false;
+
+    // Returns whether all forwarding fields and Outrider-* fields of the request are trusted.
     bool trusted() const { return from_member || listener->trust_forwarded; }
+
+    // Returns whether at least X-Forwarded-For and X-Forwarded-Proto are trusted.
     bool trusts_address_and_scheme() const { return from_balancer || trusted(); }
 
-    // The request path.
+    // The filters use the following members on the request's way upstream.
     HeadEdits edits;
     http::RequestHead* request = nullptr;  // edits.head()
     FilterSet filters = kAllFilters;       // from Chain::filters_for()
     std::size_t position = 0;              // the next filter to run
     std::optional<std::uint32_t> range;    // indexes [route.ranges] starts
-    // The value of the header field that [route.ranges] names; see RequestIdentity.
+
+    // Holds the value of the header field that [route.ranges] names, if any (request_identity.h).
     std::string_view ranges_field;
-    // The value of the partition_by header field, on a guarded route. The operation digest includes it.
+
+    // Holds the value of the header field that partition_by names, on a route with a leader_guard.
     std::string_view partition_field;
-    // The request shares work with others under the keys below, which live in the arena. Filters compute them
-    // from the head as the client sent it, except for id and trace. They are empty when nothing is shared.
-    IdempotencyKey* key = nullptr;  // equal keys execute once
-    std::string_view batch_group;   // equal groups share a call
+
+    // Requests with equal keys are executed once. The key lives in the arena. Null if the request has none.
+    IdempotencyKey* key = nullptr;
+
+    // Requests with equal groups may share an upstream call. The text lives in the arena. Empty if the
+    // request cannot be batched.
+    std::string_view batch_group;
+
     // Points to the whole body while the filter that returned NeedBody runs again, and is null otherwise.
     const std::string_view* body = nullptr;
 
-    // The response path.
+    // The filters use these three members on the response's way to the client.
     http::ResponseHead* response = nullptr;  // null for a local response
     int status = 0;
     Additions response_fields;
 
+    // The remaining members record what has happened, mainly for logs and metrics.
     Flags flags;
-    bool dropped_forwarding = false;  // see proxy/snapshot/recent_warning.h
+
+    // True if an untrusted X-Forwarded-For or X-Forwarded-Proto was dropped, which may cause a warning.
+    bool dropped_forwarding = false;
+
     KeyOutcome key_outcome = KeyOutcome::kNone;
     policy::BatchOutcome why_unbatched = policy::BatchOutcome::kRequest;  // if batch_group is empty
-    // Says why the request has no key, if that suggests a mistake in the route's `key`. Lives in the arena.
+
+    // Says why the request has no key, if that suggests a mistake in the route's `key`. The text lives
+    // in the arena.
     std::string_view why_keyless;
 
-    // Makes the context ready for the next request. Only the memory of the edits stays.
+    // Resets the context for the next request, but keeps the capacity of its vectors.
     void clear() {
-        HeadEdits down = std::move(edits);
-        Additions up = std::move(response_fields);
+        HeadEdits request_edits = std::move(edits);
+        Additions response_additions = std::move(response_fields);
         *this = Context();
-        down.added.clear();
-        up.clear();
-        edits = std::move(down);
-        response_fields = std::move(up);
+        request_edits.added.clear();
+        response_additions.clear();
+        edits = std::move(request_edits);
+        response_fields = std::move(response_additions);
     }
 };
 
-// A response that a filter generates itself.
+// The filter responds itself, and nothing is sent upstream. Each text must be static, or live in the settings
+// or the arena.
 struct LocalResponse {
     int status = 200;
-    std::string_view content_type;
-    // The text is static, or lives in the settings or the arena.
-    std::string_view body;
-    std::string_view location;  // redirects
+    std::string_view content_type{};
+    std::string_view body{};
+    std::string_view location{};  // for a redirect
 };
+
+// The request goes on to the next filter, or upstream after the last one.
 struct Continue {};
-// The chain waits, then continues with the next filter.
+
+// The chain's caller waits for `time`, and then resumes the chain at Context::position.
 struct Delay {
     Duration time{};
 };
-// The chain waits for the whole body, in which the idempotency key is. The same filter then runs again.
+
+// The filter needs the whole body to find the idempotency key. The chain's caller buffers the body, and the
+// same filter then runs again.
 struct NeedBody {};
-// Why a request is refused. proxy/failure/problem.h maps each reason to a response.
+
+// Says why a request is refused. proxy/layers/filter_layer.cc maps each reason to a failure.
 enum class Refusal : std::uint8_t {
     kNoRangesKey,
     kRateLimited,
@@ -162,38 +218,53 @@ enum class Refusal : std::uint8_t {
     kKeyMissing,
     kKeyMalformed
 };
+
+// The client gets an error response, and nothing is sent upstream.
 struct Refuse {
     Refusal why{};
     std::optional<int> status{};  // kFault only
     std::optional<Duration> retry_after{};
+
     // Explains a missing or malformed key. The text is static or lives in the arena.
     std::string_view detail{};
 };
+
+// A filter's decision about a request.
 using FilterStatus = std::variant<Continue, LocalResponse, Delay, NeedBody, Refuse>;
 
+// A filter keeps no state of its own. All state of a request is in its Context.
 class Filter {
   public:
     virtual ~Filter() = default;
+
     // Returns false if the filter has nothing to do on this route; the chain then skips the filter.
     virtual bool applies_to(const config::RouteSettings&) const { return true; }
+
+    // Inspects or edits the request's head, and decides how the request goes on.
     virtual FilterStatus on_request(Context&) const { return Continue{}; }
+
+    // Edits the response's head. This also runs if an earlier filter stopped the request before on_request().
     virtual void on_response(Context&) const {}
 };
 
-// All filters in their fixed order, outermost first. A chain is stateless, and a worker's exchanges share it.
+// Holds all filters in their fixed order. A chain is stateless, so all requests of a worker share one.
 class Chain {
   public:
     Chain();
-    // Returns the filters that apply to the route, for Context::filters. A snapshot calls this once per
-    // route.
+
+    // Returns the filters that apply to the route, for Context::filters. A snapshot calls this
+    // once per route.
     FilterSet filters_for(const config::RouteSettings& route) const;
+
     // Runs only the first filter (request id and trace), so that a request without a route has an id too.
     // Call it once, before on_request().
     void identify(Context& context) const;
-    // Runs the filters from context.position until one returns a status other than Continue. Call it again
-    // after a Delay or a NeedBody.
+
+    // Runs the filters from context.position on, and returns the first status other than Continue. Returns
+    // Continue after the last filter. After a Delay or a NeedBody, call this function again to resume.
     FilterStatus on_request(Context& context) const;
-    // Runs the filters in the opposite order.
+
+    // Lets each filter in context.filters edit the response, innermost first.
     void on_response(Context& context) const;
 
   private:
@@ -201,16 +272,19 @@ class Chain {
     FilterSet all_ = 0;
 };
 
-// Returns the client's scheme, "http" or "https". A trusted X-Forwarded-Proto decides.
+// Returns the client's scheme, "http" or "https": from a trusted X-Forwarded-Proto, or else
+// from the connection.
 std::string_view client_scheme(const Context& context);
 
-// True for a forwarding field that reaches the application because of pass_forwarded.
+// Returns whether `field` is a forwarding field that reaches the application because of pass_forwarded,
+// although outrider does not trust it.
 bool is_passed(const Context& context, const http::FieldRef& field);
 
-// True when the rules set or remove this field, in any spelling that an application may confuse with it.
+// Returns whether the rules set or remove the field `name`, or a spelling that a CGI application would
+// confuse with that name (base/cgi_name.h).
 bool rules_control(const config::HeaderRules& rules, std::string_view name);
 
-// The filter factories. Only chain.cc calls them.
+// Each factory is defined in the file of its filter. Only chain.cc calls them.
 std::unique_ptr<const Filter> make_request_id();
 std::unique_ptr<const Filter> make_ranges();
 std::unique_ptr<const Filter> make_rate_limit();

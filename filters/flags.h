@@ -41,11 +41,12 @@ inline constexpr std::array<std::string_view, 22> kFlagNames{
     "UPE", "OM", "FI", "DI", "IR", "IC", "IM",  "NL", "BT", "IS", "LL"};
 static_assert(static_cast<std::size_t>(Flag::kLeaderLost) + 1 == kFlagNames.size());
 
+// Returns the letters by which the access log shows the flag.
 inline constexpr std::string_view flag_name(Flag flag) {
     return kFlagNames[static_cast<std::size_t>(flag)];
 }
 
-// A set of flags; its order is the enumeration's.
+// A set of flags.
 class Flags {
   public:
     constexpr Flags() = default;
@@ -61,10 +62,11 @@ class Flags {
     constexpr Flags& operator|=(Flags other) { return *this = *this | other; }
     friend constexpr bool operator==(Flags, Flags) = default;
 
+    // Calls `visit` with each flag of the set, in the order of the enum.
     template <typename F>
-    constexpr void for_each(F&& f) const {
+    constexpr void for_each(F&& visit) const {
         for (std::uint32_t rest = bits_; rest != 0; rest &= rest - 1) {
-            f(static_cast<Flag>(std::countr_zero(rest)));
+            visit(static_cast<Flag>(std::countr_zero(rest)));
         }
     }
 

@@ -6,8 +6,9 @@
 // trusted: X-Forwarded-For and X-Forwarded-Proto. Outrider-Caller and Outrider-Claim are always dropped:
 // only a certificate names a caller, and only the sidecar that claims a key writes its claim.
 //
-// The forwarding fields of a peer in pass_forwarded stay as they came, but are not trusted. A member tells
-// its leader so in Outrider-Passed.
+// The forwarding fields of a peer in pass_forwarded are "passed": they stay as they came, but outrider does
+// not trust them. A member of a leadership group that forwards such fields tells its leader so in
+// the field Outrider-Passed.
 #include <algorithm>
 #include <optional>
 #include <string>
@@ -22,139 +23,186 @@ namespace {
 
 // A request may pass one sidecar several times on purpose (out through one listener, in through another).
 // This many passes indicate a routing loop.
-constexpr unsigned kPassesMax = 8;
+constexpr unsigned kOwnHopsMax = 8;
 
-std::string_view own_scheme(const Context& c) {
-    return c.secured ? std::string_view("https") : std::string_view("http");
+// A far larger Max-Forwards is left unchanged.
+constexpr std::uint64_t kMaxForwardsLimit = 1'000'000;
+
+std::string_view own_scheme(const Context& context) {
+    return context.secured ? std::string_view("https") : std::string_view("http");
 }
 
 constexpr std::string_view kPortField = "X-Forwarded-Port";
 
 // Returns the port that the client used. Without X-Forwarded-Port, Tomcat assumes the scheme's default port.
-std::string_view client_port(const Context& c, std::string_view hosts) {
+std::string_view client_port(const Context& context, std::string_view hosts) {
     const std::string_view host = trim_ows(hosts.substr(0, hosts.find(',')));
     const std::size_t colon = host.find_last_not_of("0123456789");
     if (colon != std::string_view::npos && host[colon] == ':' && colon + 1 < host.size())
         return host.substr(colon + 1);
-    return client_scheme(c) == "https" ? "443" : "80";
+    return client_scheme(context) == "https" ? "443" : "80";
 }
 
+// What remains of the received forwarding fields after the untrusted ones are dropped.
+struct KeptFields {
+    // Counts the bytes of all X-Forwarded-For values, each with a ", " after it.
+    std::size_t forwarded_for_bytes = 0;
+    std::optional<std::string_view> forwarded_host;
+    bool has_proto = false;
+    bool has_port = false;
+    bool passed = false;  // see is_passed()
+    // Counts the entries of Via that name this sidecar.
+    unsigned own_hops = 0;
+};
+
 class Forwarding final : public Filter {
-    FilterStatus on_request(Context& c) const override {
-        std::size_t forwarded_for = 0;  // bytes kept, with separators
-        bool passed = false;
-        // The peer is looked up only when a forwarding field is found.
-        const auto pass = [&](const http::FieldRef& f) { return passed = passed || is_passed(c, f); };
-        bool has_proto = false;
-        bool has_port = false;
-        std::optional<std::string_view> forwarded_host;
-        unsigned passes = 0;
-        for (http::FieldRef& f : c.request->all()) {
-            switch (f.id) {
+    FilterStatus on_request(Context& context) const override {
+        const KeptFields kept = drop_untrusted_fields(context);
+        if (kept.own_hops >= kOwnHopsMax) return Refuse{Refusal::kLoop};
+
+        add_own_fields(context, kept);
+        context.authority = context.request->authority();
+        context.target = context.request->path_and_query();
+
+        const http::Method method = context.request->method;
+        if (method != http::Method::kOptions && method != http::Method::kTrace) return Continue{};
+        // RFC 9112 section 3.2.4: the last proxy turns "http://host" without a path into "*".
+        if (method == http::Method::kOptions && context.request->absolute_form &&
+            context.request->path_total == 0)
+            context.target = "*";
+        return max_forwards(context);
+    }
+
+    // Host is dropped too, because it is written again from Context::authority.
+    static KeptFields drop_untrusted_fields(Context& context) {
+        KeptFields kept;
+        // The peer is looked up in pass_forwarded only when a forwarding field is found.
+        const auto update_passed = [&](const http::FieldRef& field) {
+            if (!kept.passed) kept.passed = is_passed(context, field);
+        };
+
+        for (http::FieldRef& field : context.request->all()) {
+            switch (field.id) {
                 case http::FieldId::kHost:
-                    f.dropped = true;
+                    field.dropped = true;
                     break;
                 case http::FieldId::kOutrider:
-                    if (is_session_for_next_hop(c, f)) break;
-                    f.dropped |= !c.trusted() || is_guard_field(c, f) ||
-                                 iequals(c.request->name(f), http::kCallerField) ||
-                                 iequals(c.request->name(f), http::kClaimField);
+                    if (is_session_for_next_hop(context, field)) break;
+                    field.dropped |= !context.trusted() || is_guard_field(context, field) ||
+                                     iequals(context.request->name(field), http::kCallerField) ||
+                                     iequals(context.request->name(field), http::kClaimField);
                     break;
                 case http::FieldId::kXForwardedFor:
-                    if (keep_address_or_scheme(c, f, pass(f)))
-                        forwarded_for += c.request->value(f).size() + 2;
+                    update_passed(field);
+                    if (!kept.passed) drop_untrusted_address_or_scheme(context, field);
+                    if (!field.dropped) kept.forwarded_for_bytes += context.request->value(field).size() + 2;
                     break;
                 case http::FieldId::kXForwardedProto:
-                    has_proto |= keep_address_or_scheme(c, f, pass(f));
+                    update_passed(field);
+                    if (!kept.passed) drop_untrusted_address_or_scheme(context, field);
+                    kept.has_proto |= !field.dropped;
                     break;
                 case http::FieldId::kVia:
-                    passes += count_via_hops(c.request->value(f), c.node->name);
+                    kept.own_hops += count_via_hops(context.request->value(field), context.node->name);
                     break;
                 case http::FieldId::kXForwardedHost:
-                    f.dropped |= !pass(f) && !c.trusted();
-                    if (!f.dropped && !forwarded_host) forwarded_host = c.request->value(f);
+                    update_passed(field);
+                    field.dropped |= !kept.passed && !context.trusted();
+                    if (!field.dropped && !kept.forwarded_host)
+                        kept.forwarded_host = context.request->value(field);
                     break;
                 default:
-                    if (!http::is_forwarding_field(c.request->name(f))) break;
-                    f.dropped |= !pass(f) && !c.trusted();
-                    has_port |= !f.dropped && iequals(c.request->name(f), kPortField);
+                    if (!http::is_forwarding_field(context.request->name(field))) break;
+                    update_passed(field);
+                    field.dropped |= !kept.passed && !context.trusted();
+                    kept.has_port |= !field.dropped && iequals(context.request->name(field), kPortField);
                     break;
             }
         }
-        if (passes >= kPassesMax) return Refuse{Refusal::kLoop};
-        append_peer(c, forwarded_for, passed);
-        if (passed && c.to_member) c.edits.added.add(http::kPassedField, client_scheme(c));
-        // A new field could contradict a passed one. It is added only if outrider hides TLS or the Host.
-        if (!has_proto && (!passed || (!c.to_member && client_scheme(c) == "https")))
-            c.edits.added.add("X-Forwarded-Proto", client_scheme(c));
-        if (!c.caller.empty()) c.edits.added.add(http::kCallerField, c.caller);
-        if (const std::string_view host = forwarded_host.value_or(c.request->authority()); !host.empty()) {
-            if (!forwarded_host && (!passed || !c.route->rewrite.host.empty()))
-                c.edits.added.add("X-Forwarded-Host", host);
-            // The leader derives the port, because only its route has the header rules.
-            if (!has_port && !passed && !c.to_member) c.edits.added.add(kPortField, client_port(c, host));
+        return kept;
+    }
+
+    static void add_own_fields(Context& context, const KeptFields& kept) {
+        Additions& added = context.edits.added;
+        append_peer(context, kept.forwarded_for_bytes, kept.passed);
+        if (kept.passed && context.to_member) added.add(http::kPassedField, client_scheme(context));
+
+        // A new field could contradict a passed one. So beside passed fields, outrider adds only what the
+        // application could not see otherwise: that the client used TLS, or the Host before a rewrite.
+        if (!kept.has_proto && (!kept.passed || (!context.to_member && client_scheme(context) == "https")))
+            added.add("X-Forwarded-Proto", client_scheme(context));
+        if (!context.caller.empty()) added.add(http::kCallerField, context.caller);
+
+        const std::string_view host = kept.forwarded_host.value_or(context.request->authority());
+        if (!host.empty()) {
+            if (!kept.forwarded_host && (!kept.passed || !context.route->rewrite.host.empty()))
+                added.add("X-Forwarded-Host", host);
+            // A follower leaves the port to its leader, because only the leader's route has the header rules.
+            if (!kept.has_port && !kept.passed && !context.to_member)
+                added.add(kPortField, client_port(context, host));
         }
-        c.edits.added.add("Via", via(c, *c.request));
-        c.authority = c.request->authority();
-        c.target = c.request->path_and_query();
-        const http::Method method = c.request->method;
-        if (method != http::Method::kOptions && method != http::Method::kTrace) return Continue{};
-        // RFC 9112 section 3.2.4: the last proxy turns "http://host" without a path into "*".
-        if (method == http::Method::kOptions && c.request->absolute_form && c.request->path_total == 0)
-            c.target = "*";
-        return max_forwards(c);
+        added.add("Via", via(context, *context.request));
     }
 
     // RFC 9110 section 7.6.2: at 0 the proxy responds as the final recipient; otherwise it decrements.
-    static FilterStatus max_forwards(Context& c) {
-        http::FieldRef* field = c.request->find("Max-Forwards");
+    static FilterStatus max_forwards(Context& context) {
+        http::FieldRef* field = context.request->find("Max-Forwards");
         if (field == nullptr) return Continue{};
-        const std::string_view value = c.request->value(*field);
-        std::uint64_t left = 0;
+
+        const std::string_view value = context.request->value(*field);
+        std::uint64_t remaining = 0;
         for (const char digit : value) {
-            if (!ascii_digit(digit) || left > 1'000'000) return Continue{};  // invalid or too large
-            left = left * 10 + static_cast<std::uint64_t>(digit - '0');
+            if (!ascii_digit(digit) || remaining > kMaxForwardsLimit) return Continue{};
+            remaining = remaining * 10 + static_cast<std::uint64_t>(digit - '0');
         }
-        if (left == 0) {
-            // TRACE would show the caller the fields that others added to its request.
-            return LocalResponse{c.request->method == http::Method::kOptions ? 204 : 501, {}, {}, {}};
+        if (remaining == 0) {
+            // TRACE is refused, because it would show the caller the fields that proxies added
+            // to its request.
+            return LocalResponse{.status = context.request->method == http::Method::kOptions ? 204 : 501};
         }
+
         field->dropped = true;
-        c.edits.added.add("Max-Forwards", c.arena->join({std::to_string(left - 1)}));
+        context.edits.added.add("Max-Forwards", context.arena->join({std::to_string(remaining - 1)}));
         return Continue{};
     }
 
-    // Appends the peer's address to X-Forwarded-For. A local proxy's address would make every client look
-    // local.
-    static void append_peer(Context& c, std::size_t bytes, bool passed) {
+    // Appends the peer's address to X-Forwarded-For, whose kept values have `bytes` bytes. The address of a
+    // local proxy whose fields are passed is omitted, because it would make every client look local.
+    static void append_peer(Context& context, std::size_t bytes, bool passed) {
         // A member always appends the address, because the leader takes the last entry as the peer.
         const bool omits =
-            passed && !c.to_member && config::any_contains(config::local_networks(), c.peer_ip);
-        if (!c.from_member) {
+            passed && !context.to_member && config::any_contains(config::local_networks(), context.peer_ip);
+        if (!context.from_member) {
             if (!omits)
-                c.edits.added.add("X-Forwarded-For", bytes == 0 ? c.peer_ip : joined_forwarded_for(c, bytes));
-        } else if (http::FieldRef* const field =
-                       omits ? c.request->find(http::FieldId::kXForwardedFor) : nullptr) {
-            field->dropped = true;
-            const std::string_view list = c.request->value(*field);
-            if (const std::size_t comma = list.rfind(','); comma != std::string_view::npos)
-                c.edits.added.add("X-Forwarded-For", list.substr(0, comma));
+                context.edits.added.add("X-Forwarded-For",
+                                        bytes == 0 ? context.peer_ip : joined_forwarded_for(context, bytes));
+            return;
         }
+
+        // The member that forwarded the request has already appended the address, which may have to go again.
+        if (!omits) return;
+        http::FieldRef* const field = context.request->find(http::FieldId::kXForwardedFor);
+        if (field == nullptr) return;
+
+        field->dropped = true;
+        const std::string_view list = context.request->value(*field);
+        if (const std::size_t comma = list.rfind(','); comma != std::string_view::npos)
+            context.edits.added.add("X-Forwarded-For", list.substr(0, comma));
     }
 
     // Joins the X-Forwarded-For lines that are kept and the peer's address into one list.
-    static std::string_view joined_forwarded_for(Context& c, std::size_t bytes) {
-        char* const text = c.arena->take(bytes + c.peer_ip.size());
+    static std::string_view joined_forwarded_for(Context& context, std::size_t bytes) {
+        char* const text = context.arena->take(bytes + context.peer_ip.size());
         char* at = text;
-        for (http::FieldRef& f : c.request->all()) {
-            if (f.id != http::FieldId::kXForwardedFor || f.dropped) continue;
-            const std::string_view value = c.request->value(f);
+        for (http::FieldRef& field : context.request->all()) {
+            if (field.id != http::FieldId::kXForwardedFor || field.dropped) continue;
+            const std::string_view value = context.request->value(field);
             at = std::copy(value.begin(), value.end(), at);
             *at++ = ',';
             *at++ = ' ';
-            f.dropped = true;
+            field.dropped = true;
         }
-        at = std::copy(c.peer_ip.begin(), c.peer_ip.end(), at);
+        at = std::copy(context.peer_ip.begin(), context.peer_ip.end(), at);
         return {text, static_cast<std::size_t>(at - text)};
     }
 
@@ -169,56 +217,62 @@ class Forwarding final : public Filter {
         return times;
     }
 
-    // Any client may send a session, and a guarded route further on needs it. The quorum's field of the same
-    // name has no dot.
-    static bool is_session_for_next_hop(const Context& c, const http::FieldRef& f) {
-        if (!iequals(c.request->name(f), http::kSessionField)) return false;
-        return c.route->leader_guard.empty() && c.request->value(f).find('.') != std::string_view::npos;
+    // Returns true for a client's session field on an unguarded route. That field is kept from any client,
+    // because a guarded route at a later hop needs it. The quorum uses a field of the same name, whose value
+    // has no dot.
+    static bool is_session_for_next_hop(const Context& context, const http::FieldRef& field) {
+        if (!iequals(context.request->name(field), http::kSessionField)) return false;
+        return context.route->leader_guard.empty() &&
+               context.request->value(field).find('.') != std::string_view::npos;
     }
 
-    // Only a leader guard may set these fields on a guarded route.
-    static bool is_guard_field(const Context& c, const http::FieldRef& f) {
-        const std::string_view name = c.request->name(f);
+    // Returns true for the fields that only this sidecar may write: those between members, and on a guarded
+    // route those of the leader guard.
+    static bool is_guard_field(const Context& context, const http::FieldRef& field) {
+        const std::string_view name = context.request->name(field);
         return iequals(name, http::kMemberField) || iequals(name, http::kPassedField) ||
-               (!c.route->leader_guard.empty() &&
+               (!context.route->leader_guard.empty() &&
                 (iequals(name, http::kFencingTokenField) || iequals(name, http::kPartitionField) ||
                  iequals(name, http::kSessionField)));
     }
 
-    static bool keep_address_or_scheme(Context& c, http::FieldRef& f, bool passed) {
-        if (!passed && !c.trusts_address_and_scheme()) f.dropped = c.dropped_forwarding = true;
-        return !f.dropped;
+    static void drop_untrusted_address_or_scheme(Context& context, http::FieldRef& field) {
+        if (context.trusts_address_and_scheme()) return;
+        field.dropped = true;
+        context.dropped_forwarding = true;
     }
 
     // Returns "1.1 name": the protocol version of the received message, and this node's name.
-    static std::string_view via(const Context& c, const http::Head& head) {
-        return c.arena->join({head.http2 ? "2 " : head.version_minor == 0 ? "1.0 " : "1.1 ", c.node->name});
+    static std::string_view via(const Context& context, const http::Head& head) {
+        const char* const http1_version = head.version_minor == 0 ? "1.0 " : "1.1 ";
+        return context.arena->join({head.http2 ? "2 " : http1_version, context.node->name});
     }
 
-    void on_response(Context& c) const override {
-        if (c.response != nullptr) {
-            c.response_fields.add("Via", via(c, *c.response));
-            if (c.response->find(http::FieldId::kDate) != nullptr) return;
+    void on_response(Context& context) const override {
+        if (context.response != nullptr) {
+            context.response_fields.add("Via", via(context, *context.response));
+            if (context.response->find(http::FieldId::kDate) != nullptr) return;
         }
-        c.response_fields.add("Date", http::http_date(c.received.unix_seconds()));
+        context.response_fields.add("Date", http::http_date(context.received.unix_seconds()));
     }
 };
 
 }  // namespace
 
-// The first element of a list is the outermost proxy's.
-std::string_view client_scheme(const Context& c) {
-    if (!c.member_scheme.empty()) return c.member_scheme == "https" ? "https" : "http";
-    if (!c.trusts_address_and_scheme()) return own_scheme(c);
-    const std::string_view forwarded = c.request->value_of(http::FieldId::kXForwardedProto);
-    if (forwarded.empty()) return own_scheme(c);
+std::string_view client_scheme(const Context& context) {
+    if (!context.member_scheme.empty()) return context.member_scheme == "https" ? "https" : "http";
+    if (!context.trusts_address_and_scheme()) return own_scheme(context);
+    const std::string_view forwarded = context.request->value_of(http::FieldId::kXForwardedProto);
+    if (forwarded.empty()) return own_scheme(context);
+    // In a list, the first element comes from the proxy that is nearest to the client.
     return iequals(trim_ows(forwarded.substr(0, forwarded.find(','))), "https") ? "https" : "http";
 }
 
-bool is_passed(const Context& c, const http::FieldRef& f) {
-    if (f.dropped || !http::is_forwarding_field(c.request->name(f))) return false;
-    if (c.trusted()) return !c.member_scheme.empty();
-    return c.listener->pass_forwarded || config::any_contains(c.listener->passed_networks, c.peer_ip);
+bool is_passed(const Context& context, const http::FieldRef& field) {
+    if (field.dropped || !http::is_forwarding_field(context.request->name(field))) return false;
+    if (context.trusted()) return !context.member_scheme.empty();
+    return context.listener->pass_forwarded ||
+           config::any_contains(context.listener->passed_networks, context.peer_ip);
 }
 
 std::unique_ptr<const Filter> make_forwarding() {

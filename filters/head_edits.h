@@ -1,8 +1,8 @@
 // Records how a request's head changes on its way upstream: which received fields are dropped, and which
 // fields are added.
 //
-// Invariant: the received head never changes. So a copy of the edits is a branch: a request can return to
-// that copy and pass other filters (proxy/layers/leader_layer.h).
+// Invariant: the received head never changes. So a request can restore an earlier copy of its edits, and then
+// pass through the filters of another route (proxy/layers/leader_layer.h).
 #pragma once
 
 #include <cstddef>
@@ -14,23 +14,32 @@
 
 namespace outrider::filters {
 
-// Header fields to append after those of the message.
+// Lists the header fields to append after those of the received message.
 class Additions {
   public:
+    // Stores the two views without copying, so their texts must live until the head is written.
     void add(std::string_view name, std::string_view value) {
         fields_.push_back({name, value});
-        bytes_ += name.size() + value.size() + 4;
+        bytes_ += name.size() + value.size() + kLineOverhead;
     }
-    // Removes an addition of that name (a later filter overrides an earlier one).
+
+    // Removes all added fields of that name, in any letter case, so that a filter can override
+    // an earlier one.
     void remove(std::string_view name);
+
     std::span<const http::Field> all() const { return fields_; }
+
+    // Returns the size of the fields as HTTP/1.1 header lines.
     std::size_t bytes() const { return bytes_; }
+
     void clear() {
         fields_.clear();
         bytes_ = 0;
     }
 
   private:
+    static constexpr std::size_t kLineOverhead = 4;  // ": " and CRLF
+
     std::vector<http::Field> fields_;
     std::size_t bytes_ = 0;
 };
@@ -43,12 +52,14 @@ class HeadEdits {
         received_ = received.all();
         fields_.assign(received.all().begin(), received.all().end());
     }
-    // Returns the edited head. It shares the received bytes, but its fields have their own `dropped` flags.
-    // Call this again after an assignment, which may move the fields.
+
+    // Returns the edited head, which shares the received bytes but has its own `dropped` flags. Call head()
+    // again after assigning to this object, because the fields may have moved.
     http::RequestHead& head() {
         head_.fields = fields_.data();
         return head_;
     }
+
     // Returns the fields as they were received. Only the parser has dropped any of them.
     std::span<const http::FieldRef> received_fields() const { return received_; }
 

@@ -6,12 +6,12 @@
 namespace outrider::filters {
 namespace {
 
-// Also drops names that differ only in punctuation, since CGI applications confuse them with the rule's
-// field.
+// Drops the received and the added fields of that name. Received names that differ only in punctuation are
+// dropped too, because CGI applications confuse them. `head` is null for a local response.
 void drop(http::Head* head, Additions& additions, std::string_view name) {
     if (head != nullptr) {
-        for (http::FieldRef& f : head->all()) {
-            if (equal_to_cgi(head->name(f), name)) f.dropped = true;
+        for (http::FieldRef& field : head->all()) {
+            if (equal_to_cgi(head->name(field), name)) field.dropped = true;
         }
     }
     additions.remove(name);
@@ -26,7 +26,8 @@ void apply(const config::HeaderRules& rules, http::Head* head, Additions& additi
     }
     for (const auto& [name, value] : rules.add)
         additions.add(name, value);
-    // A rule must neither contradict the service that a call names, nor imitate a refusal.
+    // Only outrider may write this field. In a request it names the service that is called, and in a response
+    // it marks a refusal by another service.
     additions.remove(http::kServiceField);
 }
 
@@ -34,18 +35,21 @@ class HeaderRulesFilter final : public Filter {
     bool applies_to(const config::RouteSettings& route) const override {
         return !route.request_headers.empty() || !route.response_headers.empty();
     }
-    FilterStatus on_request(Context& c) const override {
-        const config::HeaderRules& rules = c.route->request_headers;
+
+    FilterStatus on_request(Context& context) const override {
+        const config::HeaderRules& rules = context.route->request_headers;
         if (rules.empty()) return Continue{};
-        // Outrider derived its port from these two fields, so the port could contradict the rules' values.
+        // The forwarding filter derived X-Forwarded-Port from these two fields, so that port could contradict
+        // the rules' values.
         if (rules_control(rules, "X-Forwarded-Proto") || rules_control(rules, "X-Forwarded-Host"))
-            c.edits.added.remove("X-Forwarded-Port");
-        apply(rules, c.request, c.edits.added);
+            context.edits.added.remove("X-Forwarded-Port");
+        apply(rules, context.request, context.edits.added);
         return Continue{};
     }
-    void on_response(Context& c) const override {
-        if (c.route != nullptr && !c.route->response_headers.empty()) {
-            apply(c.route->response_headers, c.response, c.response_fields);
+
+    void on_response(Context& context) const override {
+        if (context.route != nullptr && !context.route->response_headers.empty()) {
+            apply(context.route->response_headers, context.response, context.response_fields);
         }
     }
 };

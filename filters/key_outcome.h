@@ -1,4 +1,5 @@
-// The idempotent receiver's decision about a request. It is a metric label and an access log field.
+// Says what became of a request on a route with [route.idempotency]. The outcome is a label of a metric, and
+// a field of the access log. A number in a comment is the status that the client gets.
 #pragma once
 
 #include <array>
@@ -20,11 +21,12 @@ enum class KeyOutcome : std::uint8_t {
     kMissing,           // 400: required key is missing
     kKeyless,           // forwarded: `key` selected nothing
     kMalformed,         // 400: invalid or disallowed key
-    kTooLarge,          // 413: too large to find a key
+    kTooLarge,          // 413: body exceeds max_request
     kStoreError,        // 503: store failed or full
     kUnprotected,       // store failed, or content unusable
 };
 
+// The names are in the order of the enum.
 inline constexpr std::array<std::string_view, 14> kKeyOutcomes{
     "",         "first",   "replayed", "waited",    "conflict",  "unknown",     "other_credentials",
     "mismatch", "missing", "keyless",  "malformed", "too_large", "store_error", "unprotected"};
@@ -34,7 +36,7 @@ inline constexpr std::string_view key_outcome_name(KeyOutcome outcome) {
     return kKeyOutcomes[static_cast<std::size_t>(outcome)];
 }
 
-// True if an earlier copy of the request held the key, so that the application did not get this copy.
+// Returns whether the application did not get this request because an earlier copy held the key.
 inline constexpr bool is_stopped_repeat(KeyOutcome outcome) {
     using enum KeyOutcome;
     return outcome == kReplayed || outcome == kWaited || outcome == kConflict || outcome == kUnknown ||

@@ -1,5 +1,5 @@
-// Chooses the cluster by the request's key, and refuses a request without a key. This filter precedes all
-// filters that let requests share work, since requests for different clusters must share nothing.
+// Chooses the cluster by the key that [route.ranges] names, and refuses a request without that key. This
+// filter precedes idempotency and batching, because requests for different clusters must share nothing.
 #include <string>
 
 #include "filters/filter.h"
@@ -11,16 +11,21 @@ namespace {
 
 class Ranges final : public Filter {
     bool applies_to(const config::RouteSettings& route) const override { return route.ranges.has_value(); }
-    FilterStatus on_request(Context& c) const override {
-        if (!c.route->ranges) return Continue{};
-        const config::RangesSettings& ranges = *c.route->ranges;
-        const std::string_view key = select_key(ranges.key, c);
+
+    FilterStatus on_request(Context& context) const override {
+        if (!context.route->ranges) return Continue{};
+        const config::RangesSettings& ranges = *context.route->ranges;
+        const std::string_view key = select_key(ranges.key, context);
         if (key.empty())
-            return Refuse{Refusal::kNoRangesKey, {}, {}, missing_key_detail(ranges.key, *c.arena)};
-        if (key_is_ambiguous(ranges.key, c)) return Refuse{Refusal::kNoRangesKey, {}, {}, kKeyIsAmbiguous};
-        if (ranges.key.kind == config::Selector::Kind::kHeader) c.ranges_field = c.arena->copy(key);
-        c.range = static_cast<std::uint32_t>(policy::range_of(ranges.starts, key));
-        c.choice = ranges.clusters[*c.range];
+            return Refuse{.why = Refusal::kNoRangesKey,
+                          .detail = missing_key_detail(ranges.key, *context.arena)};
+        if (key_is_ambiguous(ranges.key, context))
+            return Refuse{.why = Refusal::kNoRangesKey, .detail = kKeyIsAmbiguous};
+
+        if (ranges.key.kind == config::Selector::Kind::kHeader)
+            context.ranges_field = context.arena->copy(key);
+        context.range = static_cast<std::uint32_t>(policy::range_of(ranges.starts, key));
+        context.choice = ranges.clusters[*context.range];
         return Continue{};
     }
 

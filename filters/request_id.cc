@@ -15,7 +15,8 @@
 namespace outrider::filters {
 namespace {
 
-constexpr std::size_t kIdMax = 128;  // longer incoming ids are replaced
+constexpr std::size_t kIdMax = 128;      // longer incoming ids are replaced
+constexpr std::size_t kWordDigits = 16;  // hex digits of 64 bits
 
 // Maps a byte to its two hex digits, packed in memory order.
 constexpr auto kHexPairs = [] {
@@ -31,116 +32,146 @@ void hex64(char* out, std::uint64_t value) {
         std::memcpy(out + 2 * i, &kHexPairs[(value >> (8 * i)) & 0xFF], 2);
 }
 
-bool is_hex(std::string_view s) {
-    return std::all_of(s.begin(), s.end(),
-                       [](char c) { return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f'); });
+bool is_hex(std::string_view text) {
+    return std::all_of(text.begin(), text.end(), [](char digit) {
+        return (digit >= '0' && digit <= '9') || (digit >= 'a' && digit <= 'f');
+    });
 }
 
-// version 00: 00-<32 hex>-<16 hex>-<2 hex>, ids not all zero; later versions may be longer (section 3.2).
-bool is_traceparent(std::string_view s) {
-    if (s.size() < 55 || s[2] != '-' || s[35] != '-' || s[52] != '-') return false;
-    if (!is_hex(s.substr(0, 2)) || s.substr(0, 2) == "ff") return false;
-    if (s.size() > 55 && (s.substr(0, 2) == "00" || s[55] != '-')) return false;
-    const std::string_view trace = s.substr(3, 32);
-    const std::string_view parent = s.substr(36, 16);
-    return is_hex(trace) && is_hex(parent) && is_hex(s.substr(53, 2)) &&
-           trace.find_first_not_of('0') != std::string_view::npos &&
-           parent.find_first_not_of('0') != std::string_view::npos;
+// An id of a trace or a span must not be all zeros.
+bool is_nonzero_hex(std::string_view id) {
+    return is_hex(id) && id.find_first_not_of('0') != std::string_view::npos;
 }
 
-// The lowest bit of the flags' last digit.
-bool is_sampled(char digit) {
+std::string_view parent_id(std::string_view traceparent) {
+    return traceparent.substr(Traceparent::kParentIdAt, Traceparent::kParentIdSize);
+}
+
+// Checks the grammar of Trace Context section 3.2. A version after 00 may append further parts.
+bool is_traceparent(std::string_view text) {
+    if (text.size() < Traceparent::kSize) return false;
+    const auto follows_dash = [text](std::size_t at) { return text[at - 1] == '-'; };
+    if (!follows_dash(Traceparent::kTraceIdAt) || !follows_dash(Traceparent::kParentIdAt) ||
+        !follows_dash(Traceparent::kFlagsAt))
+        return false;
+
+    const std::string_view version = text.substr(0, Traceparent::kVersionSize);
+    if (!is_hex(version) || version == "ff") return false;
+    if (text.size() > Traceparent::kSize && (version == "00" || text[Traceparent::kSize] != '-'))
+        return false;
+
+    return is_nonzero_hex(text.substr(Traceparent::kTraceIdAt, Traceparent::kTraceIdSize)) &&
+           is_nonzero_hex(parent_id(text)) &&
+           is_hex(text.substr(Traceparent::kFlagsAt, Traceparent::kFlagsSize));
+}
+
+// Returns the flag "sampled", which is the lowest bit of the last hex digit.
+bool is_sampled(std::string_view traceparent) {
+    const char digit = traceparent[Traceparent::kSize - 1];
     return ((digit <= '9' ? digit - '0' : digit - 'a') & 1) != 0;
 }
 
-// OpenTelemetry's consistent sampling: samplers with equal rates agree, since all use the last 56 bits of the
-// trace id.
+// Follows OpenTelemetry's consistent sampling: samplers with equal rates agree, because all use the last 56
+// bits of the trace id. `share` is from 0 to 1.
 bool should_sample(std::uint64_t bits, double share) {
     constexpr std::uint64_t kLast56 = (std::uint64_t{1} << 56) - 1;
     return (bits & kLast56) >= static_cast<std::uint64_t>(std::ldexp(1 - share, 56));
 }
 
-// Printable and without quotes, so that an id can be pasted anywhere.
-bool is_request_id(std::string_view s) {
-    return !s.empty() && s.size() <= kIdMax && std::all_of(s.begin(), s.end(), [](char c) {
-        return c > 0x20 && c < 0x7F && c != '"' && c != '\\' && c != ',' && c != ';';
+// Accepts only printable ids without quotes and separators, which need no escaping in a log or a field.
+bool is_request_id(std::string_view id) {
+    return !id.empty() && id.size() <= kIdMax && std::all_of(id.begin(), id.end(), [](char byte) {
+        return byte > 0x20 && byte < 0x7F && byte != '"' && byte != '\\' && byte != ',' && byte != ';';
     });
 }
 
 class RequestId final : public Filter {
-    FilterStatus on_request(Context& c) const override {
-        http::FieldRef* const id = c.request->find(http::FieldId::kXRequestId);
-        if (id != nullptr) drop_all(*c.request, http::FieldId::kXRequestId);
-        if (id != nullptr && is_request_id(c.request->value(*id))) {
+    FilterStatus on_request(Context& context) const override {
+        http::FieldRef* const id = context.request->find(http::FieldId::kXRequestId);
+        if (id != nullptr) drop_all(*context.request, http::FieldId::kXRequestId);
+        if (id != nullptr && is_request_id(context.request->value(*id))) {
             id->dropped = false;
-            c.request_id = c.request->value(*id);
+            context.request_id = context.request->value(*id);
         } else {
-            char* text = c.arena->take(32);
-            hex64(text, c.random->next());
-            hex64(text + 16, c.random->next());
-            c.request_id = {text, 32};
-            c.edits.added.add("X-Request-Id", c.request_id);
+            char* text = context.arena->take(2 * kWordDigits);
+            hex64(text, context.random->next());
+            hex64(text + kWordDigits, context.random->next());
+            context.request_id = {text, 2 * kWordDigits};
+            context.edits.added.add("X-Request-Id", context.request_id);
         }
-        if (c.tracing == nullptr) return Continue{};
-        const std::string_view incoming = c.request->value_of(http::FieldId::kTraceparent);
+
+        if (context.tracing == nullptr) return Continue{};
+        const std::string_view incoming = context.request->value_of(http::FieldId::kTraceparent);
         if (is_traceparent(incoming)) {
-            continue_trace(c, incoming);
+            continue_trace(context, incoming);
         } else {
-            begin_trace(c);
+            begin_trace(context);
         }
         return Continue{};
     }
 
     static void drop_all(http::RequestHead& request, http::FieldId id) {
-        for (http::FieldRef& f : request.all()) {
-            if (f.id == id) f.dropped = true;
+        for (http::FieldRef& field : request.all()) {
+            if (field.id == id) field.dropped = true;
         }
     }
 
     // An untrusted client chooses its flags and its trace id, so neither may decide what is recorded.
-    static void continue_trace(Context& c, std::string_view incoming) {
-        if (c.trusted() ? is_sampled(incoming[54]) : should_sample(c.random->next(), c.tracing->sample))
-            record_span(c, incoming, incoming.substr(36, 16));
+    static void continue_trace(Context& context, std::string_view incoming) {
+        const bool sampled = context.trusted()
+                                 ? is_sampled(incoming)
+                                 : should_sample(context.random->next(), context.tracing->sample);
+        if (sampled) record_span(context, incoming, parent_id(incoming));
     }
 
-    static void begin_trace(Context& c) {
-        char* const text = c.arena->take(55);
-        std::memcpy(text, "00-", 3);
-        hex64(text + 3, c.random->next());
-        hex64(text + 19, c.random->next() | 1);  // never all zero
-        text[35] = '-';
-        hex64(text + 36, c.random->next() | 1);
+    static void begin_trace(Context& context) {
+        char* const text = context.arena->take(Traceparent::kSize);
+        char* const trace_id = text + Traceparent::kTraceIdAt;
+        char* const trace_id_end = trace_id + Traceparent::kTraceIdSize;
+        std::memcpy(text, "00-", Traceparent::kTraceIdAt);
+        hex64(trace_id, context.random->next());
+        hex64(trace_id + kWordDigits, context.random->next() | 1);  // never all zero
+        *trace_id_end = '-';
+        hex64(text + Traceparent::kParentIdAt, context.random->next() | 1);
+
+        constexpr std::size_t kSampledDigits = 14;  // 56 bits
         std::uint64_t last_bits = 0;
-        std::from_chars(text + 21, text + 35, last_bits, 16);
-        const bool sampled = should_sample(last_bits, c.tracing->sample);
-        std::memcpy(text + 52, sampled ? "-01" : "-00", 3);
+        std::from_chars(trace_id_end - kSampledDigits, trace_id_end, last_bits, /*base=*/16);
+        const bool sampled = should_sample(last_bits, context.tracing->sample);
+        text[Traceparent::kFlagsAt - 1] = '-';
+        std::memcpy(text + Traceparent::kFlagsAt, sampled ? "01" : "00", Traceparent::kFlagsSize);
+
         // Section 4.3: a tracestate without a valid traceparent is discarded.
-        drop_all(*c.request, http::FieldId::kTracestate);
-        if (sampled) return record_span(c, {text, 55}, "0000000000000000");
-        replace_traceparent(c, {text, 55});
+        drop_all(*context.request, http::FieldId::kTracestate);
+        if (sampled) {
+            record_span(context, {text, Traceparent::kSize}, /*parent=*/"0000000000000000");
+        } else {
+            replace_traceparent(context, {text, Traceparent::kSize});
+        }
     }
 
     // Gives the request a span with the trace id and the flags of `traceparent`.
-    static void record_span(Context& c, std::string_view traceparent, std::string_view parent) {
-        c.trace = new (c.arena->take(sizeof(TraceIds))) TraceIds;
-        char* const text = c.trace->traceparent.data();
-        std::memcpy(text, "00", 2);
-        std::memcpy(text + 2, traceparent.data() + 2, 53);
-        std::memcpy(c.trace->caller.data(), parent.data(), 16);
-        c.trace->request = new_span_id(*c.random);
-        c.trace->set_parent(c.trace->request);
-        replace_traceparent(c, {text, 55});
+    static void record_span(Context& context, std::string_view traceparent, std::string_view parent) {
+        context.trace = new (context.arena->take(sizeof(TraceIds))) TraceIds;
+        char* const text = context.trace->traceparent.data();
+        std::memcpy(text, traceparent.data(), Traceparent::kSize);
+        std::memcpy(text, "00", Traceparent::kVersionSize);
+        std::memcpy(context.trace->caller.data(), parent.data(), Traceparent::kParentIdSize);
+
+        context.trace->request = new_span_id(*context.random);
+        context.trace->set_parent(context.trace->request);
+        replace_traceparent(context, {text, Traceparent::kSize});
     }
 
-    static void replace_traceparent(Context& c, std::string_view value) {
-        drop_all(*c.request, http::FieldId::kTraceparent);
-        c.edits.added.add("traceparent", value);
+    static void replace_traceparent(Context& context, std::string_view value) {
+        drop_all(*context.request, http::FieldId::kTraceparent);
+        context.edits.added.add("traceparent", value);
     }
 
-    void on_response(Context& c) const override {
+    void on_response(Context& context) const override {
         // The caller learns the id under which our logs know its request.
-        if (c.response == nullptr || c.response->find(http::FieldId::kXRequestId) == nullptr) {
-            if (!c.request_id.empty()) c.response_fields.add("X-Request-Id", c.request_id);
+        if (context.response == nullptr || context.response->find(http::FieldId::kXRequestId) == nullptr) {
+            if (!context.request_id.empty()) context.response_fields.add("X-Request-Id", context.request_id);
         }
     }
 };

@@ -5,16 +5,17 @@
 namespace outrider::filters {
 namespace {
 
-std::string_view client_host(const Context& c) {
-    const std::string_view authority = c.request->authority();
+std::string_view client_host(const Context& context) {
+    const std::string_view authority = context.request->authority();
     std::string host = to_lower(authority);
-    for (const http::FieldRef& f : c.request->all()) {
-        if (f.dropped || f.id != http::FieldId::kXForwardedHost || !(c.trusted() || is_passed(c, f)))
-            continue;
-        const std::string_view forwarded = c.request->value(f);
+    for (const http::FieldRef& field : context.request->all()) {
+        if (field.dropped || field.id != http::FieldId::kXForwardedHost) continue;
+        if (!context.trusted() && !is_passed(context, field)) continue;
+
+        const std::string_view forwarded = context.request->value(field);
         if (!iequals(forwarded, authority)) host.append(", ").append(to_lower(forwarded));
     }
-    return c.arena->copy(host);
+    return context.arena->copy(host);
 }
 
 }  // namespace
@@ -27,7 +28,10 @@ std::string RequestIdentity::text() const {
 }
 
 RequestIdentity identity_of(const Context& context) {
-    return {client_host(context), context.caller, context.ranges_field, context.partition_field};
+    return {.host = client_host(context),
+            .caller = context.caller,
+            .range_key = context.ranges_field,
+            .partition_key = context.partition_field};
 }
 
 }  // namespace outrider::filters

@@ -1,5 +1,5 @@
-// Lists what keeps two requests apart, whatever a route's `scope` says. Requests that differ in any member
-// share neither a stored response nor a batch.
+// Holds the values that always keep two requests apart, whatever a route's `scope` says. Requests that differ
+// in one of these values share neither a stored response nor a batch.
 //
 // Batching compares text(). Idempotency puts each member into one of its stored digests, so a new member
 // needs a place there that leaves the existing digests valid.
@@ -14,11 +14,15 @@ namespace outrider::filters {
 
 // The views live as long as the request.
 struct RequestIdentity {
-    // The authority in lower case. A different X-Forwarded-Host that is passed on is appended ("a, b"),
-    // since applications read either field.
+    // Holds the authority in lower case. If a different X-Forwarded-Host reaches the application, it is
+    // appended ("a, b"), because an application may read either field.
     std::string_view host;
-    std::string_view caller;  // empty: anonymous
-    // The header values that chose the range and the partition. Other kinds of key are part of the target.
+
+    // Holds the name in the client's certificate. Empty for an anonymous client.
+    std::string_view caller;
+
+    // These hold the header values that chose the range and the partition. They are empty for a key in the
+    // path or the query, because the target is compared anyway.
     std::string_view range_key;
     std::string_view partition_key;
 
@@ -26,7 +30,7 @@ struct RequestIdentity {
     std::string text() const;
 };
 
-// The request's range and partition must have been chosen.
+// Returns the identity of the request, whose range and partition must already have been chosen.
 RequestIdentity identity_of(const Context& context);
 
 }  // namespace outrider::filters

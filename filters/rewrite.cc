@@ -11,26 +11,30 @@ class Rewrite final : public Filter {
     bool applies_to(const config::RouteSettings& route) const override {
         return !route.rewrite.host.empty() || route.rewrite.prefix;
     }
-    FilterStatus on_request(Context& c) const override {
-        const auto& rewrite = c.route->rewrite;
-        if (!rewrite.host.empty()) c.authority = rewrite.host;
-        if (rewrite.prefix && c.target != "*") {
+
+    FilterStatus on_request(Context& context) const override {
+        const auto& rewrite = context.route->rewrite;
+        if (!rewrite.host.empty()) context.authority = rewrite.host;
+        if (rewrite.prefix && context.target != "*") {
             // The new prefix replaces the matched one (whole segments), followed by exactly one slash.
-            const std::string_view path = c.target.substr(0, c.target.find('?'));
-            std::string_view rest = c.target.substr(prefix_size(c.route->match.path_prefix, path));
+            const std::string_view path = context.target.substr(0, context.target.find('?'));
+            std::string_view rest =
+                context.target.substr(prefix_size(context.route->match.path_prefix, path));
             std::string_view prefix = *rewrite.prefix;
             while (!prefix.empty() && prefix.back() == '/')
                 prefix.remove_suffix(1);
+
             if (prefix.empty() && !rest.empty() && (rest.front() == '/' || rest.front() == '\\')) {
                 // "/old//x" must not become "//x", a reference that names a host (RFC 3986 section 4.2). An
                 // application that redirects to its own path would send the client to that host.
                 rest.remove_prefix(std::min(rest.find_first_not_of("/\\"), rest.size()));
-                c.target = c.arena->join({"/", rest});
+                context.target = context.arena->join({"/", rest});
                 return Continue{};
             }
-            const bool slash = !rest.empty() ? (rest.front() != '/' && rest.front() != '?') : prefix.empty();
-            const bool bare_query = prefix.empty() && !rest.empty() && rest.front() == '?';
-            c.target = c.arena->join({prefix, slash || bare_query ? "/" : "", rest});
+
+            const bool needs_slash =
+                rest.empty() || rest.front() == '?' ? prefix.empty() : rest.front() != '/';
+            context.target = context.arena->join({prefix, needs_slash ? "/" : "", rest});
         }
         return Continue{};
     }

@@ -1,8 +1,8 @@
-// One worker's policy state for a route: the retry budget and the adaptive limit.
+// Holds the state that a worker keeps for a route: the retry budget and the adaptive concurrency limit.
 //
-// A request keeps the RoutePolicies of the configuration under which it began. A reload reuses an object when
-// the new route has the same policy, and applies the new limits. Otherwise the object lives until its last
-// request ends.
+// A request keeps the RoutePolicies of the configuration under which it began. If the route still has a
+// budget or a limit after a reload, the same object gets the new settings. Otherwise the object lives until
+// its last request ends.
 #pragma once
 
 #include <algorithm>
@@ -16,16 +16,20 @@
 
 namespace outrider::filters {
 
-// A route's budget.min_per_second for the whole process; per-worker shares would be too small under light
-// traffic. A lock is cheap enough, since extra attempts are rare.
+// Enforces a route's budget.min_per_second for all workers together, because one worker's share would be too
+// small under light traffic. The class is thread-safe. Its lock is cheap enough, because retries are rare.
 class RetryFloor {
   public:
-    explicit RetryFloor(std::uint32_t per_second) : budget_(0, per_second) {}
+    explicit RetryFloor(std::uint32_t per_second) : budget_(/*ratio=*/0, per_second) {}
+
+    // Changes the rate after a reload. The retries so far still count.
     void configure(std::uint32_t per_second) {
         const std::lock_guard lock(mutex_);
-        budget_.configure(0, per_second);
+        budget_.configure(/*ratio=*/0, per_second);
     }
-    // `granted` means that the ratio already allowed the attempt, so the floor only counts it.
+
+    // Returns whether one more retry is allowed, and if so counts it. If `granted`, the worker's own budget
+    // has already allowed the retry, and the result is always true.
     bool take(Instant now, bool granted) {
         const std::lock_guard lock(mutex_);
         latest_ = std::max(latest_, now);
@@ -37,15 +41,17 @@ class RetryFloor {
   private:
     std::mutex mutex_;
     policy::RetryBudget budget_;
-    Instant latest_{};  // workers' loop times differ
+
+    // The workers' loop times differ, so the budget gets the latest time that was seen.
+    Instant latest_{};
 };
 
-// A route's retry budget, which several configurations may share.
+// One worker's retry budget for a route. The configurations before and after a reload share this object.
 struct SharedRetryBudget final : RefCounted {
-    policy::RetryBudget budget{0, 0};
+    policy::RetryBudget budget{/*ratio=*/0, /*min_per_second=*/0};
 };
 
-// A route's adaptive limit with its gauges.
+// One worker's adaptive concurrency limit for a route. The two gauges must outlive this object.
 struct AdaptiveLimit final : RefCounted {
     AdaptiveLimit(policy::ConcurrencyLimits limits, std::uint64_t seed, Gauge& limit_metric,
                   Gauge& in_flight_metric)

@@ -6,6 +6,7 @@
 
 #include "base/bytes.h"
 #include "base/cgi_name.h"
+#include "base/contains.h"
 #include "base/http/field_names.h"
 #include "base/url_path.h"
 #include "filters/field_kinds.h"
@@ -18,43 +19,43 @@ using Value = std::optional<std::string_view>;
 
 enum class Lines : std::uint8_t { kFirst, kJoined };
 
-Value received_field(const Context& c, std::string_view name, Lines lines) {
+Value received_field(const Context& context, std::string_view name, Lines lines) {
     Value value;
-    for (const http::FieldRef& f : c.edits.received_fields()) {
-        if (f.dropped || !iequals(c.request->name(f), name)) continue;
-        const std::string_view line = c.request->value(f);
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (field.dropped || !iequals(context.request->name(field), name)) continue;
+        const std::string_view line = context.request->value(field);
         if (lines == Lines::kFirst) return line;
-        value = value ? c.arena->join({*value, ", ", line}) : line;
+        value = value ? context.arena->join({*value, ", ", line}) : line;
     }
     return value;
 }
 
-// True if selectors must not read the client's field of this name. A member of a leadership group is trusted,
-// but the request that it forwards must select the same value as it did at that member.
-bool is_untrusted(const Context& c, std::string_view name) {
-    if (c.listener->trust_forwarded) return false;
+// Returns whether selectors must ignore the received field of this name. Context::from_member makes no
+// difference, because a forwarded request must select the same value as it did at the forwarding member.
+bool is_untrusted(const Context& context, std::string_view name) {
+    if (context.listener->trust_forwarded) return false;
     const http::FieldId id = http::field_id(name);
-    if (id == http::FieldId::kXForwardedFor && c.from_balancer) return false;
+    if (id == http::FieldId::kXForwardedFor && context.from_balancer) return false;
     return http::is_forwarding_field(name) || id == http::FieldId::kOutrider ||
            id == http::FieldId::kXRequestId || id == http::FieldId::kTraceparent ||
            id == http::FieldId::kTracestate;
 }
 
-// Returns what the listener itself knows in place of an untrusted field. A generated request id or trace is
-// no such value: it would give each request its own bucket, and each retry its own scope.
-Value verified_field(const Context& c, std::string_view name) {
-    if (iequals(name, "X-Forwarded-For") || http::is_client_address_field(name)) return c.peer_ip;
-    if (iequals(name, "X-Forwarded-Host")) return c.request->authority();
-    if (iequals(name, "X-Forwarded-Proto")) return client_scheme(c);
+// Returns what the listener itself knows in place of an untrusted field, or nothing. A generated request id
+// or trace is not returned, because it would give each request its own bucket, and each retry its own scope.
+Value verified_field(const Context& context, std::string_view name) {
+    if (iequals(name, "X-Forwarded-For") || http::is_client_address_field(name)) return context.peer_ip;
+    if (iequals(name, "X-Forwarded-Host")) return context.request->authority();
+    if (iequals(name, "X-Forwarded-Proto")) return client_scheme(context);
     return std::nullopt;
 }
 
-// A balancer appends its client's address to whatever that client sent. So the last entry outside the trusted
-// networks is the first one that a client cannot choose.
-Value client_of_balancer(const Context& c) {
-    std::string_view list = forwarded_for(c).value_or("");
-    std::string_view client = c.peer_ip;
-    while (!list.empty() && config::any_contains(c.listener->trusted_networks, client)) {
+// Returns the address of a trusted balancer's client. Each balancer appends its peer to the list that this
+// peer sent. So the last entry outside the trusted networks is the client, and all before it may be forged.
+Value client_of_balancer(const Context& context) {
+    std::string_view list = forwarded_for(context).value_or("");
+    std::string_view client = context.peer_ip;
+    while (!list.empty() && config::any_contains(context.listener->trusted_networks, client)) {
         const std::size_t comma = list.rfind(',');
         client = trim_ows(list.substr(comma + 1));
         list = comma == std::string_view::npos ? "" : list.substr(0, comma);
@@ -62,43 +63,46 @@ Value client_of_balancer(const Context& c) {
     return client;
 }
 
-Value field_value(const Context& c, std::string_view name, Lines lines) {
-    if (is_untrusted(c, name)) return verified_field(c, name);
+Value field_value(const Context& context, std::string_view name, Lines lines) {
+    if (is_untrusted(context, name)) return verified_field(context, name);
     switch (http::field_id(name)) {
         case http::FieldId::kHost:
             // RFC 9112 section 3.2.2: the authority of an absolute-form target replaces Host.
-            return c.request->absolute_form ? c.request->authority() : received_field(c, name, lines);
+            return context.request->absolute_form ? context.request->authority()
+                                                  : received_field(context, name, lines);
         case http::FieldId::kXForwardedFor:
-            return c.from_balancer ? client_of_balancer(c) : forwarded_for(c);
+            return context.from_balancer ? client_of_balancer(context) : forwarded_for(context);
         case http::FieldId::kXRequestId:
             // The listener replaces a malformed id, even from a trusted peer.
-            if (received_field(c, name, Lines::kFirst) != c.request_id) return std::nullopt;
-            return received_field(c, name, lines);
+            if (received_field(context, name, Lines::kFirst) != context.request_id) return std::nullopt;
+            return received_field(context, name, lines);
         default:
-            return received_field(c, name, lines);
+            return received_field(context, name, lines);
     }
 }
 
 // Returns every field that identifies the caller, as "name: value" lines. The lines are sorted by name, so
 // that a retry may reorder its fields.
-std::optional<std::string_view> credentials(const Context& c) {
+std::optional<std::string_view> credentials(const Context& context) {
     std::vector<std::string> lines;
-    const std::string cookies = named_cookies(c, c.keys()->cookies);
+    const std::string cookies = named_cookies(context, context.keys()->cookies);
     if (!cookies.empty()) lines.push_back("cookie: " + cookies);
-    for (const http::FieldRef& f : c.edits.received_fields()) {
-        if (f.id == http::FieldId::kCookie && !cookies.empty()) continue;
-        if (is_compared_credential(c, f))
-            lines.push_back(to_lower(c.request->name(f)).append(": ").append(c.request->value(f)));
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (field.id == http::FieldId::kCookie && !cookies.empty()) continue;
+        if (is_compared_credential(context, field))
+            lines.push_back(
+                to_lower(context.request->name(field)).append(": ").append(context.request->value(field)));
     }
-    if (c.pin_id != 0) lines.push_back("connection: " + std::to_string(c.pin_id));
+    if (context.pin_id != 0) lines.push_back("connection: " + std::to_string(context.pin_id));
+
     if (lines.empty()) return {};
-    return c.arena->copy(sorted_lines(std::move(lines)));
+    return context.arena->copy(sorted_lines(std::move(lines)));
 }
 
-Value cookie_value(const Context& c, std::string_view name) {
-    for (const http::FieldRef& f : c.edits.received_fields()) {
-        if (f.id != http::FieldId::kCookie || f.dropped) continue;
-        for (std::string_view rest = c.request->value(f); !rest.empty();) {
+Value cookie_value(const Context& context, std::string_view name) {
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (field.id != http::FieldId::kCookie || field.dropped) continue;
+        for (std::string_view rest = context.request->value(field); !rest.empty();) {
             const std::string_view pair = trim_ows(take_until(rest, ';'));
             const std::size_t equals = pair.find('=');
             if (equals != std::string_view::npos && pair.substr(0, equals) == name)
@@ -108,15 +112,17 @@ Value cookie_value(const Context& c, std::string_view name) {
     return {};
 }
 
-// Most paths pass as they came, but all spellings of a path must give one key.
-std::string_view path_for_keys(const Context& c) {
-    const std::string_view path = c.route_spelling.empty() ? c.request->path() : c.route_spelling;
-    if (!c.listener->normalize_path || is_plain_path(path)) return path;
+// Returns the path in its normal form. Most paths are forwarded unchanged, but all spellings of one path must
+// give the same key.
+std::string_view path_for_keys(const Context& context) {
+    const std::string_view path =
+        context.route_spelling.empty() ? context.request->path() : context.route_spelling;
+    if (!context.listener->normalize_path || is_plain_path(path)) return path;
     const Result<std::string> normal = normal_path(path);
-    return normal ? c.arena->copy(*normal) : path;
+    return normal ? context.arena->copy(*normal) : path;
 }
 
-// An escape that is not valid stays as it is.
+// Decodes the percent escapes. A text with an invalid escape is returned unchanged.
 std::string_view decoded(std::string_view text, Arena& arena) {
     if (text.find('%') == std::string_view::npos) return text;
     const std::optional<std::string> plain = percent_decoded(text);
@@ -132,23 +138,23 @@ std::string_view client_address(const Context& context) {
     return trim_ows(list.substr(list.rfind(',') + 1));
 }
 
-Value forwarded_for(const Context& c) {
-    const Value list = received_field(c, "X-Forwarded-For", Lines::kJoined);
-    if (!list || !c.from_member) return list;
+Value forwarded_for(const Context& context) {
+    const Value list = received_field(context, "X-Forwarded-For", Lines::kJoined);
+    if (!list || !context.from_member) return list;
     const std::size_t comma = list->rfind(',');
     return comma == std::string_view::npos ? Value() : list->substr(0, comma);
 }
 
-std::string named_cookies(const Context& c, std::span<const std::string> names) {
+std::string named_cookies(const Context& context, std::span<const std::string> names) {
     std::string pairs;
     if (names.empty()) return pairs;
-    for (const http::FieldRef& f : c.edits.received_fields()) {
-        if (f.id != http::FieldId::kCookie || f.dropped) continue;
-        for (std::string_view rest = c.request->value(f); !rest.empty();) {
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (field.id != http::FieldId::kCookie || field.dropped) continue;
+        for (std::string_view rest = context.request->value(field); !rest.empty();) {
             const std::string_view pair = trim_ows(take_until(rest, ';'));
             const std::string_view name = pair.substr(0, pair.find('='));
             const bool has_value = pair.find_first_not_of('"', name.size() + 1) != std::string_view::npos;
-            if (has_value && std::ranges::count(names, trim_ows(name)) != 0) pairs.append(pair).append(";");
+            if (has_value && contains(names, trim_ows(name))) pairs.append(pair).append(";");
         }
     }
     return pairs;
@@ -160,6 +166,7 @@ std::string sorted_lines(std::vector<std::string> lines) {
     };
     std::stable_sort(lines.begin(), lines.end(),
                      [&](const std::string& a, const std::string& b) { return name_of(a) < name_of(b); });
+
     std::string text;
     for (const std::string& line : lines)
         text.append(text.empty() ? "" : "\n").append(line);
@@ -169,15 +176,16 @@ std::string sorted_lines(std::vector<std::string> lines) {
 // The key's own field and fields that change on a retry are excluded; otherwise the retry would execute
 // again. Untrusted fields count too: stored digests contain them, and a further credential can only keep more
 // requests apart.
-bool is_compared_credential(const Context& c, const http::FieldRef& f) {
-    const std::string_view name = c.request->name(f);
-    if (f.dropped || field_kind(name) != FieldKind::kCredential) return false;
-    if (iequals(name, "Idempotency-Key") || (c.keys() && c.keys()->key_in_field(name))) return false;
+bool is_compared_credential(const Context& context, const http::FieldRef& field) {
+    const std::string_view name = context.request->name(field);
+    if (field.dropped || field_kind(name) != FieldKind::kCredential) return false;
+    if (iequals(name, "Idempotency-Key") || (context.keys() && context.keys()->key_in_field(name)))
+        return false;
     // A retry may carry a newer session.
     if (iequals(name, http::kSessionField)) return false;
     // A member that forwards the request drops these fields, and a retry may pass through a member.
-    const bool guarded = !c.route->leader_guard.empty();
-    return !guarded || c.trusted() || !http::is_forwarding_field(name) || is_passed(c, f);
+    const bool guarded = !context.route->leader_guard.empty();
+    return !guarded || context.trusted() || !http::is_forwarding_field(name) || is_passed(context, field);
 }
 
 Value select_verbatim(const config::Selector& selector, const Context& context) {
@@ -198,7 +206,7 @@ Value select_verbatim(const config::Selector& selector, const Context& context) 
         case Kind::kCredentials:
             return credentials(context);
         case Kind::kJson:
-            return std::nullopt;  // see policy/body_values.h
+            return std::nullopt;  // see base/json/body_values.h
         case Kind::kSource:
             break;
     }
@@ -208,8 +216,8 @@ Value select_verbatim(const config::Selector& selector, const Context& context) 
 Value select_scope(const config::Selector& selector, const Context& context) {
     const Value value = select_verbatim(selector, context);
     if (value || selector.kind != Kind::kHeader) return value;
-    for (const http::FieldRef& f : context.edits.received_fields()) {
-        if (iequals(context.request->name(f), selector.name) && is_passed(context, f))
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (iequals(context.request->name(field), selector.name) && is_passed(context, field))
             return received_field(context, selector.name, Lines::kJoined);
     }
     return std::nullopt;
@@ -218,6 +226,7 @@ Value select_scope(const config::Selector& selector, const Context& context) {
 std::string_view select_key(const config::Selector& selector, const Context& context) {
     if (selector.kind == Kind::kHeader)
         return field_value(context, selector.name, Lines::kFirst).value_or("");
+
     Arena& arena = *context.arena;
     std::string_view value = select_verbatim(selector, context).value_or("");
     if (selector.kind == Kind::kQuery && value.find('+') != std::string_view::npos) {
@@ -230,20 +239,24 @@ std::string_view select_key(const config::Selector& selector, const Context& con
 
 bool key_is_ambiguous(const config::Selector& selector, const Context& context) {
     const http::RequestHead& request = *context.request;
-    unsigned exact = 0;
-    unsigned alike = 0;
+    unsigned occurrences = 0;
+    bool has_other_spelling = false;
     if (selector.kind == Kind::kHeader && !is_untrusted(context, selector.name)) {
-        for (const http::FieldRef& f : request.all()) {
-            if (equal_to_cgi(request.name(f), selector.name))
-                ++(iequals(request.name(f), selector.name) ? exact : alike);
+        for (const http::FieldRef& field : request.all()) {
+            if (!equal_to_cgi(request.name(field), selector.name)) continue;
+            ++occurrences;
+            has_other_spelling |= !iequals(request.name(field), selector.name);
         }
     } else if (selector.kind == Kind::kQuery) {
         http::for_each_parameter(request.query(), [&](std::string_view name, auto) {
-            if (decoded(name, *context.arena) == selector.name) ++(name == selector.name ? exact : alike);
+            if (decoded(name, *context.arena) == selector.name) {
+                ++occurrences;
+                has_other_spelling |= name != selector.name;
+            }
             return true;
         });
     }
-    return exact > 1 || alike > 0;
+    return occurrences > 1 || has_other_spelling;
 }
 
 }  // namespace outrider::filters

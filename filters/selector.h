@@ -8,7 +8,7 @@
 //   * Without trust_forwarded, a selector of a field that only a proxy may set gives the value that the
 //     listener verified, or nothing. So a client cannot choose its bucket or shard by forging a field.
 //
-// Results live in the head or the arena.
+// Each returned view is valid as long as the request is.
 #pragma once
 
 #include <optional>
@@ -21,39 +21,45 @@
 
 namespace outrider::filters {
 
-// Returns the value as a key to divide requests by, or an empty view. The first field line or parameter
-// counts. Two spellings of one key give the same bytes: escapes (%41) in a query parameter or a path segment
-// are decoded, and '+' in a query is a space.
+// Returns the selected value as a key for a bucket, a shard or a hash, or an empty view if the request lacks
+// it. Only the first field line or parameter counts. Two spellings of one key give the same bytes: escapes
+// (%41) in a query parameter or a path segment are decoded, and '+' in a query is a space.
 std::string_view select_key(const config::Selector& selector, const Context& context);
 
-// Returns the value as the client spelt it, with the lines of a field joined (RFC 9110 section 5.3). An
-// absent value differs from an empty one. Stored digests of idempotency keys depend on these bytes.
+// Returns the selected value as the client spelt it, with the lines of a field joined (RFC 9110 section 5.3).
+// Returns nothing for an absent value, and always for kJson. kCredentials requires a route with
+// [route.idempotency]. The result must never change, because stored digests of keys depend on it.
 std::optional<std::string_view> select_verbatim(const config::Selector& selector, const Context& context);
 
-// Returns select_verbatim(), or else a field that pass_forwarded passes. Users that the application tells
-// apart by such a field must not get each other's responses.
+// Returns the value of an entry of idempotency.scope. This is select_verbatim(), but it also sees an
+// untrusted field that pass_forwarded lets through. The application may tell users apart by such a field, and
+// those users must not get each other's responses.
 std::optional<std::string_view> select_scope(const config::Selector& selector, const Context& context);
 
 // Returns the client's address as outrider believes it. Behind a trusted proxy, that is the last entry of
 // X-Forwarded-For outside the trusted networks. Otherwise it is the peer's address.
 std::string_view client_address(const Context& context);
 
-// Returns X-Forwarded-For as the client sent it, without the address that a forwarding member appended.
+// Returns X-Forwarded-For as the client sent it, trusted or not, or nothing if the client sent none. The
+// address that a forwarding member of a leadership group has appended is removed.
 std::optional<std::string_view> forwarded_for(const Context& context);
 
-// Returns the cookies of these names as the client sent them: "a=1;b=2;". A logout leaves an empty value,
-// which identifies nobody and is left out.
+// Returns the cookies with these names in the form "a=1;b=2;", or "" if the request has none of them. A
+// cookie with an empty value is omitted: a logout leaves such a value, which identifies nobody.
 std::string named_cookies(const Context& context, std::span<const std::string> names);
 
-// True for a received field that the selector `credentials` reads.
+// Returns whether the selector `credentials` includes this received field.
 bool is_compared_credential(const Context& context, const http::FieldRef& field);
 
-// Sorts "name: value" lines by name, and joins them. The lines of one field keep their order.
+// Sorts "name: value" lines by name, and joins them with newlines. The lines of one field keep their order.
 std::string sorted_lines(std::vector<std::string> lines);
 
-// True if the application could read a different value than select_key(): the key is repeated, or its name
-// has another spelling. Such a request could write an account at a leader that does not own the account.
+// Returns whether the application could read another value than select_key() does, because the field or
+// parameter is repeated, or its name has another spelling. Such a request could, for example, change an
+// account on a shard that does not own the account.
 bool key_is_ambiguous(const config::Selector& selector, const Context& context);
+
+// Explains to the client why such a request is refused.
 inline constexpr std::string_view kKeyIsAmbiguous =
     "The key by which this route divides requests is repeated or misspelt. Send it once.";
 

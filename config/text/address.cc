@@ -11,7 +11,7 @@
 namespace outrider::config {
 namespace {
 
-constexpr std::size_t kDnsNameMax = 253;  // RFC 1035 section 2.3.4, as text
+constexpr std::size_t kDnsNameMax = 253;  // RFC 1035 section 2.3.4
 constexpr std::size_t kDnsLabelMax = 63;
 constexpr std::uint64_t kPortMax = 65535;
 constexpr std::size_t kPortDigitsMax = 5;

@@ -29,21 +29,22 @@ bool is_json(std::string_view content_type) {
            (type.size() > kSuffix.size() && iequals(type.substr(type.size() - kSuffix.size()), kSuffix));
 }
 
-bool is_key_header(const Context& c, std::string_view name) {
+bool is_key_header(const Context& context, std::string_view name) {
     return iequals(name, "Idempotency-Key") ||
-           (c.route->idempotency && c.route->idempotency->key_in_field(name));
+           (context.route->idempotency && context.route->idempotency->key_in_field(name));
 }
 
-// True for the field that holds the whole key of this route, which the call leaves out. The application may
-// need any other key field: a part of a key can name a tenant.
-bool is_stored_key(const Context& c, std::string_view name) {
-    return c.key && c.route->idempotency->key.size() == 1 && c.route->idempotency->key_in_field(name);
+// Returns whether the field holds the whole idempotency key that this route stores. A call may omit only such
+// a key field. The application may need any other one, because a part of a key can name a tenant.
+bool is_stored_key(const Context& context, std::string_view name) {
+    return context.key && context.route->idempotency->key.size() == 1 &&
+           context.route->idempotency->key_in_field(name);
 }
 
-// True for a field that describes only one request, or that the call rewrites.
-bool is_per_request_field(const Context& c, const http::FieldRef& f) {
-    if (is_passed(c, f)) return false;
-    switch (f.id) {
+// Returns true for a field that describes only one request, or that the call rewrites.
+bool is_per_request_field(const Context& context, const http::FieldRef& field) {
+    if (is_passed(context, field)) return false;
+    switch (field.id) {
         case http::FieldId::kHost:
         case http::FieldId::kContentLength:
         case http::FieldId::kTransferEncoding:
@@ -52,22 +53,22 @@ bool is_per_request_field(const Context& c, const http::FieldRef& f) {
         case http::FieldId::kVia:
             return true;
         case http::FieldId::kContentType:
-            return !c.route->batch->keeps_format();
+            return !context.route->batch->keeps_format();
         case http::FieldId::kXForwardedFor:
         case http::FieldId::kXForwardedProto:
-            return !c.trusts_address_and_scheme();  // not passed on
+            return !context.trusts_address_and_scheme();  // not passed on
         case http::FieldId::kXForwardedHost:
-            return !c.trusted();  // not passed on
+            return !context.trusted();  // not passed on
         case http::FieldId::kOutrider:
-            return !c.trusted() || iequals(c.request->name(f), http::kDeadlineField);
+            return !context.trusted() || iequals(context.request->name(field), http::kDeadlineField);
         default:
-            const std::string_view name = c.request->name(f);
+            const std::string_view name = context.request->name(field);
             return iequals(name, "Accept-Encoding") || iequals(name, "Content-Encoding") ||
-                   field_kind(name) == FieldKind::kTrace || is_stored_key(c, name);
+                   field_kind(name) == FieldKind::kTrace || is_stored_key(context, name);
     }
 }
 
-// True for a field that would be wrong for a longer body.
+// Returns true for a field that would be wrong once the body is joined with other bodies.
 bool describes_body_bytes(std::string_view name) {
     constexpr std::string_view kNames[] = {"Content-Digest", "Content-MD5", "Content-Range", "Digest",
                                            "Repr-Digest"};
@@ -78,7 +79,7 @@ bool describes_body_bytes(std::string_view name) {
 bool fits_format(const http::RequestHead& request, const config::BatchSettings& batch) {
     const std::string_view type = request.value_of(http::FieldId::kContentType);
     if (!batch.keeps_format()) return is_json(type);
-    // The body decides the rest, because curl labels every body as a form.
+    // Any other type is accepted, because curl labels every body as a form. The body itself is checked later.
     constexpr std::string_view kMultipart = "multipart/";
     return !iequals(type.substr(0, kMultipart.size()), kMultipart);
 }
@@ -90,51 +91,58 @@ bool fits_query(std::string_view target, const config::BatchSettings& batch) {
                                [&](const std::string& one) { return policy::same_query(one, target); });
 }
 
-// Sets the request's group, or returns why the request has none.
-BatchOutcome set_batch_group(Context& c) {
-    const http::RequestHead& request = *c.request;
-    const config::BatchSettings& batch = *c.route->batch;
-    // A pin authenticates its connection.
-    if (c.pin_id != 0 || c.grpc || request.method != http::Method::kPost || request.upgrade ||
+// Sets context.batch_group and returns kShared, or returns why the request cannot be batched.
+BatchOutcome set_batch_group(Context& context) {
+    const http::RequestHead& request = *context.request;
+    const config::BatchSettings& batch = *context.route->batch;
+    // A login by NTLM or Negotiate (pin_id) belongs to one connection, so its requests cannot share a call.
+    if (context.pin_id != 0 || context.grpc || request.method != http::Method::kPost || request.upgrade ||
         request.framing == http::Framing::kNone || !fits_format(request, batch))
         return BatchOutcome::kRequest;
     const std::string target = policy::without_parameters(request.path_and_query(), batch.ignore_query);
     if (!fits_query(target, batch)) return BatchOutcome::kQuery;
 
-    std::string group = identity_of(c).text();
+    std::string group = identity_of(context).text();
     const auto add = [&group](std::string_view name, std::string_view value) {
         for (const std::string_view part : {name, value})
             group.append(std::to_string(part.size())).append(":").append(part);
     };
-    add(client_scheme(c), target);
+    add(client_scheme(context), target);
+
     int codings = 0;
-    for (const http::FieldRef& f : request.all()) {
-        const std::string_view name = request.name(f);
-        if (is_key_header(c, name) && !is_stored_key(c, name)) return BatchOutcome::kKey;
-        if (describes_body_bytes(name) ||
-            (iequals(name, "Content-Encoding") && (++codings > 1 || !policy::can_inflate(request.value(f)))))
-            return BatchOutcome::kEncoding;
-        if (f.dropped || is_per_request_field(c, f)) continue;
+    for (const http::FieldRef& field : request.all()) {
+        const std::string_view name = request.name(field);
+        if (is_key_header(context, name) && !is_stored_key(context, name)) return BatchOutcome::kKey;
+        if (describes_body_bytes(name)) return BatchOutcome::kEncoding;
+        if (iequals(name, "Content-Encoding")) {
+            ++codings;
+            if (codings > 1 || !policy::can_inflate(request.value(field))) return BatchOutcome::kEncoding;
+        }
+
+        if (field.dropped || is_per_request_field(context, field)) continue;
         if (iequals(name, "Baggage")) {
             // Sentry's members describe the trace. Any other member may name a tenant.
-            for_each_list_element(request.value(f), [&](std::string_view member) {
+            for_each_list_element(request.value(field), [&](std::string_view member) {
                 if (!member.starts_with("sentry-")) add("baggage", member);
             });
-        } else if (is_passed(c, f) && !c.from_balancer && field_kind(name) == FieldKind::kAddress) {
-            if (iequals(name, "Forwarded")) add("forwarded", split_forwarded(request.value(f)).rest);
+        } else if (is_passed(context, field) && !context.from_balancer &&
+                   field_kind(name) == FieldKind::kAddress) {
+            if (iequals(name, "Forwarded")) add("forwarded", split_forwarded(request.value(field)).rest);
         } else {
-            add(to_lower(name), request.value(f));
+            add(to_lower(name), request.value(field));
         }
     }
+
     if (group.size() > kGroupBytesMax) return BatchOutcome::kTooLarge;
-    c.batch_group = c.arena->copy(group);
+    context.batch_group = context.arena->copy(group);
     return BatchOutcome::kShared;
 }
 
 class Batch final : public Filter {
     bool applies_to(const config::RouteSettings& route) const override { return route.batch.has_value(); }
-    FilterStatus on_request(Context& c) const override {
-        if (c.route->batch) c.why_unbatched = set_batch_group(c);
+
+    FilterStatus on_request(Context& context) const override {
+        if (context.route->batch) context.why_unbatched = set_batch_group(context);
         return Continue{};
     }
 };

@@ -12,20 +12,22 @@ namespace outrider::policy {
 
 namespace {
 
-// Framing and connection fields are hop-by-hop.
-bool is_dropped(std::string_view name) {
+// Returns true for the fields that frame a message or describe a connection. An envelope cannot set them.
+bool is_hop_by_hop(std::string_view name) {
     constexpr std::array<std::string_view, 8> kNames = {
         "Connection", "Content-Length", "Keep-Alive",        "Proxy-Connection",
         "TE",         "Trailer",        "Transfer-Encoding", "Upgrade"};
-    return std::any_of(kNames.begin(), kNames.end(), [&](std::string_view n) { return iequals(n, name); });
+    return std::any_of(kNames.begin(), kNames.end(),
+                       [&](std::string_view known) { return iequals(known, name); });
 }
 
 constexpr std::size_t kFieldsMax = 100;
 
+// Adds one header field of an envelope to `part`. Returns false for an invalid value, or too many fields.
 bool add_field(BatchSplitter::Part& part, std::string_view name, dom::element value) {
     std::string_view text;
     if (value.get(text) != simdjson::SUCCESS || !http::is_field_text(text)) return false;
-    if (is_dropped(name)) return true;
+    if (is_hop_by_hop(name)) return true;
     if (part.fields.size() >= kFieldsMax) return false;
     part.fields.emplace_back(name, trim_ows(text));
     return true;
@@ -54,6 +56,7 @@ BatchSplitter::Part failed_part(std::string_view why) {
     return part;
 }
 
+// Makes a member's response from one element of the call's response. `text` is that element as written.
 BatchSplitter::Part read_element(bool envelope, dom::element element, std::string_view text) {
     BatchSplitter::Part part;
     if (!envelope) {
@@ -61,16 +64,19 @@ BatchSplitter::Part read_element(bool envelope, dom::element element, std::strin
         part.body[0] = text;
         return part;
     }
+
     dom::object object;
     if (element.get(object) != simdjson::SUCCESS)
         return failed_part("its part of the batch response is not an object with a status");
     const auto [status, headers, body] = find_members<3>(object, text, {"status", "headers", "body"});
     if (status.count > 1 || headers.count > 1 || body.count > 1)
         return failed_part("its part of the batch response has a status, headers or a body twice");
+
     std::int64_t code = 0;
     if (status.count == 0 || status.element.get(code) != simdjson::SUCCESS || code < 200 || code > 999)
         return failed_part("its part of the batch response has no status from 200 to 999");
     part.status = static_cast<int>(code);
+
     if (headers.count == 1 && !read_fields(part, headers.element))
         return failed_part("its part of the batch response has invalid HTTP headers");
     if (body.count == 1) part.body[0] = body.text;
@@ -82,7 +88,8 @@ Error wrong_count(std::size_t count, std::size_t items, std::string_view what) {
             std::to_string(items) + " requests"};
 }
 
-// Fills the part of the item that a JSON-RPC response belongs to, and returns its index (nullopt: a stray).
+// Stores one JSON-RPC response in the part of its member, with the client's own id restored. Returns the
+// member's index, or nothing if the id belongs to no member.
 std::optional<std::size_t> take_response(dom::element element, std::string_view text,
                                          std::span<const BatchItem* const> items,
                                          std::vector<BatchSplitter::Part>& parts) {
@@ -92,6 +99,7 @@ std::optional<std::size_t> take_response(dom::element element, std::string_view 
     std::uint64_t number = 0;
     if (id.count != 1 || id.element.get(number) != simdjson::SUCCESS) return std::nullopt;
     if (number == 0 || number > items.size() || items[number - 1]->size == 0) return std::nullopt;
+
     const std::size_t index = number - 1;
     const auto begin = static_cast<std::size_t>(id.text.data() - text.data());
     parts[index].status = 200;
@@ -112,7 +120,7 @@ bool has_ambiguous_name(dom::element element) {
     });
 }
 
-// Fills `item`, or returns an error message.
+// Records in `item` where the request's id is. Returns a message if the request is invalid.
 std::optional<std::string> read_rpc_request(dom::element element, std::string_view text, BatchItem& item) {
     dom::object object;
     if (element.get(object) != simdjson::SUCCESS) return "a JSON-RPC request is an object";
@@ -126,6 +134,7 @@ std::optional<std::string> read_rpc_request(dom::element element, std::string_vi
     if (id.count == 0) return std::nullopt;  // a notification
     if (!id.element.is_string() && !id.element.is_number() && !id.element.is_null())
         return "the id of a JSON-RPC request is a string, a number or null";
+
     item.begin = static_cast<std::size_t>(id.text.data() - text.data());
     item.size = id.text.size();
     return std::nullopt;
@@ -138,6 +147,7 @@ void append_lines(std::string& body, std::span<const BatchItem* const> items) {
     }
 }
 
+// Writes a JSON array. The id of each JSON-RPC request is replaced by its position, counted from 1.
 void append_array(std::string& body, std::span<const BatchItem* const> items) {
     for (std::size_t i = 0; i < items.size(); ++i) {
         const BatchItem& item = *items[i];
@@ -148,6 +158,7 @@ void append_array(std::string& body, std::span<const BatchItem* const> items) {
     body.push_back(']');
 }
 
+// Writes the first member's body, with the items of all other members appended to its array.
 void append_field(std::string& body, std::span<const BatchItem* const> items) {
     const BatchItem& first = *items.front();
     body.append(first.text, 0, first.begin + first.size);
@@ -173,6 +184,7 @@ BatchAdmission::~BatchAdmission() = default;
 BatchAdmission::Decision BatchAdmission::decide(std::string_view body, std::string_view timestamp) {
     if (shape_.format == BatchFormat::kJsonField) return decide_field(body);
     if (!is_lines(shape_.format)) return decide_value(trim_json(body));
+
     auto [count, text, lacks_timestamp] = shape_.format == BatchFormat::kInflux
                                               ? joinable_points(body, timestamp)
                                               : JoinablePoints{joinable_lines(body), std::string(body)};
@@ -193,6 +205,7 @@ BatchAdmission::Decision BatchAdmission::decide_value(std::string_view body) {
         if (auto wrong = read_rpc_request(*element, text, decision.item))
             return {.reason = std::move(*wrong)};
     }
+
     const bool breaks_line =
         shape_.format == BatchFormat::kNdjson && text.find_first_of("\r\n") != std::string_view::npos;
     decision.item.text = breaks_line ? minified(text) : std::string(text);
@@ -203,11 +216,13 @@ BatchAdmission::Decision BatchAdmission::decide_value(std::string_view body) {
 
 std::string batch_body(BatchFormat format, std::span<const BatchItem* const> items) {
     if (is_lines(format) && items.size() == 1) return items.front()->text;
+
     std::size_t size = 0;
     for (const BatchItem* item : items)
         size += item->bytes_in_call(format).value;
     std::string body;
     body.reserve(size);
+
     if (format == BatchFormat::kJsonField) {
         append_field(body, items);
     } else if (is_lines(format) || format == BatchFormat::kNdjson) {
@@ -262,11 +277,13 @@ Result<BatchSplitter::Parts> BatchSplitter::split_array(std::string_view held, s
     if (!element) return Error{"the batch response cannot be read: " + json_->error()};
     dom::array array;
     if (element->get(array) != simdjson::SUCCESS) return Error{"the batch response is not an array"};
+
     Parts parts;
     JsonSlices slices(held);
     std::size_t count = 0;
     for (const dom::element child : array) {
-        if (++count <= items) parts.parts.push_back(read_element(shape_.envelope, child, slices.next()));
+        ++count;
+        if (count <= items) parts.parts.push_back(read_element(shape_.envelope, child, slices.next()));
     }
     if (count != items) return wrong_count(count, items, "elements");
     return parts;
@@ -279,6 +296,7 @@ Result<BatchSplitter::Parts> BatchSplitter::split_ndjson(std::string_view held, 
     const auto breaks = static_cast<std::size_t>(std::count(held.begin(), held.end(), '\n'));
     const std::size_t count = held.empty() ? 0 : breaks + 1;
     if (count != items) return wrong_count(count, items, "lines");
+
     Parts parts;
     while (parts.parts.size() < count) {
         const std::string_view line = trim_json(take_until(held, '\n'));
@@ -310,6 +328,7 @@ Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
             if (matched) ++responses[*matched];
         }
     }
+
     for (std::size_t i = 0; i < items.size(); ++i) {
         if (items[i]->size == 0) {
             parts.parts[i].status = 204;

@@ -1,4 +1,5 @@
-// Builds the body of a batch call from its members' bodies, and splits the response among the members. Pure.
+// Builds the body of a batch, and splits the response. A call is the one upstream request of a batch, and its
+// members are the clients' requests that it combines. For the members' bodies m1, m2, … the formats are:
 //
 //   lines        m1 LF m2 LF …     the response has no body (batch_lines.h says who may join)
 //   influx       the same
@@ -7,13 +8,14 @@
 //   ndjson       m1 LF m2 LF …     line i of the response belongs to member i
 //   json-rpc     [m1,m2,…] (2.0)   matched by id; the members' ids are replaced by 1, 2, … and restored
 //
-// The first three formats use the interface that the clients use. A body that does not fit is kBypass.
+// In the first three formats, a call has the same format as a single request. So a body that does not fit can
+// be forwarded alone (kBypass).
 //
 // In the other formats a member must be exactly one JSON value: well-formed UTF-8, no byte order mark, nested
 // at most depth_max deep, and nothing after it. Any other body is refused (400) before it can break the call
 // for others. Surrounding whitespace is trimmed. An NDJSON member with a line break between tokens is
-// minified. Values are joined and split as written, never parsed and printed again, so no number changes its
-// digits.
+// minified. Values are joined and split as written, never parsed and printed again, so no number
+// changes its digits.
 //
 // With `envelope`, each response element is an object {"status": 201, "headers": {"Location": "/7"}, "body":
 // …}. The status is 200 to 999. The optional headers are strings or arrays of strings. The optional body is
@@ -21,12 +23,13 @@
 // own framing. Without `envelope`, each element is the body of a 200.
 //
 // json-field
-//   * A member is an object with a non-empty array or a single text at `items`. Only members with an equal
-//     Decision::rest may share a call, which has the rest of its first member.
+//   * A member is an object with a non-empty array or a single string at `items`. Members share a call only
+//     if they are equal apart from their items (Decision::rest). The call is built around its first member.
 //   * Each member gets the response with only its own results. The response may contain NaN and Infinity.
-//   * The numbers in the outermost member "usage" are divided by the bytes of each member's items, and add
-//   up.
-//   * With `renumber`, that member of a result names its item, and counts from 0 again for each member.
+//   * Each number in the response's top-level property "usage" is divided among the members, in proportion to
+//     the bytes of their items. The shares add up to the whole.
+//   * `renumber` names the property of a result that holds the index of its item. That index is rewritten to
+//     count from 0 for each member.
 //
 // JSON-RPC 2.0 (jsonrpc.org/specification)
 //   * A member is a request object: "jsonrpc": "2.0", a method, and at most one id (string, number or null).
@@ -46,7 +49,8 @@
 //   * no member: a json-rpc response with an unknown id (the string "1" is not 1), no id,
 //     or two ids.
 //
-// The objects keep their buffers, at worst about 15 times response_bytes_max.
+// BatchAdmission and BatchSplitter reuse their buffers, which at worst take about 15 times
+// response_bytes_max. Neither class is thread-safe.
 #pragma once
 
 #include <array>
@@ -71,7 +75,7 @@ class JsonReader;
 
 namespace outrider::policy {
 
-// The members are the keys of [route.batch].
+// Copies the keys of [route.batch] that describe the format (config/settings/route_policies.h).
 struct BatchShape {
     BatchFormat format = BatchFormat::kJsonArray;
     bool envelope = false;
@@ -80,49 +84,65 @@ struct BatchShape {
     std::string renumber{};
 };
 
+// Bounds the nesting of JSON, the body of one member, and the body of a call's response.
 struct FormatLimits {
     std::size_t depth_max = 64;
     Bytes member_bytes_max{1 << 20};
     Bytes response_bytes_max{8 << 20};
 };
 
-// One member's part of a call.
+// The body of one member, prepared for a call.
 struct BatchItem {
     std::string text{};
-    // These locate a piece of the text: the id of a JSON-RPC request, or the items of json-field without
-    // their brackets. The size is 0 for a notification, and in other formats.
+
+    // These locate piece() in `text`: the id of a JSON-RPC request, or the items of json-field without their
+    // brackets. `size` is 0 for a JSON-RPC notification, and in all other formats.
     std::size_t begin = 0;
     std::size_t size = 0;
+
     std::size_t count = 1;  // lines or items
-    // Holds the body as the client sent it, if `text` differs and the request may still go alone unchanged.
+
+    // Holds the body as the client sent it, if `text` differs and the request may still be forwarded alone.
     std::string received{};
 
     std::string_view piece() const { return std::string_view(text).substr(begin, size); }
+
     // Returns an upper bound on the bytes that the item adds to a call's body, for BatchQueue.
     Bytes bytes_in_call(BatchFormat format) const {
-        return {text.size() + (format == BatchFormat::kJsonRpc ? 24 : 2)};
+        constexpr std::size_t kSeparatorBytes = 2;
+        constexpr std::size_t kSeparatorAndIdBytes = 24;
+        return {text.size() + (format == BatchFormat::kJsonRpc ? kSeparatorAndIdBytes : kSeparatorBytes)};
     }
 };
 
+// Decides whether the body of a request can be a member of a call.
 class BatchAdmission {
   public:
     explicit BatchAdmission(BatchShape shape, FormatLimits limits = {});
     ~BatchAdmission();
 
     enum class BatchFit : std::uint8_t {
-        kMember,
+        kMember,   // may join a call
         kBypass,   // forward alone, without batching
-        kRefused,  // 400
+        kRefused,  // respond with 400
     };
+
     struct Decision {
         BatchFit fit = BatchFit::kRefused;
         std::string reason{};  // a sentence, with kRefused
         BatchItem item{};      // with kMember
-        std::string rest{};    // with json-field
+
+        // For json-field, holds the body without its items, in a canonical form.
+        std::string rest{};
+
+        // For json-field, says that the body had one string instead of an array of items.
         bool single_text = false;
+
         BatchOutcome why_alone = BatchOutcome::kBody;  // with kBypass
     };
-    // Only influx uses `timestamp`; see joinable_points().
+
+    // Checks a whole, uncompressed body. The decision holds copies, and no views of `body`. Only influx uses
+    // `timestamp`; see joinable_points().
     Decision decide(std::string_view body, std::string_view timestamp = {});
 
   private:
@@ -134,34 +154,49 @@ class BatchAdmission {
     std::unique_ptr<JsonReader> json_;
 };
 
-// Returns the call's body. There must be at least one item.
+// Returns the body of the call for these members, in their order. There must be at least one.
 std::string batch_body(BatchFormat format, std::span<const BatchItem* const> items);
 
+// Divides the response to a call among the call's members.
 class BatchSplitter {
   public:
     explicit BatchSplitter(BatchShape shape, FormatLimits limits = {});
     ~BatchSplitter();
 
+    // The response for one member.
     struct Part {
-        std::string error;  // if not empty, respond 502
-        int status = 0;     // 0: the status of the call
-        // The body in up to four pieces, valid until the next split() and while the items and Parts live.
-        // The body is JSON unless all pieces are empty.
+        // If not empty, says why this member has no valid response. The member then gets 502.
+        std::string error;
+
+        // Is 0 if the member gets the status of the call.
+        int status = 0;
+
+        // Holds the body in up to four pieces. The body is JSON, unless all pieces are empty. The views are
+        // valid until the next split(), and only while the splitter, the items and the Parts exist.
         std::array<std::string_view, 4> body{};
+
+        // Lists further header fields for this member.
         std::vector<std::pair<std::string, std::string>> fields;
+
+        // Returns a copy of the body in one piece.
         std::string joined() const;
     };
+
     struct Parts {
         std::vector<Part> parts;       // in item order
         std::list<std::string> texts;  // some bodies point into these
     };
-    // Splits the body of a 2xx response to batch_body(format, items). The error is a sentence about the whole
-    // call.
+
+    // Splits the body of a 2xx response to batch_body(format, items) into one Part for each item. An error
+    // means that no member gets a response, and is a sentence about the whole call.
     Result<Parts> split(std::span<const BatchItem* const> items, std::string_view response);
-    // Returns the results minus the items of the last split() in json-field, or 0 if it found no results.
+
+    // Returns how many more results than items the last split() found in json-field; too few give a negative
+    // number. Returns 0 in other formats, and if the response had no array of results.
     std::ptrdiff_t surplus() const { return surplus_; }
 
   private:
+    // In these functions, `held` is the response as json_ holds it.
     Result<Parts> split_array(std::string_view held, std::size_t items);
     Result<Parts> split_ndjson(std::string_view held, std::size_t items);
     Result<Parts> split_rpc(std::string_view held, std::span<const BatchItem* const> items);

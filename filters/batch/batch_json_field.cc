@@ -42,6 +42,7 @@ std::string rest_of(dom::object root, std::string_view text, std::string_view it
         }
         members.emplace_back(pair.key, std::move(member));
     }
+
     // Equal names keep their order, because servers take the first or the last.
     std::stable_sort(members.begin(), members.end(),
                      [](const auto& a, const auto& b) { return a.first < b.first; });
@@ -51,7 +52,8 @@ std::string rest_of(dom::object root, std::string_view text, std::string_view it
     return minified(rest);
 }
 
-// Returns the response before the first result and after the last one, without `usage` and the closing brace.
+// Returns the text of the response before the first result, and the text after the last result. Both omit
+// `usage`, and the second omits the closing brace.
 std::pair<std::string, std::string> frame_of(dom::object root, std::string_view text,
                                              std::string_view results) {
     std::string frame = "{";
@@ -73,18 +75,18 @@ std::pair<std::string, std::string> frame_of(dom::object root, std::string_view 
     return {frame.substr(0, cut), frame.substr(cut)};
 }
 
-// One client's items take the bytes from `begin` to `end`, of `total`.
+// Locates one client's items among the `total` bytes of all items of the call.
 struct ItemBytes {
     std::uint64_t begin = 0;
     std::uint64_t end = 0;
     std::uint64_t total = 0;
 };
 
-// Returns one client's share of a value in `usage`. An array is emptied, because it may list other clients'
-// items.
+// Returns one client's share of a value in `usage`. An array is emptied, because it may list
+// other clients' items.
 std::string usage_share(dom::element value, std::string_view text, const ItemBytes& bytes) {
     if (std::uint64_t count = 0; value.get(count) == simdjson::SUCCESS) {
-        // Neighbours round their common border alike, so the shares add up.
+        // Two adjacent clients round their common border in the same way, so the shares add up exactly.
         const auto up_to = [&](std::uint64_t border) {
             return count / bytes.total * border +
                    (count % bytes.total * border + bytes.total / 2) / bytes.total;
@@ -96,6 +98,7 @@ std::string usage_share(dom::element value, std::string_view text, const ItemByt
         std::array<char, 32> digits{};
         return {digits.data(), std::to_chars(digits.data(), digits.data() + digits.size(), amount).ptr};
     }
+
     dom::object object;
     if (value.get(object) != simdjson::SUCCESS) return std::string(value.is_array() ? "[]" : text);
     std::string out = "{";
@@ -109,7 +112,9 @@ std::string usage_share(dom::element value, std::string_view text, const ItemByt
 
 struct FieldResult {
     std::string_view text{};
-    std::string_view position{};  // inside text; empty without renumber
+
+    // Points at the value of the `renumber` property inside `text`. Empty without that setting.
+    std::string_view position{};
 };
 
 // Returns the results in the order of their items.
@@ -120,10 +125,12 @@ Result<std::vector<FieldResult>> read_results(dom::array array, std::string_view
     std::size_t count = 0;
     for (const dom::element element : array) {
         FieldResult result{.text = slices.next()};
-        std::uint64_t index = count++;
+        std::uint64_t index = count;
+        ++count;
         if (count > items) continue;
         if (!renumber.empty()) {
-            const JsonMember position = child_of({element, result.text, 1}, renumber);
+            const JsonMember position =
+                child_of({.element = element, .text = result.text, .count = 1}, renumber);
             if (position.count != 1 || position.element.get(index) != simdjson::SUCCESS || index >= items ||
                 !results[index].text.empty())
                 return Error{"the results of the batch response are not numbered from 0, each once"};
@@ -136,6 +143,7 @@ Result<std::vector<FieldResult>> read_results(dom::array array, std::string_view
                  " items"};
 }
 
+// Joins one client's results with commas, and numbers them from 0.
 std::string join_results(std::span<const FieldResult> results) {
     std::string out;
     for (std::size_t i = 0; i < results.size(); ++i) {
@@ -159,7 +167,8 @@ BatchAdmission::Decision BatchAdmission::decide_field(std::string_view body) {
     const auto root = text.empty() ? std::nullopt : json_->parse(text);
     dom::object object;
     if (!root || root->get(object) != simdjson::SUCCESS) return decision;
-    const JsonMember items = member_at({*root, text, 1}, shape_.items);
+
+    const JsonMember items = member_at({.element = *root, .text = text, .count = 1}, shape_.items);
     if (items.count == 1 && items.element.is_string()) {
         const auto [before, after] = around(held, items.text);
         return {.fit = BatchFit::kMember,
@@ -169,12 +178,14 @@ BatchAdmission::Decision BatchAdmission::decide_field(std::string_view body) {
                 .rest = rest_of(object, text, items.text),
                 .single_text = true};
     }
+
     dom::array array;
     if (items.count != 1 || items.element.get(array) != simdjson::SUCCESS || array.size() == 0)
         return decision;
     // APIs for embeddings read an array with numbers as ONE item, the tokens of a text.
     for (const dom::element element : array)
         if (!shape_.renumber.empty() && element.is_number()) return decision;
+
     const std::string_view elements = without_brackets(items.text);
     return {.fit = BatchFit::kMember,
             .item = {.text = std::string(body),
@@ -188,12 +199,13 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
                                                         std::span<const BatchItem* const> items) {
     const auto root = json_->parse(held, NonFinite::kAccepted);
     if (!root) return Error{"the batch response cannot be read: " + json_->error()};
-    const JsonMember found = member_at({*root, held, 1}, shape_.results);
+    const JsonMember found = member_at({.element = *root, .text = held, .count = 1}, shape_.results);
     dom::object object;
     dom::array array;
     if (root->get(object) != simdjson::SUCCESS || found.count != 1 ||
         found.element.get(array) != simdjson::SUCCESS)
         return Error{"the batch response is not an object with one array at " + shape_.results};
+
     std::size_t count = 0;
     ItemBytes bytes;
     for (const BatchItem* item : items) {
@@ -209,14 +221,17 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     const std::string_view head = parts.texts.emplace_back(std::move(before));
     const std::string_view tail = parts.texts.emplace_back(std::move(after));
     const auto [usage] = find_members<1>(object, held, {"usage"});
-    std::span<const FieldResult> left(*results);
+
+    std::span<const FieldResult> remaining(*results);
     for (const BatchItem* item : items) {
-        const std::string_view own = parts.texts.emplace_back(join_results(left.first(item->count)));
+        const std::string_view own = parts.texts.emplace_back(join_results(remaining.first(item->count)));
         Part& part = parts.parts.emplace_back();
         part.body = {head, own, tail, "}"};
-        left = left.subspan(item->count);
+        remaining = remaining.subspan(item->count);
         if (usage.count == 0 || encloses(usage.text, found.text)) continue;
-        bytes.begin = std::exchange(bytes.end, bytes.end + item->size);
+
+        bytes.begin = bytes.end;
+        bytes.end += item->size;
         part.body.back() = parts.texts.emplace_back(",\"usage\":")
                                .append(usage_share(usage.element, usage.text, bytes))
                                .append("}");

@@ -12,13 +12,17 @@ bool is_binary_byte(char c) {
     return static_cast<unsigned char>(c) < 0x20 && c != '\t' && c != '\r' && c != '\n';
 }
 
+// Returns whether the body ends inside a quoted string, or with a backslash that escapes nothing yet.
 bool ends_open(std::string_view body) {
     if (body.ends_with('\n')) body.remove_suffix(1);
     if (body.ends_with('\r')) body.remove_suffix(1);
     bool quoted = false;
     for (std::size_t i = 0; i < body.size(); ++i) {
         if (body[i] == '"') quoted = !quoted;
-        if (body[i] == '\\' && ++i == body.size()) return true;
+        if (body[i] == '\\') {
+            ++i;  // skips the escaped byte
+            if (i == body.size()) return true;
+        }
     }
     return quoted;
 }
@@ -33,8 +37,9 @@ bool ends_statement(std::string_view body) {
     return last == ';';
 }
 
-// Removes one section of a point, and the spaces after it. A string may begin only as a field's value, and
-// must end in its line: servers disagree on every other quote. Returns false for such a quote.
+// Removes the series or the fields of a point from `line`, with the spaces that follow. A string may begin
+// only as a field's value, and must end in its line. Returns false for any other quote, on
+// which servers disagree.
 bool skip_section(std::string_view& line, bool has_strings) {
     bool quoted = false;
     bool at_value = false;
@@ -53,9 +58,11 @@ enum class PointTime : std::uint8_t { kGiven, kMissing, kUnclear };
 
 // A point is "series fields timestamp". The line has no white space at its ends.
 PointTime time_of_point(std::string_view line) {
-    if (line.front() == '#' || line.back() == '\\' || line.back() == '\r' || !skip_section(line, false) ||
-        line.find('=') == std::string_view::npos || !skip_section(line, true))
-        return PointTime::kUnclear;
+    if (line.front() == '#' || line.back() == '\\' || line.back() == '\r') return PointTime::kUnclear;
+    if (!skip_section(line, /*has_strings=*/false)) return PointTime::kUnclear;
+    if (line.find('=') == std::string_view::npos) return PointTime::kUnclear;
+    if (!skip_section(line, /*has_strings=*/true)) return PointTime::kUnclear;
+
     if (line.empty()) return PointTime::kMissing;
     if (line.starts_with('-')) line.remove_prefix(1);
     return !line.empty() && std::ranges::all_of(line, ascii_digit) ? PointTime::kGiven : PointTime::kUnclear;
@@ -66,6 +73,7 @@ PointTime time_of_point(std::string_view line) {
 std::size_t joinable_lines(std::string_view body) {
     if (body.starts_with("\xef\xbb\xbf") || std::any_of(body.begin(), body.end(), is_binary_byte)) return 0;
     if (ends_open(body) || ends_statement(body)) return 0;
+
     std::size_t lines = 0;
     while (!body.empty())
         lines += take_until(body, '\n').find_first_not_of(" \t\r") != std::string_view::npos ? 1 : 0;
@@ -74,6 +82,7 @@ std::size_t joinable_lines(std::string_view body) {
 
 JoinablePoints joinable_points(std::string_view body, std::string_view timestamp) {
     if (joinable_lines(body) == 0) return {};
+
     JoinablePoints points;
     std::size_t copied = 0;
     for (std::string_view rest = body; !rest.empty();) {
@@ -81,11 +90,13 @@ JoinablePoints joinable_points(std::string_view body, std::string_view timestamp
         if (line.empty()) continue;
         // InfluxDB looks for strings and escapes even in a comment.
         if (line.front() == '#' && line.find_first_of("\"\\") == std::string_view::npos) continue;
+
         const PointTime given = time_of_point(line);
         if (given == PointTime::kUnclear) return {};
         ++points.count;
         if (given == PointTime::kGiven) continue;
         if (timestamp.empty()) return {.lacks_timestamp = true};
+
         const auto end = static_cast<std::size_t>(line.data() - body.data()) + line.size();
         points.text.append(body, copied, end - copied).append(" ").append(timestamp);
         copied = end;
@@ -95,8 +106,8 @@ JoinablePoints joinable_points(std::string_view body, std::string_view timestamp
 }
 
 std::string influx_timestamp(std::string_view target, std::int64_t unix_nanos) {
-    // Each version of the API has its own name for microseconds. Version 1 reads an unknown name as
-    // nanoseconds.
+    // Each version of the API has its own name for microseconds. Version 1 reads an unknown
+    // name as nanoseconds.
     const std::string_view micros = take_until(target, '?').ends_with("/v2/write") ? "us" : "u";
     const auto [kind, unit] = form_value(target, "precision");
     if (kind == BodyValue::Kind::kAbsent || unit.empty() || unit == "n" || unit == "ns")

@@ -1,7 +1,7 @@
-// Says whether a body of lines can be joined with the bodies of other clients. Pure.
+// Decides whether a body in the batch format `lines` or `influx` can be joined with other clients' bodies.
 //
-// The lines are not validated: that is the server's task. The question is only whether a line could change
-// its meaning, or its neighbour's, in a longer body. In doubt a body goes alone, which is always right.
+// Validating the lines is left to the server. These functions only check whether joining could change the
+// meaning of a line. A doubtful body is forwarded alone, which is always correct.
 #pragma once
 
 #include <cstddef>
@@ -11,24 +11,29 @@
 
 namespace outrider::policy {
 
-// Returns the number of lines that are not blank, or 0 if the body must go alone. That is so when it
+// Returns the number of lines that are not blank. Returns 0 if the body must be sent alone, because it
 //   * is binary, or begins with a byte order mark, which servers skip only at the start of a body;
 //   * ends inside a quoted string or with a backslash, which would swallow the next client's line;
 //   * has the semicolon that ends an SQL statement, after which a server reads no further line.
 std::size_t joinable_lines(std::string_view body);
 
 struct JoinablePoints {
-    std::size_t count = 0;  // 0: the body goes alone
+    // Counts the points. 0 means that the body must be sent alone.
+    std::size_t count = 0;
+
+    // Holds the body with the missing timestamps added.
     std::string text{};
-    bool lacks_timestamp = false;  // and `timestamp` is empty
+
+    // True if the body must be sent alone because a point needs a timestamp, and the caller gave none.
+    bool lacks_timestamp = false;
 };
 
-// Does the same for InfluxDB's line protocol, and adds `timestamp` to each point that has none. InfluxDB
-// would give all such points of a call the same time, and keep one for each series.
+// Works like joinable_lines() for InfluxDB's line protocol, and adds `timestamp` to each point that has none.
+// Otherwise InfluxDB would give all such points of a call the same time, and keep only one for each series.
 JoinablePoints joinable_points(std::string_view body, std::string_view timestamp);
 
-// Writes a time in the precision that a write's path and query ask for. Returns an empty text for a precision
-// that is unknown, or too coarse to tell requests apart.
+// Formats a time in the precision that `target`, the path and query of a write, asks for. Returns "" if that
+// precision is unknown, or coarser than microseconds and so cannot tell requests apart.
 std::string influx_timestamp(std::string_view target, std::int64_t unix_nanos);
 
 }  // namespace outrider::policy

@@ -8,14 +8,18 @@
 namespace outrider::policy {
 namespace {
 
-// Fewer clients never wait for each other.
+// No call waits for a smaller crowd.
 constexpr std::size_t kCrowdMin = 8;
+
 // A call of this size has saved most of what batching can save.
 constexpr std::size_t kWantedSizeMax = 8;
-constexpr std::size_t kAbsentMax = 256;
+
+constexpr std::size_t kExpectedMax = 256;
 constexpr Duration kCrowdIdleMax = std::chrono::milliseconds(250);
 constexpr Duration kSuspensionMax = std::chrono::seconds(10);
-// A server that needs less for each member gains more from larger calls than from calls at every endpoint.
+
+// A server is quick if it needs less than this for each member. A quick server gains more from larger calls
+// than from a call at every endpoint.
 constexpr Duration kQuickMember = std::chrono::milliseconds(1);
 
 std::size_t divide_up(std::size_t members, std::size_t calls) {
@@ -29,32 +33,37 @@ bool BatchQueue::arrive(const Member& member, Instant now) {
     if (waiting_.size() >= limits_.waiting_max) return false;
     waiting_.push_back({.member = member, .since = now});
     concurrent_ |= present() > 1;
+
     crowd_ = present();
-    const auto own = std::ranges::find(absent_.rbegin(), absent_.rend(), member.connection,
+    const auto own = std::ranges::find(expected_.rbegin(), expected_.rend(), member.connection,
                                        [](const auto& one) { return one.first; });
-    if (own == absent_.rend()) return true;
+    if (own == expected_.rend()) return true;
+
     const auto follows = [from = own->second - kPatience](const auto& one) { return one.second > from; };
-    absent_.erase(std::next(own).base());
-    crowd_ += static_cast<std::size_t>(std::ranges::count_if(absent_, follows));
+    expected_.erase(std::next(own).base());
+    crowd_ += static_cast<std::size_t>(std::ranges::count_if(expected_, follows));
     return true;
 }
 
 void BatchQueue::responded(const void* connection, Instant now) {
-    if (absent_.size() == kAbsentMax) absent_.pop_front();
-    absent_.emplace_back(connection, now);
+    if (expected_.size() == kExpectedMax) expected_.pop_front();
+    expected_.emplace_back(connection, now);
 }
 
 void BatchQueue::return_in_halves(std::span<const Member> members) {
     last_half_ += 2;
-    for (std::size_t i = members.size(); i-- != 0;)
-        waiting_.push_front({.member = members[i], .half = last_half_ - (i < members.size() / 2 ? 1 : 0)});
+    for (std::size_t remaining = members.size(); remaining != 0; --remaining) {
+        const std::size_t index = remaining - 1;
+        const bool in_first_half = index < members.size() / 2;
+        waiting_.push_front({.member = members[index], .half = in_first_half ? last_half_ - 1 : last_half_});
+    }
 }
 
 void BatchQueue::cancel_request(MemberId id) {
     std::erase_if(waiting_, [id](const Waiting& one) { return one.member.id == id; });
 }
 
-// True if waiting cannot make the next call larger.
+// Returns true if waiting cannot make the next call larger.
 bool BatchQueue::full() const {
     if (waiting_.front().half != 0 || waiting_.size() >= limits_.waiting_max) return true;
     std::size_t items = 0;
@@ -66,17 +75,19 @@ bool BatchQueue::full() const {
     });
 }
 
-// Returns the size for which a call waits. Half of the crowd stays out, so that clients and server work at
-// the same time. A call never waits for the members of another call, whose endpoint may be frozen.
+// Returns the number of members for which a call waits. That is at most half of the crowd, so that the
+// clients and the server work at the same time. A call never waits for the members of another call, whose
+// endpoint may be frozen.
 std::size_t BatchQueue::wanted_size() const {
     if (crowd_ < kCrowdMin || crowd_ <= members_in_flight_) return 1;
     const std::size_t calls = last_finished_ < quick_until_ ? 2 : std::max<std::size_t>(2, calls_max());
     return std::min({kWantedSizeMax, crowd_ / calls, crowd_ - members_in_flight_});
 }
 
-// Leaves members for the other free endpoints, and for busy endpoints that have less than their share.
+// Returns the size of a call that spreads the members evenly. It leaves members for the other free endpoints,
+// and for busy endpoints that have less than their share.
 std::size_t BatchQueue::even_size() const {
-    const std::size_t free_endpoints = std::min(endpoints_.usable, calls_max() - in_flight_);
+    const std::size_t free_endpoints = std::min(endpoints_.usable, calls_max() - calls_in_flight_);
     return std::min(divide_up(waiting_.size(), free_endpoints), divide_up(present(), endpoints_.usable));
 }
 
@@ -94,15 +105,28 @@ std::vector<MemberId> BatchQueue::next(Instant now) {
     const std::optional<Instant> deadline = next_deadline();
     if (now < deadline.value_or(now)) return {};
     if (present() == 0) concurrent_ = false;
-    if (!std::exchange(ready_since_, std::nullopt)) return {};
+    if (!ready_since_) return {};
+
+    ready_since_.reset();
+    update_suspension(/*waited=*/deadline.has_value(), now);
+    return take_call();
+}
+
+// Suspends the waiting for crowds if the call that is sent now has `waited` until its deadline in vain. A
+// call that has reached its wanted size ends the suspension.
+void BatchQueue::update_suspension(bool waited, Instant now) {
     const bool few = waiting_.size() < kCrowdMin / 2;
-    if (deadline && (few || now >= waiting_.back().since + kPatience)) {
-        suspended_until_ =
-            now + std::exchange(suspension_, std::min(4 * suspension_ + kPatience, kSuspensionMax));
+    if (waited && (few || now >= waiting_.back().since + kPatience)) {
+        suspended_until_ = now + suspension_;
+        suspension_ = std::min(4 * suspension_ + kPatience, kSuspensionMax);
     } else if (waiting_.size() >= wanted_size() && wanted_size() > 1) {
         suspended_until_ = now;
         suspension_ = {};
     }
+}
+
+// Removes the members of one call from the front of the queue, and counts them as in flight.
+std::vector<MemberId> BatchQueue::take_call() {
     const std::size_t size = std::max(wanted_size(), even_size());
     std::vector<MemberId> call;
     std::size_t items = 0;
@@ -116,14 +140,15 @@ std::vector<MemberId> BatchQueue::next(Instant now) {
         call.push_back(member.id);
         waiting_.pop_front();
     }
-    ++in_flight_;
+
+    ++calls_in_flight_;
     members_in_flight_ += call.size();
     return call;
 }
 
 void BatchQueue::finished(std::size_t members, Instant began, Instant now) {
-    require(in_flight_ != 0, "a batch call must end exactly once");
-    --in_flight_;
+    require(calls_in_flight_ != 0, "a batch call must end exactly once");
+    --calls_in_flight_;
     members_in_flight_ -= members;
     last_finished_ = now;
     if (now - began < kQuickMember * static_cast<int>(members)) quick_until_ = now + std::chrono::seconds(1);

@@ -1,23 +1,24 @@
-// Decides when requests leave together in one upstream call (natural batching). Pure: the caller owns
-// requests and calls, and arms one timer for next_deadline().
+// Decides when waiting requests are sent together in one upstream call. Each such request is a member. The
+// queue reads no clock: the caller owns the requests and the calls, and arms one timer for next_deadline().
 //
 // While an endpoint has fewer than in_flight_max calls, a request is sent at once, so a lone client never
 // waits. Otherwise the next call fills, so the batch size follows the load. Waiting members are spread over
 // the free endpoints. With `linger`, a call is sent when it is full, or `linger` after its first member came.
 //
-// A client library can be slower than its server, and then no call ever fills. Such a client works through
-// its responses in order. So when one connection returns, those that got a response since are presumed to
-// follow. They and the present members are the crowd. In a crowd, a small call waits while members keep
-// arriving, for at most twice kPatience. Repeated waits in vain suspend that for longer and longer.
+// If a client library is slower than its server, each request finds a free endpoint, and no batch ever forms.
+// Such a library handles its responses in order. So when one connection sends its next request, the
+// connections that got a response at about that time or later are expected to follow. Those connections and
+// the present members are the crowd. With a large crowd, a small call waits while members keep arriving, for
+// at most twice kPatience. If such waits gain nothing, they are suspended, with an exponential backoff.
 //
-// Each set of requests that may share a call has one queue. They have the same route, worker and forwarded
-// header values (above all Authorization: a call is made in ONE client's name).
+// There is one queue for each set of requests that may share a call. These requests have the same route,
+// worker and forwarded header values, including Authorization, because a call is made in one client's name.
 //
-// The members of a refused call may return in two halves. Repeating that finds one bad member among n in
-// 2 log2(n) calls.
+// The members of a refused call may be queued again in two halves. Repeating that isolates one bad member
+// among n in 2 log2(n) calls.
 //
 // Invariants
-//   * Members are sent in arrival order, and members that return go first.
+//   * Members are sent in arrival order, except that the halves of a refused call go first.
 //   * A call has at least one member, at most items_max items, and at most bytes_max bytes. The caller's byte
 //     counts include the format's overhead.
 //   * No member arrives while waiting_max members wait.
@@ -36,10 +37,11 @@
 
 namespace outrider::policy {
 
-// Ids are never reused.
+// Identifies a member. The caller chooses the ids, and never reuses one.
 enum class MemberId : std::uint64_t {};
 
-// items_max and in_flight_max must be at least 1.
+// items_max and bytes_max bound one call, in_flight_max the calls at each endpoint, and waiting_max the
+// queue. items_max and in_flight_max must be at least 1.
 struct BatchLimits {
     std::size_t items_max = 100;
     Bytes bytes_max{1 << 20};
@@ -50,6 +52,7 @@ struct BatchLimits {
 
 class BatchQueue {
   public:
+    // A call waits this long for the next member of a crowd.
     static constexpr Duration kPatience = std::chrono::milliseconds(10);
 
     explicit BatchQueue(BatchLimits limits) : limits_(limits) {}
@@ -58,28 +61,43 @@ class BatchQueue {
         MemberId id{};
         Bytes bytes{};
         std::size_t items = 1;
-        const void* connection = nullptr;  // only compared
+
+        // Identifies the client's connection. The pointer is only compared.
+        const void* connection = nullptr;
     };
-    // Returns false if the queue is full. The member must fit into a call.
+
+    // Queues a member, or returns false if the queue is full. The member must fit into a call by itself.
     bool arrive(const Member& member, Instant now);
+
     // Queues the members of a refused call again. Each half gets a call that no other member joins.
     void return_in_halves(std::span<const Member> members);
-    // Removes a member that waits.
+
+    // Removes a member from the queue. Does nothing if the member is not waiting.
     void cancel_request(MemberId id);
 
     struct Endpoints {
-        std::size_t usable = 1;          // at least 1
-        std::size_t stranded_calls = 0;  // at unusable endpoints
+        std::size_t usable = 1;  // at least 1
+
+        // Counts the calls in flight at endpoints that are no longer usable. They do not hold up new calls.
+        std::size_t stranded_calls = 0;
     };
+
+    // Tells the queue the current state of the cluster, which decides how many calls may be in flight.
     void set_endpoints(Endpoints endpoints) { endpoints_ = endpoints; }
 
-    // Returns the members of the call to send now. Repeat until there are none: after an arrival, after a
-    // call ends, and at the deadline.
+    // Removes and returns the members of one call to send now, or none. Call next() until it returns none:
+    // after an arrival, after a call has ended, and at next_deadline().
     std::vector<MemberId> next(Instant now);
-    // Says when a call stops waiting for more members, or when an empty queue forgets its crowd.
+
+    // Returns when a call stops waiting for more members, or when an empty queue may forget its crowd.
+    // Returns nothing if no timer is needed.
     std::optional<Instant> next_deadline() const;
-    // `members` is the size of the call as next() returned it.
+
+    // Must be called exactly once for each call, when it ends. `members` is the size of the call as next()
+    // returned it, and `began` is when the call was sent.
     void finished(std::size_t members, Instant began, Instant now);
+
+    // Records that a member's response went to `connection`, which may soon send another request.
     void responded(const void* connection, Instant now);
 
     std::size_t waiting() const { return waiting_.size(); }
@@ -88,32 +106,49 @@ class BatchQueue {
     struct Waiting {
         Member member;
         Instant since{};
-        std::uint64_t half = 0;  // 0: has not returned
+
+        // The members of one half of a refused call share this number. It is 0 for all other members.
+        std::uint64_t half = 0;
     };
+
     std::size_t calls_max() const {
         return endpoints_.usable * limits_.in_flight_max + endpoints_.stranded_calls;
     }
-    bool may_send() const { return !waiting_.empty() && in_flight_ < calls_max(); }
+    bool may_send() const { return !waiting_.empty() && calls_in_flight_ < calls_max(); }
     std::size_t present() const { return waiting_.size() + members_in_flight_; }
     std::size_t wanted_size() const;
     std::size_t even_size() const;
     bool full() const;
+    void update_suspension(bool waited, Instant now);
+    std::vector<MemberId> take_call();
 
     const BatchLimits limits_;
     std::deque<Waiting> waiting_;
-    std::size_t in_flight_ = 0;
+    std::size_t calls_in_flight_ = 0;
     std::size_t members_in_flight_ = 0;
     std::uint64_t last_half_ = 0;
     Endpoints endpoints_;
-    bool concurrent_ = false;  // two members were present
-    // Lists the connections that have not returned since their response, oldest first.
-    std::deque<std::pair<const void*, Instant>> absent_;
+
+    // True if two members were present at once since the queue was last idle.
+    bool concurrent_ = false;
+
+    // Lists the connections that have sent no request since their response, with its time, oldest first.
+    std::deque<std::pair<const void*, Instant>> expected_;
+
+    // Holds the size of the crowd at the latest arrival.
     std::size_t crowd_ = 0;
+
+    // Says since when the next call could have been sent. Empty while no call can be sent.
     std::optional<Instant> ready_since_;
+
+    // No call waits for a crowd before suspended_until_. suspension_ is the length of the next suspension.
     Duration suspension_{};
     Instant suspended_until_{};
+
     Instant last_finished_{};
-    Instant quick_until_{};  // see kQuickMember
+
+    // Until this time the server counts as quick; see kQuickMember in batch_policy.cc.
+    Instant quick_until_{};
 };
 
 }  // namespace outrider::policy

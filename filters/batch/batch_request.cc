@@ -8,6 +8,7 @@
 #include <zlib.h>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/json/body_values.h"
 
 namespace outrider::policy {
@@ -33,7 +34,7 @@ std::string without_parameters(std::string_view target, std::span<const std::str
     const std::size_t path_size = out.size();
     while (!target.empty()) {
         const std::string_view parameter = take_until(target, '&');
-        if (std::count(names.begin(), names.end(), parameter.substr(0, parameter.find('='))) == 0)
+        if (!contains(names, parameter.substr(0, parameter.find('='))))
             out.append(out.size() == path_size ? "?" : "&").append(parameter);
     }
     return out;
@@ -55,6 +56,7 @@ std::optional<std::string> inflated(std::string_view coding, std::string_view by
     if (!can_inflate(coding) || inflateInit2(&stream, window) != Z_OK) return std::nullopt;
     stream.next_in = reinterpret_cast<const Bytef*>(bytes.data());
     stream.avail_in = static_cast<uInt>(bytes.size());
+
     std::string out;
     std::array<char, 4096> piece{};
     int code = Z_OK;
@@ -65,6 +67,7 @@ std::optional<std::string> inflated(std::string_view coding, std::string_view by
         out.append(piece.data(), piece.size() - stream.avail_out);
     }
     inflateEnd(&stream);
+
     if (code != Z_STREAM_END || stream.avail_in != 0 || out.size() > size_max) return std::nullopt;
     return out;
 }

@@ -1,5 +1,5 @@
-// Removes the differences between requests that need not keep them from sharing a call: the values that only
-// name a request, the spelling of a query, and compression. Pure.
+// Normalizes requests, so that harmless differences do not keep them from sharing a batch. These differences
+// are parameters that only name a request, the spelling of a query, and compression.
 #pragma once
 
 #include <optional>
@@ -9,17 +9,18 @@
 
 namespace outrider::policy {
 
-// Returns a path and query without the parameters of these names.
+// Returns `target`, a path with its query, without the parameters in `names`. Names are compared undecoded.
 std::string without_parameters(std::string_view target, std::span<const std::string> names);
 
-// True if both queries have the same decoded parameters, in any order.
+// Returns whether two queries, each without its '?', have the same decoded parameters. The order matters only
+// among parameters of the same name.
 bool same_query(std::string_view a, std::string_view b);
 
-// True for the content codings gzip and deflate (RFC 9110 section 8.4.1).
+// Returns true for the content codings gzip and deflate (RFC 9110 section 8.4.1), in any letter case.
 bool can_inflate(std::string_view coding);
 
-// Returns nullopt unless `bytes` is exactly one intact stream of that coding, with at most `size_max` bytes
-// of content.
+// Returns the decompressed content of `bytes`. Returns nothing unless `bytes` is exactly one intact stream of
+// that coding, with at most `size_max` bytes of content.
 std::optional<std::string> inflated(std::string_view coding, std::string_view bytes, std::size_t size_max);
 
 }  // namespace outrider::policy

@@ -4,6 +4,7 @@
 #include <iterator>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 
 namespace outrider::policy {
 namespace {
@@ -18,7 +19,7 @@ bool is_clickhouse_parse_error(std::string_view body) {
     // An unknown value of an enum has a general code, but only the parser names a row.
     if (body.find("(at row ") != std::string_view::npos) return true;
     body.remove_prefix(kPrefix.size());
-    return std::count(std::begin(kCodes), std::end(kCodes), body.substr(0, body.find_first_of(",."))) != 0;
+    return contains(kCodes, body.substr(0, body.find_first_of(",.")));
 }
 
 }  // namespace
@@ -31,6 +32,7 @@ AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_t
         second_try == SecondTry::kAtomic && body.find("while pushing to view") != std::string_view::npos;
     if (second_try == SecondTry::kMayDouble || stored)
         return bad_content ? AfterRefusal::kUnknown : AfterRefusal::kShareStatus;
+
     // One item may be forbidden, name something that is missing, or exist already.
     const bool bad_item = bad_content || status == 403 || status == 404 || status == 409 ||
                           (status == 500 && second_try == SecondTry::kSafe);

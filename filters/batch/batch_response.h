@@ -1,4 +1,4 @@
-// Decides what the clients of a shared call learn from its response's status and fields. Pure.
+// Decides what happens to the requests of a batch when the upstream refuses their shared call.
 #pragma once
 
 #include <cstdint>
@@ -6,23 +6,30 @@
 
 namespace outrider::policy {
 
-// Says what a second try of a refused call's items can do.
+// Says what could happen if the items of a refused call were sent again. The route's settings `safe` and
+// batch.atomic decide.
 enum class SecondTry : std::uint8_t {
-    kMayDouble,  // the server may write partly
+    kMayDouble,  // items may be stored twice
     kAtomic,     // nothing is stored twice
     kSafe,       // the route has no effects
 };
 
 enum class AfterRefusal : std::uint8_t {
-    kShareStatus,  // the status concerns every request
-    kSendHalves,   // find the bad item
-    kUnknown,      // 502: perhaps stored in part
+    // Every client gets the status of the call, which does not blame a single item.
+    kShareStatus,
+
+    // Each half of the call is sent again, to isolate the bad item.
+    kSendHalves,
+
+    // Every client gets 502, because some items may have been stored.
+    kUnknown,
 };
 
-// Takes the response to a call of several requests, whose status is not 2xx.
+// Returns what to do after a call of several requests has got a status other than 2xx. `body` is that
+// response's body, in which some errors of ClickHouse are recognised.
 //
-// A 5xx may follow a commit, so only a safe route tries again after a 500. No route tries again after a
-// status that blames credentials or load: more calls would only add to that load.
+// A 5xx may follow a commit, so only a safe route sends the halves after an unexplained 500. No route does so
+// after a status such as 401, 429 or 503, where more calls would only add load.
 AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_try);
 
 }  // namespace outrider::policy

@@ -33,7 +33,8 @@ void SplitProofs::record(std::uint64_t target, const Response& response, Instant
     last_pause_ends_ = std::max(last_pause_ends_, proof.pause_ends);
 }
 
-// A proof is soon repeated, but a forgotten pause could fail a shared call.
+// Pauses are kept if possible. A target soon proves itself again, but a forgotten pause could make a shared
+// call fail.
 void SplitProofs::make_room(Instant now) {
     std::erase_if(proofs_, [now](const auto& one) { return now >= one.second.pause_ends; });
     if (proofs_.size() > kTargetsMax / 2) proofs_.clear();

@@ -1,13 +1,13 @@
-// Remembers which targets (hashes of host, path and query) send a 2xx that can be split. Pure.
+// Remembers which targets can be batched. A target is a hash of host, path and query. It is proven once it
+// has sent a 2xx that the route's batch format can split.
 //
-// After a 2xx that cannot be split, the target's requests go alone. On a safe route, such a response costs
-// only a second call, so the target may prove itself again after a pause. The pause doubles until a shared
-// call succeeds, because some servers fail only those.
-//
-// Once a target has sent both too many and too few results, each miscount pauses it for an hour. In one call
-// these errors could cancel out, and clients would get each other's results.
-//
-// On another route the pause never ends, because such a response fails requests that may have taken effect.
+// After a 2xx that cannot be split, batching for the target is paused, and its requests are sent alone:
+//   * On a safe route, such a response costs only a second call. So the pause ends, and the target may prove
+//     itself again. The pause doubles until a shared call succeeds, because some servers fail only those.
+//   * Once a target has sent both too many and too few results, each wrong count pauses it for an hour. In
+//     one call these errors could cancel out, and clients would get each other's results.
+//   * On a route that is not safe, the pause never ends, because such a response fails requests that may have
+//     taken effect.
 #pragma once
 
 #include <cstddef>
@@ -21,22 +21,28 @@ namespace outrider::policy {
 
 class SplitProofs {
   public:
-    static constexpr std::size_t kTargetsMax = 4096;  // then proofs are forgotten
+    // A full table forgets the targets that are not paused, or all targets if most are paused.
+    static constexpr std::size_t kTargetsMax = 4096;
+
     static constexpr Duration kPauseMin = std::chrono::seconds(1);
     static constexpr Duration kPauseMax = std::chrono::minutes(1);
     static constexpr Duration kPauseAfterMiscounts = std::chrono::hours(1);
 
     struct Response {
-        bool split = false;
-        bool shared = false;         // by several requests
+        bool split = false;          // the body could be split
+        bool shared = false;         // the call had several requests
         bool safe = false;           // the route has no effects
         std::ptrdiff_t surplus = 0;  // results minus items
     };
+
+    // Records a 2xx response of `target`, which either proves or pauses that target.
     void record(std::uint64_t target, const Response& response, Instant now);
 
-    // Returns kShared, kUnproven or kUnsplittable.
+    // Returns kUnsplittable during the target's pause, kShared if the target is proven,
+    // and otherwise kUnproven.
     BatchOutcome outcome(std::uint64_t target, Instant now) const;
-    // If this is false, no target is kUnsplittable.
+
+    // Returns false only if no target is paused, so that the caller can skip outcome().
     bool any_unsplittable(Instant now) const { return now < last_pause_ends_; }
 
   private:
@@ -47,6 +53,7 @@ class SplitProofs {
         Instant pause_ends{};
         Duration next_pause = kPauseMin;
     };
+
     void make_room(Instant now);
 
     std::unordered_map<std::uint64_t, Proof> proofs_;

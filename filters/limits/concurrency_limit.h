@@ -1,5 +1,5 @@
-// Derives from latency how many requests of a route may be in flight. Pure: the caller reports when requests
-// start and end. Each worker has one limit per route, which is not thread-safe.
+// Derives from latency how many requests of a route may be in flight. The class reads no clock: the caller
+// reports when requests start and end. It is not thread-safe, so each worker has its own limit for a route.
 //
 // An overloaded upstream responds late to everything, and late responses are wasted work. Requests over the
 // limit are refused at once, so that admitted requests complete in time.
@@ -8,16 +8,18 @@
 // adaptive concurrency filter (the no-queue latency is remeasured at a low limit). Little's law links them:
 // with a limit L on a server that serves c at once, latency is L / c times the baseline.
 //
-// A window ends after kWindowSamples samples and kWindowMin, or kWindowSlow and kWindowSlowSamples. Then
+// The baseline is the upstream's latency without a queue. Latencies are averaged over windows. A window ends
+// once it has kWindowSamples samples and has lasted kWindowMin, or has kWindowSlowSamples and has lasted
+// kWindowSlow. Then the limit is updated:
 //     gradient = clamp(kTolerance * baseline / mean latency, kGradientMin, 1), at most 1 - share of drops
 //     limit    = gradient * limit + max(1, sqrt(limit) / 2)       (without the last term at kGradientMin)
 // So a saturated server is held at about 1.5 c + sqrt(c): always busy, at about twice the baseline latency.
 //
-// Each rule below prevents a known failure of such limits
+// Each of these rules prevents a known failure of adaptive limits:
 //   * A window that used less than half the limit changes nothing: idle or light traffic is no evidence. So
 //     the limit settles near twice the peak demand, and stays there through the night.
-//   * Until the first gradient below 1, the limit doubles with each window that refused a request (slow
-//     start).
+//   * Until the first gradient below 1, the limit doubles with each window that refused a
+//     request (slow start).
 //   * After a decrease the next window starts one mean latency later. Samples of requests admitted before the
 //     decrease would cause the same decrease again.
 //   * Each latency counts as at most kOutlierTimes baselines: one stuck request is not an overload. The
@@ -33,8 +35,8 @@
 //     time, and the baseline would creep up. (Simulated, 4 workers at twice the capacity: 5.0 ms after 90
 //     minutes with one seed, 20 ms after 30 minutes with four.) Other processes have other seeds, so the
 //     effect remains among many clients of one upstream: this limit belongs in front of an instance.
-//   * kSheddingWindows windows that refused for latency start a measurement outside a slot, at most once per
-//     kMeasureEarlyPeriod. It may only lower the baseline, which may have been learnt under overload.
+//   * After kSheddingWindows slow windows with refusals, a measurement starts outside a slot, at most once
+//     per kMeasureEarlyPeriod. It may only lower the baseline, which may have been learnt under overload.
 //
 // Expected results: the test simulates servers of concurrency 4 to 200 with a service time of 5 ms (equal,
 // exponential and mixed), at 2 and 4 times their capacity. The p99 of admitted requests stays below 3 times
@@ -42,13 +44,13 @@
 // nothing is refused. A service that gets 100 times slower is limited to min. The limit recovers two seconds
 // after the service has recovered and finished its slow requests. A permanent slowdown by a factor f is
 // accepted after log2(f) slots. With very low concurrency and latencies that differ twentyfold, up to 2 % can
-// be refused at half load, because the server does fill up. The workers' limits may differ; only their sum is
-// controlled.
+// be refused at half load, because the server does fill up. The workers' limits may differ; only their
+// sum is controlled.
 //
 // Invariants
 //   * limit() is at least 1 and otherwise in [min, max], rounded down, even during a measurement.
-//   * in_flight() counts acquired and unreleased permits. It can exceed limit() after a decrease or during a
-//     measurement.
+//   * in_flight() counts acquired and unreleased permits. It can exceed limit() after a decrease or
+//     during a measurement.
 //   * baseline() rises only by a measurement in a slot, to at most twice its value. It is provisional during
 //     its first epoch, and may also rise once at the end of that epoch.
 #pragma once
@@ -59,7 +61,7 @@
 
 namespace outrider::policy {
 
-// These are one worker's share, so fractions are allowed. 0 < min <= max.
+// Bounds one worker's share of the route's limit, so fractions are allowed. 0 < min <= max must hold.
 struct ConcurrencyLimits {
     double min = 4;
     double max = 512;
@@ -88,7 +90,8 @@ class ConcurrencyLimit {
     static constexpr Duration kMeasureMax = std::chrono::seconds(5);  // ends even without kMeasureSamples
     static constexpr std::uint32_t kMeasureSamples = 50;
 
-    // If this returns true, a release() must follow. Otherwise refuse the request.
+    // Returns whether a request may start. After true, the caller must call release() exactly once. After
+    // false, the caller refuses the request.
     bool try_acquire(Instant now);
 
     enum class Outcome : std::uint8_t {
@@ -96,17 +99,24 @@ class ConcurrencyLimit {
         kDropped,  // timeout, or upstream reported overload
         kIgnored,  // canceled, or failed too fast
     };
-    // `latency` counts from try_acquire(), and is read only for kSample.
+
+    // Ends a request that try_acquire() has admitted. `latency` counts from that call, and matters
+    // only for kSample.
     void release(Instant now, Duration latency, Outcome outcome);
 
-    std::uint32_t limit() const;  // low during a measurement
+    // Returns how many requests may be in flight now. The number is lower during a measurement.
+    std::uint32_t limit() const;
+
     std::uint32_t in_flight() const { return in_flight_; }
-    bool measuring() const { return measure_.active; }
-    // The mean latency without a queue; 0 until something was measured.
+    bool measuring() const { return measurement_.active; }
+
+    // Returns the mean latency without a queue, or 0 before the first window with a sample has ended.
     Duration baseline() const { return Duration(static_cast<Duration::rep>(baseline_)); }
-    // Estimates for a refused request when the requests in flight will be done, between 100 ms and 10 s.
+
+    // Returns how long a refused client should wait: twice the recent latency, but from 100 ms to 10 s.
     Duration retry_after() const;
 
+    // Applies new bounds after a reload, and keeps all that was measured.
     void configure(ConcurrencyLimits limits);
 
   private:
@@ -116,29 +126,41 @@ class ConcurrencyLimit {
         void add(double value);
         double value() const { return sum / count; }
     };
+
     struct Window {
-        Instant start{};  // future after a decrease
+        // Samples before this time are ignored. After a decrease of the limit, the time is in the future.
+        Instant start{};
+
         Mean latency;
         std::uint32_t drops = 0;
         std::uint32_t in_flight_peak = 0;
         std::uint32_t refused = 0;
     };
-    struct Measure {
+
+    // One measurement of the baseline.
+    struct Measurement {
         bool active = false;
+
+        // True if the result may raise the baseline.
         bool may_rise = false;
-        Instant count_from{};  // requests admitted later count
+
+        // Only requests that are admitted from this time on are sampled, because the queue must empty first.
+        Instant count_from{};
+
+        // The measurement ends at `end` if it has kMeasureSamples, and at `deadline` in any case.
         Instant end{};
         Instant deadline{};
-        double low = 0;
+
+        double reduced_limit = 0;
         Mean latency;
     };
 
     void on_time(Instant now);
     void close_window(Instant now);
     double gradient() const;
-    void learn(double mean);
-    void start_measure(Instant now, bool may_rise);
-    void end_measure(Instant now);
+    void update_baseline(double mean);
+    void start_measurement(Instant now, bool may_rise);
+    void end_measurement(Instant now);
     void restart_window(Instant start);
     Instant slot_after(Instant now) const;
 
@@ -152,11 +174,17 @@ class ConcurrencyLimit {
     double last_mean_ = 0;              // ns
     Window window_;
     Mean epoch_;
-    Measure measure_;
-    // Counts windows that refused for latency, minus those that refused nothing, up to kSheddingWindows.
-    std::uint32_t shedding_ = 0;
-    Instant slot_{};        // the next one
-    Instant early_from_{};  // no early measurement before
+    Measurement measurement_;
+
+    // Rises with each slow window that refused a request, up to kSheddingWindows. Falls with each window that
+    // refused none.
+    std::uint32_t shedding_windows_ = 0;
+
+    Instant next_slot_{};
+
+    // No measurement starts outside a slot before this time.
+    Instant early_from_{};
+
     Instant last_event_{};
 };
 

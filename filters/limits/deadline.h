@@ -1,5 +1,6 @@
-// Deadline propagation. A header carries the remaining milliseconds, so no clocks are compared. Each hop
-// takes the smaller of that value and its own timeout, and passes on the remainder; the value only shrinks.
+// Computes the deadline that is passed from hop to hop. The field Outrider-Deadline-Ms carries the remaining
+// milliseconds, so the hops' clocks need not agree. Each hop takes the smaller of that value and its own
+// timeout, and passes on what remains.
 #pragma once
 
 #include <cstdint>
@@ -12,15 +13,16 @@ namespace outrider::policy {
 
 inline constexpr Duration kDeadlineMax = std::chrono::hours(30 * 24);
 
-// 1*10DIGIT and nothing else, no sign and no spaces; nullopt for all other text. 0 is valid: the time is
-// already over. More than kDeadlineMax is kDeadlineMax.
+// Parses the field's value, which is 1 to 10 digits without sign or spaces. Returns nothing for any other
+// text. 0 means that the time is already over. The result is capped at kDeadlineMax.
 std::optional<Duration> parse_deadline_ms(std::string_view value);
 
-// How long the whole exchange may take: the smaller of the two. route_timeout: 0 = none. nullopt = no limit.
-// Unlike the timeout, an incoming 0 is no time at all.
+// Returns how long the whole exchange may take: the smaller of the two arguments, or nothing if there is no
+// limit. A `route_timeout` of 0 means no limit, but an `incoming` of 0 means that no time is left.
 std::optional<Duration> exchange_time(Duration route_timeout, std::optional<Duration> incoming);
 
-// Returns the next hop's time limit, rounded down so that the hop times out no later than we do. It may be 0.
+// Returns the field's value for the next hop. It is rounded down, so that the next hop times out no later
+// than this one, and is 0 if less than a millisecond is left.
 std::uint64_t deadline_header_ms(Duration left);
 
 }  // namespace outrider::policy

@@ -23,16 +23,19 @@ RateScale::RateScale(double rate, std::uint32_t burst) : burst_(burst) {
     require(rate >= kRateMin && rate <= kRateMax, "a rate is from kRateMin to kRateMax");
     require(burst > 0, "a burst is at least 1");
     require(burst <= kRateBurstMax, "a burst is at most kRateBurstMax");
+
     while (std::ldexp(rate, static_cast<int>(token_bits_) + 1) <= kNanosPerSecond / 2) {
         ++token_bits_;
     }
+
     // Ticks per second are now in (2^27, 2^29). Scaled by 2^24 they fit 53 bits, so at most the last bit of
     // `rate` is lost.
     const auto ticks_per_second =
         static_cast<std::uint64_t>(std::ldexp(rate, static_cast<int>(token_bits_) + 24));
     const Wide ratio = (static_cast<Wide>(ticks_per_second) << 40) / 1'000'000'000;
-    // Round up, by that last bit too. At a rate like 0.3, which no double holds exactly, a token must not
-    // come a tick late.
+
+    // The ratio is rounded up, also by that lost bit. Otherwise a token could come a tick late at a rate such
+    // as 0.3, which no double holds exactly.
     ticks_per_ns_ = static_cast<std::uint64_t>(ratio + (ratio >> 52) + 1);
 }
 
@@ -50,13 +53,14 @@ Duration RateScale::until(std::uint64_t ticks_then, Instant now) const {
 RateDecision RateBucket::take(const RateScale& scale, Instant now) {
     const std::uint64_t ticks = scale.ticks(now);
     // The value can be above ticks + burst() only when the clock went back.
-    const std::uint64_t tat = std::clamp(tat_, ticks, ticks + scale.burst());
+    const std::uint64_t full_at = std::clamp(full_at_, ticks, ticks + scale.burst());
+
     RateDecision decision;
-    decision.allowed = tat + scale.token() <= ticks + scale.burst();
-    tat_ = decision.allowed ? tat + scale.token() : tat;
-    decision.remaining = (ticks + scale.burst() - tat_) >> scale.token_bits();
-    decision.reset = scale.until(tat_, now);
-    if (!decision.allowed) decision.retry_after = scale.until(tat_ + scale.token() - scale.burst(), now);
+    decision.allowed = full_at + scale.token() <= ticks + scale.burst();
+    full_at_ = decision.allowed ? full_at + scale.token() : full_at;
+    decision.remaining = (ticks + scale.burst() - full_at_) >> scale.token_bits();
+    decision.reset = scale.until(full_at_, now);
+    if (!decision.allowed) decision.retry_after = scale.until(full_at_ + scale.token() - scale.burst(), now);
     return decision;
 }
 
@@ -68,6 +72,7 @@ RateTable::RateTable(double rate, std::uint32_t burst, std::size_t keys_max)
 }
 
 RateDecision RateTable::take(std::uint64_t key_hash, Instant now) {
+    // The hash 0 marks an empty slot.
     if (key_hash == 0) key_hash = 1;
     std::size_t slot = find(key_hash);
     if (slots_[slot].hash == 0) {
@@ -93,10 +98,10 @@ std::size_t RateTable::find(std::uint64_t hash) const {
 
 void RateTable::sweep(std::uint64_t now_ticks) {
     for (std::size_t i = 0; i < kRateSweepSlots; ++i) {
-        if (slots_[hand_].hash != 0 && slots_[hand_].bucket.full(now_ticks)) {
-            erase(hand_);  // recheck the shifted-in slot
+        if (slots_[sweep_position_].hash != 0 && slots_[sweep_position_].bucket.full(now_ticks)) {
+            erase(sweep_position_);  // recheck the shifted-in slot
         } else {
-            hand_ = next(hand_);
+            sweep_position_ = next(sweep_position_);
         }
     }
 }

@@ -1,8 +1,8 @@
-// Token buckets of one word each: the generic cell rate algorithm (ITU-T I.371, Annex A, virtual scheduling).
-// Pure; not thread-safe (callers lock or shard).
+// Implements token buckets of 64 bits each, by the generic cell rate algorithm (GCRA; ITU-T I.371, Annex A,
+// virtual scheduling). The caller supplies the time. Nothing here is thread-safe; rate_limiter.h adds locks.
 //
 // A bucket holds up to `burst` tokens and gains `rate` tokens a second. GCRA stores only the time when the
-// bucket will be full again ("theoretical arrival time", tat). A tat in the past means a full bucket.
+// bucket will be full again, the "theoretical arrival time". If that time is past, the bucket is full.
 //
 // For exactness, time is counted in ticks. One token takes exactly 2^k ticks, with k chosen so that a tick is
 // 2 to 4 ns. Rounding to nanoseconds would make 700,000 a second 0.03 % wrong; ticks leave an error of at
@@ -31,62 +31,78 @@ struct RateDecision {
     Duration reset{0};            // until the bucket is full
 };
 
-// The limits of a bucket. rate: tokens per second, kRateMin to kRateMax; burst: 1 to kRateBurstMax.
+// These bound the rate of a bucket, in tokens per second, and its burst.
 inline constexpr double kRateMin = 0.001;
 inline constexpr double kRateMax = 1'000'000;
 inline constexpr std::uint32_t kRateBurstMax = 1'000'000;
 
+// Holds a rate and a burst, and converts between time and ticks. Many buckets can share one scale.
 class RateScale {
   public:
+    // `rate` must be from kRateMin to kRateMax, and `burst` from 1 to kRateBurstMax.
     RateScale(double rate, std::uint32_t burst);
 
     // Converts a time to ticks, rounding down. Times before the start of the time line give 0.
     std::uint64_t ticks(Instant now) const;
+
     // Returns the time until the tick count reaches `ticks_then`, or 0 if it already has.
     Duration until(std::uint64_t ticks_then, Instant now) const;
+
+    // These return the ticks that one token takes, and the ticks that a full bucket holds.
     std::uint64_t token() const { return std::uint64_t{1} << token_bits_; }
     std::uint64_t burst() const { return std::uint64_t{burst_} << token_bits_; }
+
+    // Returns k, where one token takes 2^k ticks.
     unsigned token_bits() const { return token_bits_; }
 
   private:
-    std::uint64_t ticks_per_ns_ = 0;  // times 2^64, below 2^63
+    // Holds a fixed-point number with 64 fractional bits. Its value is below one half.
+    std::uint64_t ticks_per_ns_ = 0;
+
     std::uint32_t burst_;
     unsigned token_bits_ = 0;
 };
 
+// One token bucket, which starts full.
 class RateBucket {
   public:
+    // Takes one token if there is one. Every call must pass the same scale.
     RateDecision take(const RateScale& scale, Instant now);
-    // A full bucket is equivalent to a new one.
-    bool full(std::uint64_t now_ticks) const { return tat_ <= now_ticks; }
+
+    // Returns whether the bucket is full, and therefore equivalent to a new one.
+    bool full(std::uint64_t now_ticks) const { return full_at_ <= now_ticks; }
 
   private:
-    std::uint64_t tat_ = 0;
+    std::uint64_t full_at_ = 0;
 };
 
-// One bucket per key, all with one rate and burst. The table allocates at most kRateBytesPerKey * keys_max +
-// 64 bytes, all at the start.
+inline constexpr std::size_t kRateSweepSlots = 8;
+inline constexpr std::size_t kRateBytesPerKey = 22;
+
+// Holds one bucket for each key, all with the same rate and burst. Only the constructor allocates, and it
+// takes at most kRateBytesPerKey * keys_max + 64 bytes.
 //
 //   * A key is its 64-bit hash, so colliding keys share a bucket. Clients choose their keys, so the hash must
 //     be keyed with a per-process secret. Otherwise an attacker could target another client's bucket or make
 //     long chains.
 //   * A key with a full bucket may be dropped without changing any decision. Each new key advances a clock
 //     hand over kRateSweepSlots slots and drops such keys; there is no other cleanup and no timer.
-//   * With keys_max keys that are not full (or not yet swept), new keys share one overflow bucket of the same
-//     rate and burst. They are limited too strictly rather than not at all, and counted in overflowed().
-inline constexpr std::size_t kRateSweepSlots = 8;
-inline constexpr std::size_t kRateBytesPerKey = 22;
-
+//   * While the table holds keys_max keys, new keys share one overflow bucket of the same rate and burst. So
+//     their requests are limited too strictly rather than not at all.
 class RateTable {
   public:
-    RateTable(double rate, std::uint32_t burst, std::size_t keys_max);  // keys_max: at least 1
+    // `keys_max` must be at least 1. RateScale gives the ranges of the other arguments.
+    RateTable(double rate, std::uint32_t burst, std::size_t keys_max);
 
+    // Takes one token from the key's bucket. An unknown key gets a full bucket, or uses the overflow bucket.
     RateDecision take(std::uint64_t key_hash, Instant now);
 
-    // Keys in the table, at most keys_max; some of them may be full.
+    // Counts the keys in the table, including those whose buckets are full but not yet swept.
     std::size_t keys() const { return keys_; }
+
     // Counts the requests that used the overflow bucket.
     std::uint64_t overflowed() const { return overflowed_; }
+
     std::size_t bytes() const { return slots_.capacity() * sizeof(Slot); }
 
   private:
@@ -95,7 +111,9 @@ class RateTable {
         RateBucket bucket;
     };
 
-    std::size_t find(std::uint64_t hash) const;  // its slot, else the vacancy
+    // Returns the slot that holds `hash`, or else the empty slot where it belongs.
+    std::size_t find(std::uint64_t hash) const;
+
     void sweep(std::uint64_t now_ticks);
     void erase(std::size_t slot);
     std::size_t next(std::size_t slot) const { return slot + 1 == slots_.size() ? 0 : slot + 1; }
@@ -104,7 +122,7 @@ class RateTable {
     std::size_t keys_max_;
     std::vector<Slot> slots_;  // linear probing, load <= 3/4
     std::size_t keys_ = 0;
-    std::size_t hand_ = 0;
+    std::size_t sweep_position_ = 0;
     RateBucket overflow_;
     std::uint64_t overflowed_ = 0;
 };

@@ -9,9 +9,10 @@ namespace outrider::filters {
 
 RateLimiter::RateLimiter(const config::RateLimitSettings& settings, std::uint64_t seed)
     : settings_(settings), seed_(seed) {
-    // One bucket needs one shard. Few keys are not split either, since each shard has its own overflow
-    // bucket.
-    shard_count_ = !settings.key || settings.max_keys < 1024 ? 1 : kShards;
+    // A small table is not sharded, because each shard has an overflow bucket of its own.
+    constexpr std::uint32_t kShardedKeysMin = 1024;
+    shard_count_ = !settings.key || settings.max_keys < kShardedKeysMin ? 1 : kShards;
+
     const std::uint32_t burst =
         settings.burst != 0 ? settings.burst : static_cast<std::uint32_t>(std::ceil(settings.rate));
     for (std::size_t i = 0; i < shard_count_; ++i) {

@@ -1,4 +1,5 @@
-// A route's rate limit for the whole process: policy::RateTable behind a lock.
+// Enforces a route's rate limit for the whole process. The class puts policy::RateTable behind locks, so any
+// thread may call it.
 //
 // All workers use the same buckets; per-worker shares would limit a client to one worker's share. The lock is
 // held for tens of nanoseconds, and keys are spread over shards to keep contention low.
@@ -16,16 +17,20 @@ namespace outrider::filters {
 
 class RateLimiter {
   public:
-    // `seed` is secret: clients choose the keys, and must not be able to choose their hashes.
+    // Copies `settings`. `seed` must be secret, because clients choose the keys and must not be able to
+    // choose their hashes.
     RateLimiter(const config::RateLimitSettings& settings, std::uint64_t seed);
 
-    // `key` is empty when the route has one bucket. Requests that lack the key share the empty key's bucket.
+    // Takes one token from the bucket of `key`. The key is empty if the route has only one bucket. Requests
+    // that lack the route's key also share the bucket of the empty key.
     policy::RateDecision take(std::string_view key, Instant now);
 
     struct Count {
-        std::size_t keys = 0;          // buckets that are not full
+        std::size_t keys = 0;          // buckets in the table
         std::uint64_t overflowed = 0;  // requests that overflowed the table
     };
+
+    // Sums the counts of all shards, for the admin pages.
     Count count();
 
     const config::RateLimitSettings& settings() const { return settings_; }

@@ -1,5 +1,6 @@
-// Describes how an attempt ended, in terms that do not depend on the protocol, and names the reasons for and
-// against sending its request again. retry.h and next_step.h decide with these.
+// Describes how an attempt ended, in terms that do not depend on the protocol. An attempt sends a request
+// once, to one endpoint. This header also names the reasons for and against sending the request again.
+// retry.h and next_step.h make that decision.
 #pragma once
 
 #include <chrono>
@@ -17,7 +18,7 @@ enum class AttemptEnd : std::uint8_t {
     kHandshakeFailed,   // TLS broke off
     kHandshakeRefused,  // a certificate was rejected
     kMisdirected,       // refused by another service
-    kHeadTooLarge,      // for the upstream
+    kHeadTooLarge,      // exceeds the upstream's limit
     kReset,             // closed before the response's head
     kTimeout,           // timeout before the response's head
     kStatus,            // a complete head arrived
@@ -31,31 +32,44 @@ enum class Delivery : std::uint8_t {
     kMaybeExecuted,  // every other case
 };
 
-// After an endpoint has closed a new connection without a response, it gets a probe connection that sends
-// nothing. If the endpoint closes that one within kProbeTime too, it counts as refusing.
+// After an endpoint has closed a new connection without a response, it gets a probe: a connection that sends
+// nothing. If the endpoint closes the probe within kProbeTime too, it counts as refusing connections. A port
+// forwarder without its application behaves like that.
 inline constexpr Duration kProbeTime = std::chrono::milliseconds(100);
+
+// The state of that probe. kNone means that the failure caused no probe.
 enum class Probe : std::uint8_t { kNone, kPending, kRefusing, kAccepting };
 
 struct AttemptResult {
     AttemptEnd end = AttemptEnd::kOther;
     Delivery delivery = Delivery::kMaybeExecuted;
 
-    // These describe a failure.
-    bool reused = false;          // the connection was used before
-    bool returned = false;        // pipelined, and got no response
-    bool stream_refused = false;  // kUnprocessed, although sent
+    // After a failure: the connection had been used before this attempt.
+    bool reused = false;
 
-    // These describe a response. The status of a gRPC response is the one that its code maps to.
+    // After a failure: the request was pipelined, and its connection gave it back without a response.
+    bool returned = false;
+
+    // After a failure: the request was sent, but the HTTP/2 upstream has declared it unprocessed.
+    bool stream_refused = false;
+
+    // These hold the status and the Retry-After of a response. For gRPC, the status is mapped from the code.
     int status = 0;
     std::optional<Duration> retry_after{};
-    bool forbids_retry = false;  // by gRPC's pushback
-    bool proxy_refusal = false;  // the next proxy refused it
+
+    // True if the response's grpc-retry-pushback-ms forbids a retry.
+    bool forbids_retry = false;
+
+    // True if the response comes from the next proxy, which has not passed the request on.
+    bool proxy_refusal = false;
+
     // True if the next proxy lacks its application or its store. An overload does not count.
     bool replica_down = false;
 
     Probe probe = Probe::kNone;  // only after a failure
 };
 
+// Says why a request is or is not sent again. to_string() explains each value.
 enum class ResendReason : std::uint8_t {
     // The request is resent.
     kNoConnection,
@@ -67,9 +81,11 @@ enum class ResendReason : std::uint8_t {
     kEndpointRefusing,
     kReplicaDown,
     kMisdirected,
+
     // The decision is postponed.
     kProbePending,
-    // [route.retry] refuses, in the order of retry.h. The other rules share some of these reasons.
+
+    // [route.retry] refuses the resend. retry.h checks in this order. Other rules use some of these too.
     kNotListed,
     kNotSafe,
     kAttemptsSpent,
@@ -77,7 +93,8 @@ enum class ResendReason : std::uint8_t {
     kRetryAfter,
     kDeadline,
     kBudget,
-    // Another rule refuses.
+
+    // A rule of next_step.h refuses the resend.
     kResponseBegun,
     kHoldOver,
     kWouldFailAgain,
@@ -88,7 +105,7 @@ enum class ResendReason : std::uint8_t {
     kLate,
 };
 
-// Returns a clause for the debug log.
+// Returns a constant clause for the debug log, such as "the response has begun".
 std::string_view to_string(ResendReason reason);
 
 }  // namespace outrider::policy

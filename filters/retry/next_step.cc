@@ -19,10 +19,12 @@ constexpr Duration kResetBackoff = std::chrono::milliseconds(10);
 // connections tried.
 constexpr std::uint8_t kUnprocessedMax = 4;
 
-// A request can make its application exit, which a port forwarder shows as a refusal. This bounds the harm.
+// A request can crash its application. Behind a port forwarder that looks like a refusing endpoint, so the
+// request would be resent. This bounds the crashes that one request can cause.
 constexpr std::uint8_t kFreeRepeatsMax = 2;
 
-// Each refusal by another service takes its endpoint out. This bounds a call whose endpoints keep returning.
+// Each refusal by another service takes its endpoint out of use. This bounds the resends if such endpoints
+// keep coming back.
 constexpr std::uint32_t kMisdirectedMax = 64;
 
 Step fail(ResendReason reason) {
@@ -53,7 +55,7 @@ bool is_connect_failure(AttemptEnd end) {
     return end == AttemptEnd::kConnectFailed || end == AttemptEnd::kNoResources || is_handshake_failure(end);
 }
 
-// An endpoint that counts as refusing has closed the connection before it got any byte of the request.
+// Returns whether a refusing endpoint closed the connection, and cannot have executed the request.
 bool was_refused_unsent(const AttemptResult& result) {
     return result.probe == Probe::kRefusing && result.delivery != Delivery::kMaybeExecuted;
 }
@@ -64,6 +66,7 @@ Step after_connect_failure(const CallHistory& history, const AttemptResult& resu
                            const CallSituation& call) {
     if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
+
     const bool untried_endpoint = call.other_endpoint && history.unconnected + 1 < call.endpoints;
     if (is_handshake_failure(result.end) && !untried_endpoint) {
         // Waiting does not fix a certificate. But the upstream may have died in the handshake, which one more
@@ -72,14 +75,15 @@ Step after_connect_failure(const CallHistory& history, const AttemptResult& resu
         if (history.handshake_retried) return fail(ResendReason::kAlreadyResent);
         return resend(ResendReason::kHandshakeBrokeOff, kResetBackoff);
     }
+
     if (call.hold_over && !untried_endpoint) return fail(ResendReason::kHoldOver);
     if (call.panic || result.end == AttemptEnd::kNoResources)
         return resend(ResendReason::kNoConnection, kConnectBackoff);
     return resend(ResendReason::kNoConnection);
 }
 
-// The refused endpoints may already have left the cluster, so `endpoints` does not show which ones are
-// untried.
+// The refused endpoints may already have left the cluster, so `endpoints` does not show which
+// ones are untried.
 Step after_misdirection(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
     if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
@@ -92,8 +96,10 @@ Step after_misdirection(const CallHistory& history, const AttemptResult& result,
 Step after_unprocessed(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
     if (result.end == AttemptEnd::kHeadTooLarge) return fail(ResendReason::kWouldFailAgain);
-    // An endpoint that does not speak HTTP/2, or not in time, does no better at once.
+    // An endpoint that does not speak HTTP/2, or does not respond in time, would fail an
+    // immediate resend too.
     if (result.end != AttemptEnd::kReset && !call.other_endpoint) return fail(ResendReason::kWouldFailAgain);
+
     const bool spent = result.end == AttemptEnd::kTimeout ? history.busy_servers == kBusyServersMax
                                                           : history.unprocessed == kUnprocessedMax;
     if (spent || (result.stream_refused && history.stream_refused)) return fail(ResendReason::kAlreadyResent);
@@ -116,12 +122,13 @@ Step after_reset(const CallHistory& history, const AttemptResult& result, const 
     return resend_on_new_connection(ResendReason::kImplicitRetry, kResetBackoff);
 }
 
-RetryDecision ask_route(const CallHistory& history, AttemptResult result, const CallSituation& call,
-                        const RouteRetry& route) {
+RetryDecision decide_route_retry(const CallHistory& history, AttemptResult result, const CallSituation& call,
+                                 const RouteRetry& route) {
     // Retry-After applies only to the endpoint that sent it.
     if (call.other_endpoint) result.retry_after.reset();
     if (bug(Bug::kTimeoutMeansNotSent) && result.end == AttemptEnd::kTimeout)
         result.delivery = Delivery::kNotSent;
+
     const RetrySituation situation{.attempts_made = history.counted_attempts(),
                                    .retryable = call.retryable,
                                    .body_replayable = call.body_replayable,
@@ -145,14 +152,15 @@ Step after_failure(const CallHistory& history, const AttemptResult& result, cons
     }
     if (step.action == Step::Action::kResend || !route) return step;
 
-    const RetryDecision retry = ask_route(history, result, call, *route);
+    const RetryDecision retry = decide_route_retry(history, result, call, *route);
     if (!retry.again) return fail(retry.why);
     if (retry.wait == Duration(0)) return resend(ResendReason::kRouteRetry);
     return resend(ResendReason::kRouteRetry, retry.wait);
 }
 
-// True if the request would go elsewhere or wait, should the endpoint turn out to be refusing.
-bool outlasts_refusal(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
+// Returns whether the request would be resent if the probe showed that the endpoint is refusing.
+bool is_resent_if_refusing(const CallHistory& history, const AttemptResult& result,
+                           const CallSituation& call) {
     if (!call.body_replayable || (call.hold_over && !call.other_endpoint)) return false;
     if (result.delivery != Delivery::kMaybeExecuted) return true;
     return call.retryable && call.read_only && !call.no_implicit_retry &&
@@ -166,35 +174,39 @@ Step after_probed_failure(const CallHistory& history, AttemptResult result, cons
         result.end = AttemptEnd::kConnectFailed;
         return after_connect_failure(history, result, call);
     }
-    const bool outlasts = outlasts_refusal(history, result, call);
-    if (result.probe == Probe::kRefusing && outlasts) return resend(ResendReason::kEndpointRefusing);
+
+    const bool resent_if_refusing = is_resent_if_refusing(history, result, call);
+    if (result.probe == Probe::kRefusing && resent_if_refusing)
+        return resend(ResendReason::kEndpointRefusing);
 
     const Step step = after_failure(history, result, call, route);
     if (result.probe != Probe::kPending || (call.time_left && *call.time_left <= kProbeTime)) return step;
-    if (step.action == Step::Action::kFail) return outlasts ? await_probe() : step;
+    if (step.action == Step::Action::kFail) return resent_if_refusing ? await_probe() : step;
     // A request has only one implicit retry, which must not be spent on an endpoint that is refusing.
     const bool same_endpoint = step.reason == ResendReason::kImplicitRetry && !call.other_endpoint;
     return same_endpoint && !call.hold_over ? await_probe() : step;
 }
 
-// The calls that were in flight when the replica died may have spent the whole budget.
+// Returns whether the request is resent because its replica is down. That resend costs no budget, because the
+// calls that were in flight when the replica died may have spent all of it.
 bool goes_to_other_replica(const CallHistory& history, const AttemptResult& result,
                            const CallSituation& call) {
     if (!result.replica_down || !call.deduplicated || !call.other_endpoint) return false;
     return call.retryable && call.body_replayable && !call.late && history.counted_attempts() == 1;
 }
 
-// Discards a response that is retried.
+// Decides whether a response is delivered, or is discarded for a retry.
 Step after_response(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                     const std::optional<RouteRetry>& route) {
     // A retry would close the connection with the login, and get 401 on a new one.
     if (call.pinned) return accept(ResendReason::kPinned);
     if (goes_to_other_replica(history, result, call)) return resend(ResendReason::kReplicaDown, Duration(0));
+
     const bool retried_status = route && status_listed(route->limits, result.status);
     if (!retried_status) return accept(ResendReason::kNotListed);
     if (call.late) return accept(ResendReason::kLate);
     if (result.forbids_retry) return accept(ResendReason::kPushback);
-    const RetryDecision retry = ask_route(history, result, call, *route);
+    const RetryDecision retry = decide_route_retry(history, result, call, *route);
     return retry.again ? resend(ResendReason::kRouteRetry, retry.wait) : accept(retry.why);
 }
 
@@ -222,10 +234,12 @@ void CallHistory::record(const AttemptResult& result, const Step& step) {
     if (step.action == Step::Action::kAwaitProbe) return;
     if (is_connect_failure(result.end) || was_refused_unsent(result)) ++unconnected;
     if (result.end == AttemptEnd::kMisdirected) ++misdirected;
+
     const bool is_free =
         step.reason == ResendReason::kImplicitRetry || step.reason == ResendReason::kReturned ||
         step.reason == ResendReason::kReplicaDown || step.reason == ResendReason::kEndpointRefusing;
     if (is_free && result.delivery == Delivery::kMaybeExecuted) ++free_repeats;
+
     if (step.reason == ResendReason::kHandshakeBrokeOff) handshake_retried = true;
     if (step.reason == ResendReason::kUnprocessed) {
         if (result.end == AttemptEnd::kTimeout) {

@@ -1,5 +1,6 @@
-// Decides what a call does after an attempt has failed or got a response. Every resend of a call is decided
-// here. Pure: the caller owns the attempts and the timer.
+// Decides what a call does after an attempt has failed or got a response. A call is the sequence of attempts
+// to send one request upstream, and each of its resends is decided here. The caller owns the attempts and the
+// timer. CallSituation defines the terms of this table:
 //
 //   the attempt                           is resent                                  costs retry budget
 //   got no connection                     until `hold` is over                       no
@@ -11,9 +12,10 @@
 //   met the sidecar of a dead replica     once and elsewhere, if deduplicated        no
 //   ended as [route.retry] lists          as retry.h says                            yes
 //
-// The implicit retry leaves two cases to [route.retry]: a request with `no_implicit_retry`, and the reset of
-// a new connection. Neither exception applies to a deduplicated request. One broken connection can carry more
-// such requests than the budget allows, and their resends add no work for the application.
+// The implicit retry needs no configuration. It leaves two cases to [route.retry]: a request with
+// `no_implicit_retry`, and, if the route has that table, the reset of a new connection. Neither exception
+// applies to a deduplicated request. One broken connection can carry more such requests than the budget
+// allows, and their resends add no work for the application.
 //
 // Invariants:
 //   * a request that is not retryable is never resent after Delivery::kMaybeExecuted
@@ -35,62 +37,110 @@
 
 namespace outrider::policy {
 
-// A call leaves a server that is too busy to send its SETTINGS at most this often.
+// Bounds how often one call moves on from an HTTP/2 server that is too busy to send its SETTINGS.
 inline constexpr std::uint8_t kBusyServersMax = 16;
 
+// The decision of next_step().
 struct Step {
     enum class Action : std::uint8_t {
         kAccept,      // deliver the response
-        kResend,      // discard it, and try again
+        kResend,      // start another attempt
         kAwaitProbe,  // ask again with Probe's result
         kFail,        // discard any response
     };
+
     Action action = Action::kFail;
     ResendReason reason{};  // for or against a resend
-    // These two apply to kResend. Without a backoff the attempt starts at once. With a backoff of zero it
-    // starts in the loop's next turn.
+
+    // For kResend, says how long to wait. If empty, the attempt starts at once. If zero, it starts in the
+    // next turn of the event loop.
     std::optional<Duration> backoff{};
-    bool fresh = false;  // needs a new connection
+
+    // For kResend, says that the attempt needs a new connection.
+    bool fresh = false;
 
     friend bool operator==(const Step&, const Step&) = default;
 };
 
-// Remembers a call's attempts. The caller counts `attempts` and `delivered`, and record() keeps the rest.
+// Counts the attempts of one call. The caller updates `attempts` and `delivered`, and record() the rest.
 struct CallHistory {
-    std::uint32_t attempts = 0;     // started
-    std::uint32_t delivered = 0;    // may have been executed
-    std::uint32_t unconnected = 0;  // got no connection
-    std::uint32_t misdirected = 0;  // refused by another service
-    std::uint8_t unprocessed = 0;   // resent for kUnprocessed
-    bool stream_refused = false;    // one of those was sent
-    std::uint8_t busy_servers = 0;  // left without their SETTINGS
-    std::uint8_t free_repeats = 0;  // sent again without budget
+    // Counts all attempts that were started.
+    std::uint32_t attempts = 0;
+
+    // Counts the attempts that may have been executed.
+    std::uint32_t delivered = 0;
+
+    // Counts the attempts that got no connection.
+    std::uint32_t unconnected = 0;
+
+    // Counts the attempts that the sidecar of another service refused.
+    std::uint32_t misdirected = 0;
+
+    // Counts the resends for ResendReason::kUnprocessed, except those in `busy_servers`.
+    std::uint8_t unprocessed = 0;
+
+    // True if such a resend followed AttemptResult::stream_refused, which is allowed only once.
+    bool stream_refused = false;
+
+    // Counts the resends after an HTTP/2 server did not send its SETTINGS in time.
+    std::uint8_t busy_servers = 0;
+
+    // Counts the resends that followed a possible execution, and cost no budget.
+    std::uint8_t free_repeats = 0;
+
+    // True after the one resend for ResendReason::kHandshakeBrokeOff.
     bool handshake_retried = false;
 
     // Returns the attempts that count toward the limit of [route.retry].
     std::uint32_t counted_attempts() const {
         return attempts - unconnected - misdirected - unprocessed - busy_servers;
     }
-    // Call this once after each next_step().
+
+    // Must be called once after each next_step(), with the result that was passed and the step
+    // that it returned.
     void record(const AttemptResult& result, const Step& step);
 };
 
 // Describes the request and its cluster when the attempt ends.
 struct CallSituation {
-    bool retryable = false;               // a second copy is harmless
-    bool read_only = false;               // has no effect at all
-    bool no_implicit_retry = false;       // has a key, or batches
-    bool deduplicated = false;            // the upstream guards its key
-    bool body_replayable = true;          // also true without a body
-    bool pinned = false;                  // needs its connection's login
-    bool response_begun = false;          // a head was accepted
-    bool hold_over = false;               // may await no endpoint
-    bool late = false;                    // its client has timed out
-    std::optional<Duration> time_left{};  // nullopt = no deadline
+    // Executing the request a second time is harmless.
+    bool retryable = false;
 
-    std::size_t endpoints = 1;    // including unusable ones
-    bool other_endpoint = false;  // another one is usable
-    bool panic = false;           // health is disregarded
+    // The request has no effect at all.
+    bool read_only = false;
+
+    // The request has an idempotency key, or is the call of a batch.
+    bool no_implicit_retry = false;
+
+    // The request has a key, and the upstream executes each key only once.
+    bool deduplicated = false;
+
+    // The whole body can be sent again, or there is no body.
+    bool body_replayable = true;
+
+    // The request depends on a login by NTLM or Negotiate, which belongs to one connection.
+    bool pinned = false;
+
+    // The head of a response was already accepted.
+    bool response_begun = false;
+
+    // The request may not wait for an endpoint any longer (the cluster's limits.hold).
+    bool hold_over = false;
+
+    // The request's client has already timed out.
+    bool late = false;
+
+    // Holds the time until the deadline of the exchange. Empty without a deadline.
+    std::optional<Duration> time_left{};
+
+    // Counts the cluster's endpoints, including the unusable ones.
+    std::size_t endpoints = 1;
+
+    // The request could go to a usable endpoint other than that of this attempt.
+    bool other_endpoint = false;
+
+    // So few endpoints are usable that the cluster uses all of them (panic_percent).
+    bool panic = false;
 };
 
 // Holds what decide_retry() needs. Only a route with [route.retry] has one.
@@ -101,7 +151,9 @@ struct RouteRetry {
     Instant now;
 };
 
-// `history` counts the attempt that has ended, but has not recorded its result yet.
+// Returns what to do after the attempt that ended with `result`. `history` must count that attempt, but must
+// not have recorded its result yet. `route` is empty without [route.retry]. A resend for kRouteRetry is
+// charged to route->budget by this call.
 Step next_step(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                const std::optional<RouteRetry>& route);
 

@@ -8,6 +8,7 @@
 #include <string>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 
 namespace outrider::policy {
 namespace {
@@ -36,7 +37,7 @@ constexpr RetryDecision refuse(ResendReason why) {
 
 bool status_listed(const RetryLimits& limits, int status) {
     if (limits.any_5xx && status >= 500 && status <= 599) return true;
-    return std::find(limits.statuses.begin(), limits.statuses.end(), status) != limits.statuses.end();
+    return contains(limits.statuses, status);
 }
 
 RetryDecision decide_retry(const RetryLimits& limits, const RetrySituation& situation,
@@ -67,7 +68,8 @@ namespace {
 
 constexpr std::int64_t kRetryAfterMaxSeconds = 24 * 60 * 60;
 
-// RFC 9110 section 5.6.7. Outrider never sets a locale for times, so the names are English.
+// These are the forms of RFC 9110 section 5.6.7. Outrider never sets a locale for times, so the names of days
+// and months are English.
 constexpr const char* kHttpDateFormats[] = {
     "%a, %d %b %Y %H:%M:%S GMT",  // IMF-fixdate
     "%A, %d-%b-%y %H:%M:%S GMT",  // RFC 850
@@ -91,11 +93,13 @@ std::optional<std::int64_t> parse_http_date(const std::string& text, int year_no
     for (const char* const format : kHttpDateFormats) {
         std::optional<std::tm> date = parse_exactly(text, format);
         if (!date) continue;
+
         int year = kTmBaseYear + date->tm_year;
         if (std::strstr(format, "%y") != nullptr) {
             const int latest = year_now + 50;
             year = latest - (latest - year % 100) % 100;
         }
+
         const auto day = std::chrono::year(year) / (date->tm_mon + 1) / date->tm_mday;
         if (year < kTmBaseYear || !day.ok() || date->tm_sec > 60) return std::nullopt;
         date->tm_year = year - kTmBaseYear;
@@ -121,6 +125,7 @@ std::optional<Duration> parse_retry_after(std::string_view value, WallTime now) 
         }
         return std::chrono::seconds(seconds);
     }
+
     const std::optional<std::int64_t> seconds = parse_http_date(std::string(value), year_of(now));
     if (!seconds) return std::nullopt;
     const std::int64_t micros = *seconds * 1'000'000 - now.unix_micros;

@@ -1,7 +1,7 @@
-// Applies [route.retry]: decides whether an attempt is retried, and after which wait. Pure: next_step() says
-// what happened and what it knows of the request.
+// Applies [route.retry]: decides whether an attempt is retried, and after which wait. next_step() calls this
+// code after the resends that need no configuration.
 //
-// The rules are checked in this order, and the first that fails is the reason:
+// A retry requires all of these conditions. The name beside the first one that fails is the reason:
 //   kNotListed          The limits list the outcome. They never list kOther: after a broken or incomplete
 //                       response the upstream has done its work, and the client may have seen a part.
 //   kNotSafe            A retry has no second effect (RFC 9110 section 9.2.2: an idempotent method, or a key
@@ -14,8 +14,8 @@
 //   kDeadline           The wait ends before the exchange's deadline.
 //   kBudget             The route's budget allows it. It is checked last, so only real attempts are charged.
 //
-// The wait is "full jitter" ("Exponential Backoff And Jitter", AWS Architecture Blog, 2015) on top of
-// Retry-After:
+// The wait is "full jitter" ("Exponential Backoff And Jitter", AWS Architecture Blog, 2015) on
+// top of Retry-After:
 //   uniform in [r, min(r + cap, backoff_max)]    r = Retry-After, or 0
 //   cap = min(backoff_max, backoff_base * 2^(n - 1))    n = attempts made
 // So the wait never exceeds backoff_max, and requests with the same Retry-After do not return in lockstep.
@@ -36,6 +36,7 @@
 
 namespace outrider::policy {
 
+// Copies the settings of [route.retry]. `reset`, `timeout`, `any_5xx` and `statuses` are its list `on`.
 struct RetryLimits {
     std::uint32_t attempts = 3;  // total; 1 = no retry
     bool reset = true;
@@ -46,6 +47,7 @@ struct RetryLimits {
     Duration backoff_max = std::chrono::milliseconds(250);
 };
 
+// Describes the request when an attempt has ended.
 struct RetrySituation {
     std::uint32_t attempts_made = 1;    // includes the one just ended
     bool retryable = false;             // see kNotSafe above
@@ -55,14 +57,15 @@ struct RetrySituation {
 
 struct RetryDecision {
     bool again = false;
-    Duration wait{};     // when again
-    ResendReason why{};  // when not
+    Duration wait{};     // the backoff, if `again`
+    ResendReason why{};  // the reason, unless `again`
 };
 
+// Applies the rules above to the attempt that ended with `result`. A granted retry is charged to `budget`.
 RetryDecision decide_retry(const RetryLimits& limits, const RetrySituation& situation,
                            const AttemptResult& result, RetryBudget& budget, Instant now, Random& random);
 
-// True if the limits allow a retry after this status.
+// Returns whether the list `on` includes this status, by its number or as 5xx.
 bool status_listed(const RetryLimits& limits, int status);
 
 // Parses Retry-After (RFC 9110 section 10.2.3): delay-seconds, or an HTTP-date in any of the three forms of

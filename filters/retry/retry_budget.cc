@@ -10,14 +10,15 @@ namespace {
 using Slots = std::chrono::duration<std::int64_t, std::ratio<1, 50>>;  // 20 ms each
 constexpr std::int64_t kSlotsPerSecond = 50;
 
-// 0.29 * 100 is a little less than 29.
+// This tolerance absorbs floating-point errors: 0.29 * 100 is a little less than 29.
 constexpr double kRounding = 1e-6;
 
 double tokens_max(double per_second) {
     return per_second > 0 ? std::max(1.0, per_second) : 0.0;
 }
 
-// A clock that stands still for 2^32 calls must not wrap a bucket: its sum would never come back to 0.
+// Increments a bucket and its sum. The bucket saturates, because after an overflow the sum would never return
+// to 0. That takes 2^32 calls while the clock stands still.
 void count(std::uint32_t& in_bucket, std::uint64_t& sum) {
     if (in_bucket == std::numeric_limits<std::uint32_t>::max()) return;
     ++in_bucket;
@@ -46,18 +47,22 @@ void RetryBudget::advance(Instant now) {
         return;
     }
     if (now <= latest_) return;
+
     tokens_ = std::min(tokens_max(min_per_second_), tokens_ + seconds_of(now - latest_) * min_per_second_);
     latest_ = now;
+
     if (slot - slot_ > kSlotsPerSecond) {
         ring_.fill({});
-        requests_ = retries_ = 0;
+        requests_ = 0;
+        retries_ = 0;
         slot_ = slot;
         return;
     }
+
     while (slot_ < slot) {
         ++slot_;
-        // Requests: only buckets that lie wholly within the last second. Retries: every bucket that touches
-        // it.
+        // Requests count only in the buckets that lie wholly within the last second. Retries count in every
+        // bucket that touches that second.
         requests_ -= bucket(slot_ - kSlotsPerSecond).requests;
         retries_ -= bucket(slot_ - kSlotsPerSecond - 1).retries;
         bucket(slot_) = {};
@@ -72,7 +77,10 @@ void RetryBudget::on_request(Instant now) {
 bool RetryBudget::try_retry(Instant now) {
     const bool granted = try_own(now);
     if (!floor_) return granted;
-    if (floor_(now, granted) && !granted) {
+
+    // The shared floor must also see the retries that are already granted.
+    const bool floor_allows = floor_(now, granted);
+    if (floor_allows && !granted) {
         count_retry(now);
         return true;
     }

@@ -14,18 +14,22 @@ namespace {
 // Draws one of the usable endpoints other than `except`, each with the same probability.
 std::optional<std::size_t> draw_usable(std::size_t count, Usable usable, Random& random,
                                        std::optional<std::size_t> except = {}) {
-    // With half of the endpoints usable, 16 draws miss once in 65,536. With fewer, a pass is worth its cost.
+    // With half of the endpoints usable, all 16 draws miss once in 65,536 picks. With far fewer usable
+    // endpoints, one pass over all is cheaper than further draws.
     constexpr int kDrawsBeforePass = 16;
     if (count == 0) return std::nullopt;
     for (int i = 0; i < kDrawsBeforePass; ++i) {
         const std::size_t drawn = random.below(count);
         if (drawn != except && usable(drawn)) return drawn;
     }
+
     // Reservoir sampling: the n-th candidate replaces the choice with probability 1 / n.
     std::optional<std::size_t> chosen;
     std::uint64_t candidates = 0;
     for (std::size_t i = 0; i < count; ++i) {
-        if (i != except && usable(i) && random.below(++candidates) == 0) chosen = i;
+        if (i == except || !usable(i)) continue;
+        ++candidates;
+        if (random.below(candidates) == 0) chosen = i;
     }
     return chosen;
 }
@@ -59,6 +63,7 @@ class LeastRequest final : public Balancer {
         if (!first || random.below(kExploreOneIn) == 0) return first;
         const std::optional<std::size_t> second = draw_usable(count_, usable, random, first);
         if (!second) return first;
+
         require(load.size() == count_, "load has one entry per endpoint");
         const double first_cost = least_request_cost(load[*first], load[*second]);
         const double second_cost = least_request_cost(load[*second], load[*first]);
@@ -96,7 +101,7 @@ class Maglev final : public Balancer {
   private:
     static constexpr std::uint32_t kEmpty = 0xffffffff;
 
-    // A cursor into one endpoint's preference list: entry j is (offset + j * skip) mod M.
+    // A cursor into one endpoint's preference list. The next entry is (slot + skip) modulo the table's size.
     struct Preference {
         std::uint32_t endpoint;
         std::uint64_t slot;
@@ -115,6 +120,7 @@ class Maglev final : public Balancer {
                  .slot = XXH3_64bits(id.data(), id.size()) % size,
                  .skip = XXH3_64bits_withSeed(id.data(), id.size(), kSkipSeed) % (size - 1) + 1});
         }
+
         table_.assign(size, kEmpty);
         for (std::uint64_t turn = 0; turn < size; ++turn) {
             Preference& preference = preferences[turn % preferences.size()];
@@ -125,9 +131,9 @@ class Maglev final : public Balancer {
         }
     }
 
-    // Re-hashes the key: its other slots are spread as evenly as the table, and the same key with
-    // the same endpoints usable lands on the same one. After that, the usable one with the highest
-    // score for this key (rendezvous hashing), which is exact in one pass.
+    // Picks an endpoint for a key whose own endpoint is unusable. The same key and the same usable endpoints
+    // always give the same result. First the key is hashed again, up to kTries times. Then rendezvous hashing
+    // takes the usable endpoint with the highest score, which needs one pass.
     std::optional<std::size_t> pick_other(std::uint64_t hash, Usable usable) const {
         constexpr int kTries = 16;
         std::uint64_t key = hash;
@@ -136,6 +142,7 @@ class Maglev final : public Balancer {
             const std::size_t chosen = table_[scale64(key, table_.size())];
             if (usable(chosen)) return chosen;
         }
+
         std::optional<std::size_t> best;
         std::uint64_t best_score = 0;
         for (std::size_t rank = 0; rank < by_id_.size(); ++rank) {
@@ -177,11 +184,11 @@ double least_request_cost(const EndpointLoad& endpoint, const EndpointLoad& othe
     return (endpoint.in_flight + 1.0) * std::max(known, kLatencyFloorUs);
 }
 
-double ewma_update(double old_us, double sample_us, Duration dt) {
+double ewma_update(double old_us, double sample_us, Duration elapsed) {
     constexpr double kMinUs = 1e-3;  // 0 means "no sample yet"
     const double sample = std::max(sample_us, kMinUs);
     if (old_us <= 0 || sample >= old_us) return sample;
-    const double kept = std::exp(-std::max(0.0, seconds_of(dt)) / seconds_of(kEwmaDecay));
+    const double kept = std::exp(-std::max(0.0, seconds_of(elapsed)) / seconds_of(kEwmaDecay));
     return std::max(kMinUs, old_us * kept + sample * (1 - kept));
 }
 

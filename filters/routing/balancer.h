@@ -1,14 +1,14 @@
-// Load balancing: picks the endpoint of a cluster that takes the next request. Pure: no clock, no sockets;
-// the same endpoints, loads and random seed give the same choices.
+// Picks the endpoint of a cluster that gets the next request. A balancer uses no clock and no socket, so the
+// same endpoints, loads and random seed give the same choices.
 //
 // A balancer is built once per endpoint set and worker, and discarded when the set changes. pick() never
 // allocates and is not thread-safe.
 //
-// Common rules
+// All balancers follow these rules:
 //   * pick() returns an index into the vector the balancer was made from, and only one with usable(i).
 //   * pick() returns nothing exactly when no endpoint is usable.
-//   * An unusable endpoint's share is spread over the others, never heaped on its neighbour. Maglev spreads
-//     the share by key, so that equal keys stay together.
+//   * The share of an unusable endpoint is spread over all others, and does not go to one neighbour. Maglev
+//     spreads that share by key, so that equal keys stay together.
 //
 // With all endpoints usable, pick() takes a few nanoseconds, whatever their number.
 //
@@ -50,47 +50,55 @@ class Balancer {
     Balancer& operator=(const Balancer&) = delete;
     virtual ~Balancer() = default;
 
-    // `hash` is the request's key hash (key_hash()), for Maglev; 0 = the request has
-    // no key, and then Maglev chooses at random. `load` has one entry per endpoint; only least request
-    // reads it, the others accept an empty one.
+    // Returns the index of the chosen endpoint, or nothing if none is usable.
+    //
+    // Only Maglev reads `hash`, the key_hash() of the request's key. For a request without a key, pass 0 to
+    // get a random choice. Only least request reads `load`, and needs one entry for each endpoint.
     virtual std::optional<std::size_t> pick(std::uint64_t hash, const std::vector<EndpointLoad>& load,
                                             Usable usable, Random& random) = 0;
 };
 
-// `ids` are the endpoints' stable identities, "ip:port".
+// Returns a balancer for the endpoints with these `ids`, which may be none. An id such as "ip:port" must stay
+// the same for an endpoint, because Maglev hashes it. The balancer keeps no reference to `ids`.
 std::unique_ptr<Balancer> make_balancer(BalancerKind kind, const std::vector<std::string>& ids);
 
-// The hash of a request's key for Maglev: XXH3, 64 bits, never 0. Not for anything
-// an attacker must not predict.
+// Returns the 64-bit XXH3 of a request's key, but never 0. The hash has no secret seed, so an attacker can
+// predict it.
 std::uint64_t key_hash(std::string_view key);
 
 // ---- Least request ----------------------------------------------------------------------------------------
 
-// Latencies below this are alike: at loopback and rack distances their differences are noise.
+// Lower latencies count as this one, because on loopback or within a rack their differences are noise.
 inline constexpr double kLatencyFloorUs = 1000;
 
-// One draw in this many skips the comparison, so that an endpoint that was slow once still gets the
-// request that shows it has recovered (its average moves only with samples).
+// One pick in this many skips the comparison. An endpoint's average changes only with new samples, so an
+// endpoint that was slow once needs a request to show that it has recovered.
 inline constexpr std::uint64_t kExploreOneIn = 64;
 
-// cost = (in_flight + 1) * max(latency_ewma, kLatencyFloorUs), the usual peak EWMA cost
+// Returns the peak EWMA cost of `endpoint`: (in_flight + 1) * max(latency_ewma_us, kLatencyFloorUs).
 //
-// An endpoint without a sample is judged on in_flight alone: it borrows the other's latency. Neither a flood
-// towards a new endpoint nor a boycott of it follows.
+// An endpoint without a sample borrows the latency of `other`, with which it is compared. So in_flight alone
+// decides, and a new endpoint is neither flooded nor starved.
 double least_request_cost(const EndpointLoad& endpoint, const EndpointLoad& other);
 
-// A latency average with peak sensitivity (Finagle's and Linkerd's peak EWMA): a sample above the
-// average replaces it at once, a lower one pulls it down with weight 1 - exp(-dt / kEwmaDecay),
-// where dt is the time since the previous sample. old_us == 0 takes the sample. Units:
-// microseconds. Never returns 0 or less.
+// An old latency loses its weight with this time constant.
 inline constexpr Duration kEwmaDecay = std::chrono::seconds(10);
-double ewma_update(double old_us, double sample_us, Duration dt);
+
+// Returns the new exponentially weighted moving average (EWMA) of a latency, in microseconds and above 0.
+// `elapsed` is the time since the previous sample, and `old_us` is 0 for the first sample.
+//
+// As in the peak EWMA of Finagle and Linkerd, a sample above the average replaces the average. A lower sample
+// gets the weight 1 - exp(-elapsed / kEwmaDecay).
+double ewma_update(double old_us, double sample_us, Duration elapsed);
 
 // ---- Bounds -----------------------------------------------------------------------------------------------
 
+// Maglev uses kMaglevTableSmall for up to the first number of endpoints, and kMaglevTableLarge for more than
+// the second.
 inline constexpr std::size_t kMaglevSmallEndpoints = 16;
 inline constexpr std::size_t kMaglevLargeEndpoints = 6553;
-// The table sizes are primes, because section 3.4 needs skips coprime to M.
+
+// The sizes are primes, because each endpoint's step through the table must be coprime to the size.
 inline constexpr std::size_t kMaglevTableSmall = 4093;
 inline constexpr std::size_t kMaglevTable = 65537;
 inline constexpr std::size_t kMaglevTableLarge = 655373;

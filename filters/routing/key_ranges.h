@@ -1,4 +1,5 @@
-// Finds the range of a key. A range reaches from its start to the next one, in byte order.
+// Finds the range of [route.ranges] to which a request's key belongs. A range includes its own start, and
+// ends before the next start, in byte order.
 #pragma once
 
 #include <algorithm>

@@ -14,9 +14,11 @@
 namespace outrider::policy {
 namespace {
 
-// Bounds the readings with equally many decodings. Real paths have up to 8; only a crafted path has more.
+// Returns how many readings a path may have after each decoding. A long path may have fewer, which bounds the
+// work. Real paths have up to 8 readings; only a crafted path has more.
 std::size_t readings_max(std::string_view path) {
-    return std::clamp<std::size_t>(32 * 1024 / path.size(), 8, 128);
+    constexpr std::size_t kReadingBytesMax = 32 * 1024;
+    return std::clamp<std::size_t>(kReadingBytesMax / path.size(), 8, 128);
 }
 
 std::string with_escapes_decoded(std::string_view path) {
@@ -69,7 +71,7 @@ bool add_derived_readings(std::set<std::string>& readings, std::size_t count_max
     return true;
 }
 
-// True if a server could resolve the reading to a place that the reading's text does not show.
+// Returns whether a server could resolve the reading to another place than its text shows.
 bool leads_elsewhere(std::string_view reading) {
     const auto has = [&](std::string_view part) { return reading.find(part) != std::string_view::npos; };
     return reading.starts_with("//") || has({"\0", 1}) || has("/./") || has("/../") ||
@@ -97,22 +99,28 @@ std::string key_in(std::string_view reading, std::uint32_t segment) {
     return percent_decoded(text).value_or(std::string(text));
 }
 
+// Says where a request would go with one reading of its path.
 struct Destination {
     const PathRoute* route = nullptr;    // null: no route matches
     std::optional<std::size_t> range{};  // unset without a key
     std::size_t partition = 0;
-    // The rewritten path begins with "//". A reading with merged slashes never does, so the two disagree.
+
+    // True if the rewritten path begins with "//". The reading with merged slashes never does, so such a path
+    // counts as ambiguous.
     bool names_host = false;
+
     friend bool operator==(const Destination&, const Destination&) = default;
 };
 
 Destination destination_of(std::string_view reading, unsigned decodings, const RouteOfReading& route_of) {
     Destination out{.route = route_of(reading, decodings)};
     if (out.route == nullptr) return out;
+
     const PathRoute& route = *out.route;
     std::string prefix = decoded_pattern(route.prefix, decodings);
     if (prefix.ends_with('/')) prefix.pop_back();
     out.names_host = route.strips_prefix && reading.substr(prefix_size(prefix, reading)).starts_with("//");
+
     if (route.range_segment != 0) {
         const std::string key = key_in(reading, route.range_segment);
         if (!key.empty()) out.range = range_of(route.range_starts, key);
@@ -125,7 +133,7 @@ Destination destination_of(std::string_view reading, unsigned decodings, const R
 bool is_unambiguous(std::string_view path, const RouteOfReading& route_of, bool matches_escapes) {
     const unsigned decodings_max = matches_escapes || has_escape(path) ? kDecodingsMax : 0;
     std::set<std::string> readings{std::string(path)};
-    const Destination expected = destination_of(path, 0, route_of);
+    const Destination expected = destination_of(path, /*decodings=*/0, route_of);
     for (unsigned decodings = 0;; ++decodings) {
         if (!add_derived_readings(readings, readings_max(path))) return false;
         for (const std::string& reading : readings) {
@@ -133,6 +141,7 @@ bool is_unambiguous(std::string_view path, const RouteOfReading& route_of, bool 
                 return false;
         }
         if (decodings == decodings_max) return true;
+
         std::set<std::string> decoded;
         for (const std::string& reading : readings) {
             if (has_unicode_escape(reading)) return false;
@@ -149,9 +158,10 @@ std::string decoded_pattern(std::string_view pattern, unsigned decodings) {
     std::string out(pattern);
     if (decodings == 0 || !has_escape(pattern)) return out;
     if (const Result<std::string> normal = normal_path(pattern); !normal || *normal != pattern) return out;
+
     for (unsigned i = 0; i < decodings; ++i)
         out = with_escapes_decoded(out);
-    // Escaped braces make no id.
+    // Decoding must not turn "%7Bx%7D" into the placeholder {x}.
     return count_ids(out) == count_ids(pattern) ? out : std::string(pattern);
 }
 

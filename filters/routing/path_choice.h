@@ -1,4 +1,5 @@
-// Chooses the path to send upstream on a listener whose routes depend on the path.
+// Chooses the spelling of a request's path that is sent upstream, on a listener whose routes depend on the
+// path. The aim is that no spelling can evade a route that protects a path.
 //
 // Servers disagree about what a path means, so one path has several readings. A reading is the result of
 // these steps, in any order:
@@ -12,7 +13,7 @@
 //
 // Invariants:
 //   * The chosen path is unambiguous. So no server reads it as a path that another route protects.
-//   * The chosen path is chosen again, so a second sidecar with the same routes does not change it.
+//   * Choosing is idempotent, so a second sidecar with the same routes does not change the path again.
 //   * The work is bounded: a path with too many readings counts as ambiguous.
 #pragma once
 
@@ -28,13 +29,20 @@
 
 namespace outrider::policy {
 
-// Holds what depends on the path in one route. Segments count from 1, and 0 means that the path has no key.
+// Holds the settings of one route that depend on the path. The views point into the route's settings.
 struct PathRoute {
-    std::string_view path{};     // empty: any
-    std::string_view prefix{};   // empty: any
-    bool strips_prefix = false;  // a rewrite to "/"
+    std::string_view path{};    // empty: any
+    std::string_view prefix{};  // empty: any
+
+    // True if the route rewrites its prefix to "/".
+    bool strips_prefix = false;
+
+    // These hold the segment that is the key of [route.ranges], and the starts of the ranges. Segments count
+    // from 1, and 0 means that no such key is in the path.
     std::uint32_t range_segment = 0;
     std::span<const std::string> range_starts{};
+
+    // These hold the segment that partition_by names, or 0, and the number of partitions.
     std::uint32_t partition_segment = 0;
     std::size_t partitions = 1;
 };
@@ -44,7 +52,9 @@ inline constexpr unsigned kDecodingsMax = 2;
 // Returns a route's `path` or `path_prefix` as it applies to a reading that was decoded `decodings` times.
 // A route for "/caf%C3%A9" also owns the decoded path.
 std::string decoded_pattern(std::string_view pattern, unsigned decodings);
-// Returns whether a reading that was decoded `decodings` times meets the route's `path` and `path_prefix`.
+
+// Returns whether a reading that was decoded `decodings` times matches the route's path or prefix. `ignored`
+// names the differences that do not count (base/path_pattern.h).
 bool reading_matches(const PathRoute& route, std::string_view reading, unsigned decodings,
                      PathTolerance ignored = {});
 
@@ -52,8 +62,8 @@ bool reading_matches(const PathRoute& route, std::string_view reading, unsigned 
 using RouteOfReading = std::function<const PathRoute*(std::string_view reading, unsigned decodings)>;
 
 // Returns `path` if it is unambiguous, or else its normal form (base/url_path.h) if that is unambiguous.
-// `path` begins with '/' and has no query. `matches_escapes` must be true if a route's pattern has a '%'.
-// An error is a full sentence.
+// Otherwise it fails with a full sentence for the client. `path` must begin with '/' and have no query.
+// `matches_escapes` must be true if the pattern of any route has a '%'.
 Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes);
 
 }  // namespace outrider::policy

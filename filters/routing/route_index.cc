@@ -41,9 +41,10 @@ RouteIndex::Key RouteIndex::take_id(Key parent, std::string_view& path) {
 
 void RouteIndex::add(std::uint32_t route, std::string_view host, std::string_view path) {
     if (host.starts_with("*.")) host.remove_prefix(2);
-    // The prefix "/pay/" matches "/pay/x", whose way leads through "/pay".
+    // The prefix "/pay/" is stored at the node for "/pay", which the search for "/pay/x" passes.
     if (path.ends_with('/')) path.remove_suffix(1);
     has_hosts_ |= !host.empty();
+
     Key key = kRoot;
     for (; !host.empty(); key = take_label(key, host))
         nodes_.try_emplace(key);
@@ -56,6 +57,7 @@ void RouteIndex::add(std::uint32_t route, std::string_view host, std::string_vie
             key = take_segment(key, path);
         }
     }
+
     std::vector<std::uint32_t>& routes = nodes_[key].routes;
     if (routes.empty() || routes.back() != route) routes.push_back(route);
 }

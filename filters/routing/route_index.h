@@ -1,9 +1,10 @@
-// Narrows the routes of a listener to those that a request's host and path could match, so that the number
-// of routes does not decide what a request costs.
+// Narrows the routes of a listener to the candidates that a request's host and path could match. So the cost
+// of a request does not grow with the number of routes. A route is known by its index in the listener's list.
 //
-// The index is a tree: first the labels of a host from the right, then the segments of a path. A node is
-// known only by the hash of the way to it. A collision adds candidates, which the caller refuses.
-// All ids (base/path_pattern.h) below one node share a child, so a segment leads to at most two children.
+// The index is a trie: first the labels of a host from the right, then the segments of a path. A node is
+// stored under the hash of the labels and segments that lead to it. A hash collision only adds candidates,
+// which the caller rejects. All placeholders such as {id} (base/path_pattern.h) below one node share a child,
+// so a segment leads to at most two children.
 //
 // Invariants:
 //   * Every route whose host and path match is a candidate, also if letter case or a last slash differs. The
@@ -23,12 +24,12 @@ class RouteIndex {
   public:
     static constexpr std::uint32_t kNone = std::numeric_limits<std::uint32_t>::max();
 
-    // `host` may begin with "*.", and `path` is a whole path or a prefix. An empty text matches everything.
-    // A route may be added under several paths, but `route` must not fall from one call to the next.
+    // Adds a route. `host` may begin with "*.", and `path` is a whole path or a prefix. An empty text matches
+    // everything. A route may be added under several paths, but the routes must be added in ascending order.
     void add(std::uint32_t route, std::string_view host, std::string_view path);
 
-    // Returns the lowest candidate that `matches` accepts, or kNone. `host` has no port and no final dot.
-    // `matches` sees every candidate below the result.
+    // Returns the lowest candidate for which matches(route) is true, or kNone. `matches` is called for every
+    // candidate below the result, and perhaps for higher ones. `host` has no port and no final dot.
     template <typename Matches>
     std::uint32_t first(std::string_view host, std::string_view path, const Matches& matches) const {
         std::uint32_t found = kNone;
@@ -43,15 +44,19 @@ class RouteIndex {
 
   private:
     using Key = std::uint64_t;
-    static constexpr Key kRoot = 0xcbf29ce484222325;
+    static constexpr Key kRoot = 0xcbf29ce484222325;  // FNV-1a's offset basis
+
     struct Node {
         std::vector<std::uint32_t> routes;  // ascending
+
+        // These say whether the node has children for literal segments, and a child for a placeholder.
         bool has_segments = false;
         bool has_id = false;
     };
     using Nodes = std::unordered_map<Key, Node>;
 
-    // Lowers `found` to the first match at or below `node`. Only an id deepens the recursion.
+    // Lowers `found` to the first match at or below `node`, for the remaining path `rest`. The function
+    // recurses only at a placeholder.
     template <typename Matches>
     void search_path(Nodes::const_iterator node, std::string_view rest, const Matches& matches,
                      std::uint32_t& found) const {

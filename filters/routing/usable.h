@@ -1,8 +1,8 @@
-// Lists the endpoints that a balancer may choose now, as a view that is two words wide and never allocates.
+// Tells a balancer which endpoints it may choose now.
 //
-// It does not own what it looks at: the bitmap or function must outlive the call it is passed to.
-// Passing a lambda written in the argument list is fine; keeping a Usable is not. The common case,
-// everything usable, is one comparison with null and no indirect call.
+// A Usable is a view of a bitmap or a predicate, and never allocates. The bitmap or predicate must outlive
+// the view, so pass a Usable as an argument and do not store it. The common case, in which all endpoints are
+// usable, costs one comparison and no indirect call.
 #pragma once
 
 #include <cstddef>
@@ -17,7 +17,8 @@ class Usable {
     // Every endpoint may be chosen.
     static Usable all() { return Usable(nullptr, nullptr); }
 
-    // Endpoint i may be chosen when bit i % 64 of words[i / 64] is set; one word per 64 endpoints.
+    // Endpoint i may be chosen if bit i % 64 of words[i / 64] is set. `words` must have a bit
+    // for each endpoint.
     static Usable bitmap(const std::uint64_t* words) {
         return Usable(
             [](const void* context, std::size_t i) {
@@ -36,6 +37,7 @@ class Usable {
           }),
           context_(std::addressof(predicate)) {}
 
+    // Returns whether the endpoint with index i may be chosen.
     bool operator()(std::size_t i) const { return test_ == nullptr || test_(context_, i); }
 
   private:

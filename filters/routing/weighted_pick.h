@@ -1,4 +1,4 @@
-// Draws an index in proportion to integer weights, for a route that splits its traffic among clusters. Pure.
+// Draws an index in proportion to integer weights, for a route that splits its traffic among clusters.
 //
 // Invariant: draw() never returns an index whose weight is 0.
 #pragma once
@@ -19,14 +19,15 @@ class WeightedPick {
         std::partial_sum(sums_.begin(), sums_.end(), sums_.begin());
     }
 
-    // At least one weight must be above 0.
+    // Returns an index into the constructor's `weights`, of which at least one must be above 0.
     std::size_t draw(Random& random) const {
         const auto found = std::upper_bound(sums_.begin(), sums_.end(), random.below(sums_.back()));
         return static_cast<std::size_t>(found - sums_.begin());
     }
 
   private:
-    std::vector<std::uint64_t> sums_;  // of the weights so far
+    // sums_[i] is the sum of the weights up to and including index i.
+    std::vector<std::uint64_t> sums_;
 };
 
 }  // namespace outrider::policy
