@@ -507,8 +507,8 @@ std::string canonical_host(const std::string& written, const NodeSettings& node)
     constexpr std::string_view kMappedIpv4 = "::ffff:";
     if (host.starts_with(kMappedIpv4)) host.erase(0, kMappedIpv4.size());
 
-    const bool local = is_loopback(host) || host.ends_with(".localhost") || host == "0.0.0.0" ||
-                       host == "::" || iequals(host, node.address) || iequals(host, node.name);
+    const bool local = is_local_destination(host) || host.ends_with(".localhost") ||
+                       iequals(host, node.address) || iequals(host, node.name);
     return local ? "127.0.0.1" : host;
 }
 

@@ -128,10 +128,6 @@ std::string file_title(const InjectPlan& plan) {
                              : fmt::format("the edited annotation {}", kFileAnnotation);
 }
 
-bool is_on_this_pod(const config::HostPort& address) {
-    return config::is_loopback(address.host) || config::is_unix_socket(address.host);
-}
-
 struct InboundPath {
     std::uint16_t port = 0;  // 0: no listener for other pods
     std::optional<config::HostPort> application{};
@@ -142,13 +138,14 @@ InboundPath inbound_path(const config::Settings& settings, std::uint16_t port) {
     InboundPath best;
     const std::vector<config::ReachableCluster> reachable = config::reachable_clusters(settings);
     for (const config::ListenerSettings& listener : settings.listeners) {
-        if (is_on_this_pod(listener.listen)) continue;
+        if (!config::accepts_remote_clients(listener.listen.host)) continue;
         InboundPath path{listener.listen.port};
         const config::RouteSettings* previous = nullptr;
         for (const auto& [route, cluster] : reachable) {
             if (route->listener != listener.name || std::exchange(previous, route) == route) continue;
             // The last route is the most general one.
-            if (cluster->endpoints.size() == 1 && is_on_this_pod(cluster->endpoints.front()))
+            if (cluster->endpoints.size() == 1 &&
+                config::is_local_destination(cluster->endpoints.front().host))
                 path.application = cluster->endpoints.front();
         }
         const auto rank = [port](const InboundPath& one) {

@@ -5,6 +5,7 @@
 #include <unordered_map>
 
 #include "config/rules/shadowed_routes.h"
+#include "config/text/syntax.h"
 
 namespace outrider::config {
 
@@ -31,12 +32,8 @@ std::vector<ReachableCluster> reachable_clusters(const Settings& settings) {
 }
 
 bool is_local(const ClusterSettings& cluster) {
-    const auto is_on_this_machine = [](const HostPort& endpoint) {
-        // The kernel connects the wildcard addresses to loopback.
-        return is_unix_socket(endpoint.host) || is_loopback(endpoint.host) || is_wildcard(endpoint.host);
-    };
     return !cluster.discover && !cluster.endpoints.empty() &&
-           std::ranges::all_of(cluster.endpoints, is_on_this_machine);
+           std::ranges::all_of(cluster.endpoints, is_local_destination, &HostPort::host);
 }
 
 }  // namespace outrider::config

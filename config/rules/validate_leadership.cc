@@ -19,10 +19,6 @@ const T* find_named(const std::vector<T>& all, const std::string& name) {
     return it == all.end() ? nullptr : &*it;
 }
 
-bool is_local(const HostPort& endpoint) {
-    return is_loopback(endpoint.host) || is_unix_socket(endpoint.host);
-}
-
 // Kubernetes requires a DNS subdomain in lower case (RFC 1123). `name` has passed parse_name().
 bool is_object_name(const std::string& name) {
     const std::string dotted = "." + name + ".";
@@ -212,7 +208,7 @@ void warn_about_leadership(const Settings& settings, Diagnostics& diagnostics) {
         const ClusterSettings& cluster = settings.clusters[i];
         if (!guarded.contains(cluster.name)) continue;
         for (const HostPort& endpoint : cluster.endpoints) {
-            if (is_local(endpoint)) continue;
+            if (is_local_destination(endpoint.host)) continue;
             diagnostics.warning(
                 indexed("cluster", i) + ".endpoints",
                 config::to_string(endpoint) + " is not loopback: others can write to it past the guard");

@@ -337,6 +337,14 @@ bool is_loopback(std::string_view host) {
     return host == "localhost" || host == "::1" || (host.starts_with("127.") && is_ip_literal(host));
 }
 
+bool is_local_destination(std::string_view host) {
+    return is_unix_socket(host) || is_loopback(host) || is_wildcard(host);
+}
+
+bool accepts_remote_clients(std::string_view host) {
+    return !is_unix_socket(host) && !is_loopback(host);
+}
+
 Result<ServicePort> parse_service_port(std::string_view text) {
     // Kubernetes names Services, namespaces and ports by the labels of RFC 1123. They are safe in a URL.
     const auto is_label = [](std::string_view label) {

@@ -49,6 +49,14 @@ bool is_loopback(std::string_view host);
 // Returns true for "0.0.0.0" and "::", on which a listener accepts connections to every address.
 bool is_wildcard(std::string_view host);
 
+// Returns whether a connection to `host` stays on this machine or pod. That is true for a Unix socket, for
+// loopback, and for a wildcard address, which the kernel connects to loopback.
+bool is_local_destination(std::string_view host);
+
+// Returns whether other machines or pods can reach a listener on `host`. A wildcard address allows that, so
+// this is not the opposite of is_local_destination().
+bool accepts_remote_clients(std::string_view host);
+
 // Accepts "host:port", with a port from 1 to 65535.
 Result<HostPort> parse_host_port(std::string_view text);
 

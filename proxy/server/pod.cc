@@ -71,7 +71,7 @@ Result<Pod> read_pod(const config::EnvLookup& env) {
 }
 
 bool is_inbound(const config::ListenerSettings& listener) {
-    return !config::is_unix_socket(listener.listen.host) && !config::is_loopback(listener.listen.host);
+    return config::accepts_remote_clients(listener.listen.host);
 }
 
 bool has_outgoing_route(const std::vector<config::ReachableCluster>& reachable,

@@ -11,9 +11,7 @@
 namespace outrider::proxy {
 
 bool is_local_address(const uv::SocketAddress& address) {
-    const std::string ip = address.ip();
-    // The kernel connects the wildcard addresses to loopback.
-    return address.is_unix() || config::is_loopback(ip) || config::is_wildcard(ip);
+    return address.is_unix() || config::is_local_destination(address.ip());
 }
 
 void EndpointPicker::configure(const config::ClusterSettings& settings,

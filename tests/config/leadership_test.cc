@@ -52,6 +52,10 @@ TEST(ConfigLeadership, TheSettingsHoldOnlyWhatTheFileSays) {
     EXPECT_EQ(settings.clusters.size(), 1u);
 }
 
+TEST(ConfigLeadership, AGuardedEndpointAtTheWildcardAddressIsLocal) {
+    EXPECT_THAT(lines_of(parse_text(but("127.0.0.1:3000", "0.0.0.0:3000"))), testing::IsEmpty());
+}
+
 TEST(ConfigLeadership, TheSecretIsHidden) {
     const LoadResult result = parse_text(kRight);
     ASSERT_TRUE(result.settings);

@@ -391,6 +391,14 @@ TEST(InjectConfig, MountsTheConfigMapAndSaysWhatAnUnknownFileMustDo) {
     EXPECT_TRUE(out.says("must listen on port 8081")) << out.notes;
 }
 
+TEST(InjectConfig, AnEndpointAtTheWildcardAddressIsTheApplication) {
+    const Output out(deployment("ports: [{ containerPort: 8000 }, { name: http, containerPort: 8080 }]") +
+                         service("{ port: 8080 }") + config_map(own_file("0.0.0.0:7000", "0.0.0.0:8080", "")),
+                     {.config = "own"});
+    EXPECT_VALUE(out.sidecar()["ports"], "[{ name: http, containerPort: 7000 }]");
+    EXPECT_EQ(out.target(), "http");
+}
+
 TEST(InjectConfig, TakesBothPortsAndTheDrainFromTheFile) {
     const Output out(deployment("ports: [{ containerPort: 8000 }, { name: http, containerPort: 8080 }]") +
                          service("{ port: 8080 }") +

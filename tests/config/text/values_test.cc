@@ -312,6 +312,19 @@ TEST(ConfigValues, ANameThatBeginsWith127IsNotLoopback) {
         EXPECT_FALSE(is_loopback(host)) << host;
 }
 
+TEST(ConfigValues, AWildcardIsLocalAsADestinationAndOpenAsAListener) {
+    for (const char* host : {"0.0.0.0", "::"}) {
+        EXPECT_TRUE(is_local_destination(host)) << host;
+        EXPECT_TRUE(accepts_remote_clients(host)) << host;
+    }
+    for (const char* host : {"127.0.0.1", "::1", "localhost", "unix:/run/app"}) {
+        EXPECT_TRUE(is_local_destination(host)) << host;
+        EXPECT_FALSE(accepts_remote_clients(host)) << host;
+    }
+    EXPECT_FALSE(is_local_destination("10.0.0.9"));
+    EXPECT_TRUE(accepts_remote_clients("10.0.0.9"));
+}
+
 TEST(ConfigValues, AMisplacedKeyOfGossipOrRangesIsToldItsTable) {
     check(file_with_listener,
           {{"join = []", "'join' belongs in [gossip]"}, {"from = {}", "'from' belongs in [route.ranges]"}});
