@@ -38,10 +38,10 @@ bool carries_credentials(std::string_view header) {
 bool identifies_caller(std::string_view header) {
     if (carries_credentials(header)) return true;
     const std::string name = cgi_name(header);
-    constexpr std::string_view kCallers[] = {"user",     "username", "userid",  "email",
-                                             "consumer", "identity", "subject", "tenant"};
+    constexpr std::string_view kCallerWords[] = {"user",     "username", "userid",  "email",
+                                                 "consumer", "identity", "subject", "tenant"};
     return !iequals(header, "User-Agent") &&
-           any_word(name, [&](std::string_view word) { return contains(kCallers, word); });
+           any_word(name, [&](std::string_view word) { return contains(kCallerWords, word); });
 }
 
 bool varies_per_request(std::string_view header) {
