@@ -24,8 +24,9 @@ struct Error {
     // Add a code only when a caller must tell that failure from the others.
     enum class Code : std::uint8_t {
         kOther,
-        kNotFound,  // a server lacks the object
-        kDamaged,   // stored data is corrupt
+        kNotFound,       // a server lacks the object
+        kDamaged,        // stored data is corrupt
+        kSecretRefused,  // the quorum refused the secret
     };
 
     std::string message;

@@ -65,15 +65,15 @@ void CtlRun::finish(int code) {
 void CtlRun::open_session(std::function<void(bool once)> done) {
     if (client().has_session()) return done(true);
     using Reply = client::Reply<v3::SessionOpenResponse>;
-    client().call(
-        v3::SessionOpenRequest(), call_options(), [this, done = std::move(done)](const Reply& reply) {
-            if (reply.outcome == client::Outcome::kUnavailable || client::is_about_secret(reply.reason)) {
-                fail(reason_of(reply));
-                return;
-            }
-            if (reply.ok()) client().adopt_session(reply.body.session());
-            done(reply.ok());
-        });
+    client().call(v3::SessionOpenRequest(), call_options(),
+                  [this, done = std::move(done)](const Reply& reply) {
+                      if (reply.outcome == client::Outcome::kUnavailable || reply.secret_refused) {
+                          fail(reason_of(reply));
+                          return;
+                      }
+                      if (reply.ok()) client().adopt_session(reply.body.session());
+                      done(reply.ok());
+                  });
 }
 
 int ctl_failed(const std::string& reason, int code) {

@@ -77,7 +77,7 @@ class WatchRun {
     }
     // Reports a repeated failure only once: the watch retries by itself.
     void on_error(const std::string& reason) {
-        if (!watch_.ever_streamed() && client::is_about_secret(reason)) return run_.fail(reason);
+        if (!watch_.ever_streamed() && watch_.secret_refused()) return run_.fail(reason);
         const bool known = std::exchange(last_error_, reason) == reason;
         if (watch_.ever_streamed() && !known)
             std::fprintf(stderr, "outrider ctl: the watch continues after a failure: %s\n", reason.c_str());

@@ -42,6 +42,8 @@ struct AttemptEnd {
     int code = 0;  // gRPC code
     // Holds the refusal's `error` field, which identifies the error, and not its longer `message`.
     std::string_view text = {};
+    // True if the node refused the quorum's secret (refuses_secret() in wire.h).
+    bool secret_refused = false;
 };
 
 enum class AttemptDecision : std::uint8_t {

@@ -67,6 +67,8 @@ struct Reply {
     std::string reason;  // a sentence, unless kOk
     // Names the endpoint that responded, if any. With kUnavailable it could not serve, e.g. without a leader.
     std::string endpoint;
+    // True for a kRefused whose cause is a missing or wrong secret, which no retry mends.
+    bool secret_refused = false;
     bool ok() const { return outcome == Outcome::kOk; }
 };
 
@@ -154,6 +156,7 @@ class Client final : private PipelineOwner {
         std::string reason;
         std::string endpoint;
         std::string body;
+        bool secret_refused = false;
     };
     using RawDone = std::function<void(RawReply)>;
     struct Session {
@@ -216,6 +219,7 @@ Reply<typename Rpc<Request>::Response> Client::reply_from(RawReply raw) {
     Reply<typename Rpc<Request>::Response> reply;
     reply.outcome = raw.outcome;
     reply.code = raw.code;
+    reply.secret_refused = raw.secret_refused;
     reply.reason = std::move(raw.reason);
     reply.endpoint = std::move(raw.endpoint);
     if (!reply.ok()) return reply;

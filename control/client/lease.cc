@@ -138,6 +138,7 @@ void Lease::on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& re
         retry_later();
         return;
     }
+    secret_refused_ = reply.secret_refused;
     if (reply.ok()) {
         last_reason_.clear();
         keeper_->renewal_acked(sent, ttl, now);

@@ -44,6 +44,9 @@ class Lease final : private Timer {
     // run after this object is destroyed.
     void release(std::function<void(bool)> done = {});
 
+    // Returns true if the last renewal failed because the quorum refused the secret.
+    bool secret_refused() const { return secret_refused_; }
+
   private:
     void choose_id();
     void grant();
@@ -66,6 +69,7 @@ class Lease final : private Timer {
     Backoff backoff_;
     std::vector<CallId> calls_;
     std::string last_reason_;
+    bool secret_refused_ = false;
     // The lease was granted, but the response was lost. A renewal will return its TTL.
     bool exists_ = false;
 };

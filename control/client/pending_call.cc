@@ -136,6 +136,7 @@ void Client::PendingCall::note_reason(const AttemptEnd& end, const std::string& 
     if (not_applied && (maybe_applied_ || rank < best_rank_)) return;
     maybe_applied_ |= !not_applied;
     best_rank_ = rank;
+    best_reason_is_secret_ = end.secret_refused;
     best_reason_ = client_.endpoints_[endpoint_].text + ": " + reason;
 }
 
@@ -143,7 +144,7 @@ void Client::PendingCall::note_reason(const AttemptEnd& end, const std::string& 
 // deadline. Such a retry would turn a write's known outcome into an unknown one. No retry mends a secret.
 bool Client::PendingCall::refusal_is_final(Instant now) const {
     return refusal_time_ && tried_.count() == client_.endpoints_.size() &&
-           (deadline_ - now < 2 * *refusal_time_ || is_about_secret(best_reason_));
+           (deadline_ - now < 2 * *refusal_time_ || best_reason_is_secret_);
 }
 
 void Client::PendingCall::end_failed() {
@@ -154,7 +155,8 @@ void Client::PendingCall::end_failed() {
         reply.endpoint = client_.endpoints_[refused_by_].text;
         reply.code = refusal_code_;
     }
-    if (!maybe_applied_ && is_about_secret(reply.reason)) {
+    if (!maybe_applied_ && best_reason_is_secret_) {
+        reply.secret_refused = true;
         reply.outcome = Outcome::kRefused;
         reply.code = static_cast<int>(api::Code::kUnauthenticated);
         client_.secret_refusal_ = reply.reason;

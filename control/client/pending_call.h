@@ -90,6 +90,7 @@ class Client::PendingCall final : public http::ClientHandler, public Timer {
     std::string response_body_;
     Instant begun_{};  // start of the attempt
     std::string best_reason_;
+    bool best_reason_is_secret_ = false;
     ReasonRank best_rank_ = ReasonRank::kUnreached;
     // Holds the latency of the last refusal after which the call continued.
     std::optional<Duration> refusal_time_;

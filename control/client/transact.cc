@@ -16,9 +16,11 @@ CallId transact(Client& client, const store::TxnRequest& txn, Duration timeout,
         if (!reply.ok()) {
             const bool refused = reply.outcome == Outcome::kRefused;
             const bool not_found = refused && reply.code == static_cast<int>(api::Code::kNotFound);
-            return done(
-                Error{(refused ? "the quorum refuses: " : "the quorum does not respond: ") + reply.reason,
-                      not_found ? Error::Code::kNotFound : Error::Code::kOther});
+            Error error{(refused ? "the quorum refuses: " : "the quorum does not respond: ") + reply.reason};
+            if (not_found) error.code = Error::Code::kNotFound;
+            if (reply.secret_refused) error.code = Error::Code::kSecretRefused;
+            done(error);
+            return;
         }
         // An empty response must not look like a service without keys.
         if (reply.body.header().revision() < 1)

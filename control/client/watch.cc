@@ -57,7 +57,8 @@ void Watch::reset_backoff() {
 }
 
 // The first failure after a success is retried at once, on another endpoint.
-void Watch::retry_later(const std::string& reason) {
+void Watch::retry_later(const std::string& reason, bool secret_refused) {
+    secret_refused_ = secret_refused;
     drop_stream();
     cursor_.on_disconnected();
     phase_ = Phase::kBackoff;
@@ -86,7 +87,7 @@ void Watch::on_read(const Reply<v3::RangeResponse>& reply) {
         return;
     }
     if (!reply.ok()) {
-        retry_later(reply.reason);
+        retry_later(reply.reason, reply.secret_refused);
         return;
     }
     const std::weak_ptr<bool> alive = alive_;
@@ -162,7 +163,8 @@ http::FetchStep Watch::on_stream_bytes(StreamReader& reader, std::string_view by
 void Watch::on_stream_end(const http::FetchResult& result) {
     if (result.failure) return on_stream_closed(result.failure->reason);
     if (result.head.status == 200) return on_stream_closed("the server ended the stream");
-    on_stream_closed(refusal_from(result.head.status, result.body).message());
+    const v3::Refusal refusal = refusal_from(result.head.status, result.body);
+    on_stream_closed(refusal.message(), refuses_secret(refusal));
 }
 
 void Watch::drop_stream() {
@@ -172,9 +174,9 @@ void Watch::drop_stream() {
     client_.loop().cancel(*this);
 }
 
-void Watch::on_stream_closed(const std::string& reason) {
+void Watch::on_stream_closed(const std::string& reason, bool secret_refused) {
     client_.picker().failed(endpoint_, client_.loop().now());
-    retry_later(client_.options().endpoints[endpoint_] + ": " + reason);
+    retry_later(client_.options().endpoints[endpoint_] + ": " + reason, secret_refused);
 }
 
 void Watch::on_stream_line(std::string_view text) {
@@ -222,7 +224,7 @@ void Watch::check() {
 
 void Watch::on_checked(const Reply<v3::RangeResponse>& reply) {
     if (!reply.ok()) {
-        on_stream_closed(reply.reason);
+        on_stream_closed(reply.reason, reply.secret_refused);
         return;
     }
     reset_backoff();

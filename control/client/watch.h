@@ -45,6 +45,9 @@ class Watch final : private Timer {
     // Counts the streams that were opened.
     std::uint64_t streams() const { return streams_; }
 
+    // Returns true if the failure last passed to OnError is that the quorum refused the secret.
+    bool secret_refused() const { return secret_refused_; }
+
   private:
     enum class Phase : std::uint8_t { kBackoff, kReading, kResolving, kStreaming };
 
@@ -56,12 +59,12 @@ class Watch final : private Timer {
     http::FetchStep on_stream_bytes(StreamReader& reader, std::string_view bytes);
     void on_stream_end(const http::FetchResult& result);
     void on_stream_line(std::string_view line);
-    void on_stream_closed(const std::string& reason);
+    void on_stream_closed(const std::string& reason, bool secret_refused = false);
     void check();
     void on_checked(const Reply<v3::RangeResponse>& reply);
     void drop_stream();
     // Ends the failed attempt and schedules the next one. May destroy this.
-    void retry_later(const std::string& reason);
+    void retry_later(const std::string& reason, bool secret_refused = false);
     void reset_backoff();
     void on_timeout(Instant now) override;
 
@@ -79,6 +82,7 @@ class Watch final : private Timer {
     CallId call_ = 0;
     bool created_ = false;
     bool ever_created_ = false;
+    bool secret_refused_ = false;
     bool first_try_ = true;  // no failure since last success
     std::uint64_t streams_ = 0;
 };

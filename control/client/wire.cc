@@ -12,8 +12,13 @@ std::string token_field(std::span<const std::string> secrets) {
     return secrets.empty() ? "" : "Token: " + proofs_of(secrets, api::kTokenText) + "\r\n";
 }
 
-bool is_about_secret(std::string_view reason) {
-    return reason.ends_with(api::kSecretAdvice);
+bool refuses_secret(const v3::Refusal& refusal) {
+    // In etcd's protocol, the field `error` is the error's identifier.
+    const bool bad_token =
+        refusal.error() == api::kTokenMissing.text || refusal.error() == api::kTokenWrong.text;
+    // An etcd has users instead of a secret. It uses the same identifiers, but adds no message of its own.
+    const bool from_etcd = refusal.message() == refusal.error();
+    return bad_token && !from_etcd;
 }
 
 bool from_json(std::string_view text, google::protobuf::Message& message) {
@@ -45,7 +50,10 @@ v3::Refusal refusal_from(const v3::StreamError& error) {
 }
 
 AttemptEnd to_attempt_end(int http_status, const v3::Refusal& refusal) {
-    return {.http_status = http_status, .code = refusal.code(), .text = refusal.error()};
+    return {.http_status = http_status,
+            .code = refusal.code(),
+            .text = refusal.error(),
+            .secret_refused = refuses_secret(refusal)};
 }
 
 std::string prefix_end(std::string_view prefix) {

@@ -76,8 +76,9 @@ inline constexpr const char* kWatchPath = "/v3/watch";
 
 // Returns the header line that presents the secrets, or "" without secrets. An etcd ignores the field.
 std::string token_field(std::span<const std::string> secrets);
-// Says whether a failure's reason is that the quorum's secret is missing or wrong.
-bool is_about_secret(std::string_view reason);
+
+// Returns true if a node of the quorum refused the call because the secret is missing or wrong.
+bool refuses_secret(const v3::Refusal& refusal);
 
 using api::to_json;
 // Returns false if `text` is not the JSON of such a message.

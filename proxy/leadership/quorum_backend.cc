@@ -221,7 +221,7 @@ class QuorumBackend final : public ElectionBackend {
                                  refusal_ = reply.reason;
                              election_.on_refused(round, now);
                          } else if (!reply.ok()) {
-                             fail(round, reply.reason);
+                             fail(round, reply.reason, reply.secret_refused);
                          } else if (kind == Kind::kTake) {
                              election_.on_taken(round, good(reply.body), now);
                          } else {
@@ -230,14 +230,14 @@ class QuorumBackend final : public ElectionBackend {
                          changed_();
                      });
     }
-    void fail(std::uint64_t round, const std::string& reason) {
+    void fail(std::uint64_t round, const std::string& reason, bool secret_refused) {
         // A refusal of the secret outranks other failures, because waiting does not mend it.
-        if (!client::is_about_secret(failure_)) {
-            const bool refused = client::is_about_secret(reason);
-            if (failure_.empty() || refused)
-                log_warning("{}: the quorum {}: {}", group_, refused ? "refuses" : "does not respond",
+        if (!secret_refused_) {
+            if (failure_.empty() || secret_refused)
+                log_warning("{}: the quorum {}: {}", group_, secret_refused ? "refuses" : "does not respond",
                             reason);
             failure_ = reason;
+            secret_refused_ = secret_refused;
         }
         election_.on_failed(round, uv::read_boot_clock());
     }
@@ -252,10 +252,11 @@ class QuorumBackend final : public ElectionBackend {
                          *campaigns_ -= counted;
                          if (closed_) return;
                          if (!reply.ok()) {
-                             fail(round, reply.reason);
+                             fail(round, reply.reason, reply.secret_refused);
                          } else {
                              if (!failure_.empty()) log_info("{}: the quorum responds again", group_);
                              failure_.clear();
+                             secret_refused_ = false;
                              election_.on_keys(round, keys_from(reply.body), uv::read_boot_clock(),
                                                loop_.wall());
                          }
@@ -327,6 +328,7 @@ class QuorumBackend final : public ElectionBackend {
     leadership::Token proven_token_ = 0;  // the highest so far
     std::int64_t proven_revision_ = 0;    // of that token's record
     std::string failure_;
+    bool secret_refused_ = false;  // the cause of failure_
     // Says why the quorum refused the latest write. Cleared as soon as there is a leader.
     std::string refusal_;
     bool preferred_ = true;  // placement prefers this member

@@ -139,8 +139,8 @@ void Rollouts::take_lease() {
     const auto on_lost = [this](const std::string& reason) {
         // set_failure logs only the first failure of an outage, so forget that one: the operator must see
         // a registration end.
-        if (participant_->presence().registered() && !client::is_about_secret(failure_)) failure_.clear();
-        set_failure("the registration has ended: " + reason);
+        if (participant_->presence().registered() && !secret_refused_) failure_.clear();
+        set_failure("the registration has ended: " + reason, lease_->secret_refused());
         participant_->presence().on_lease({});
         loop_.after(uniform(100ms, 500ms, quorum_.picker().random()), [this] { take_lease(); });
         refresh();
@@ -160,17 +160,17 @@ void Rollouts::watch() {
     watch_.emplace(quorum_, std::move(options), read_again, read_again);
 }
 
-void Rollouts::set_failure(const std::string& reason) {
+void Rollouts::set_failure(const std::string& reason, bool secret_refused) {
     // A refusal of the secret outranks other failures, because waiting does not mend it.
-    if (!reason.empty() && client::is_about_secret(failure_)) return;
-    if ((failure_.empty() && !reason.empty()) || client::is_about_secret(reason))
-        log_warning("control: {}", reason);
+    if (!reason.empty() && secret_refused_) return;
+    if ((failure_.empty() && !reason.empty()) || secret_refused) log_warning("control: {}", reason);
     if (!failure_.empty() && reason.empty()) {
         log_info("control: the quorum responds again");
         // The watch may back off for seconds after its failures, which would delay a rollout.
         if (watch_ && !watch_->streaming()) watch();
     }
     failure_ = reason;
+    secret_refused_ = secret_refused;
 }
 
 void Rollouts::carry_out(const Participant::SendTxn& ask) {
@@ -182,7 +182,11 @@ void Rollouts::carry_out(const Participant::SendTxn& ask) {
         } else {
             presence.on_failure(loop_.now());
         }
-        if (!reply || !presence.in_doubt()) set_failure(reply ? "" : reply.error().message);
+        if (!reply) {
+            set_failure(reply.error().message, reply.error().code == Error::Code::kSecretRefused);
+        } else if (!presence.in_doubt()) {
+            set_failure("", /*secret_refused=*/false);
+        }
         if (const auto older = presence.take_predecessor(); !older->process.empty()) {
             log_info("took the name {} from an older process at {}", name_,
                      config::printable(older->address));

@@ -95,7 +95,7 @@ class Rollouts final : private Timer {
     void look_at_own_file();
     void take_lease();
     void watch();
-    void set_failure(const std::string& reason);
+    void set_failure(const std::string& reason, bool secret_refused);
     void log_changes(const std::string& address);
     void follow_services(const std::set<std::string>& services);
     void deregister();
@@ -119,6 +119,7 @@ class Rollouts final : private Timer {
     std::optional<OwnFile> own_file_;  // empty: out of date
     std::string logged_difference_;
     std::string failure_;
+    bool secret_refused_ = false;  // the cause of failure_
     rollout::Lines logged_refusal_;
     bool logged_successor_ = false;
     bool logged_overridden_ = false;

@@ -117,5 +117,16 @@ TEST(Attempts, AFullStoresRefusalIsJudgedByItsErrorAndNotByItsMessage) {
     EXPECT_EQ(decide(end, Effect::kSession, false), AttemptDecision::kDeliver);
 }
 
+TEST(Attempts, RecognizeARefusedSecretButNotARefusedUserOfEtcd) {
+    const auto secret_refused = [](const api::HttpResponse& response) {
+        const v3::Refusal refusal = refusal_from(response.status, response.body);
+        return to_attempt_end(response.status, refusal).secret_refused;
+    };
+    EXPECT_TRUE(secret_refused(api::refuse_token(/*missing=*/true)));
+    EXPECT_TRUE(secret_refused(api::refuse_token(/*missing=*/false)));
+    EXPECT_FALSE(secret_refused(api::refuse(api::kTokenWrong)));
+    EXPECT_FALSE(secret_refused(api::refuse_no_space(Bytes{1024})));
+}
+
 }  // namespace
 }  // namespace outrider::client::attempts_test
