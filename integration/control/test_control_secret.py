@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import re
+import socket
 
 import pytest
 
@@ -179,6 +180,27 @@ def test_a_peer_needs_the_secret(joins):
         third.settings.update(secret=[OTHER, QUORUM_SECRET], allow_anonymous=False)
         third.start()
         await_peers(quorum)
+
+
+@pytest.mark.realtime
+def test_a_joining_node_survives_garbage_behind_a_nonce():
+    with socket.create_server(("127.0.0.1", 0)) as stranger:
+        stranger.settimeout(DEADLINE)
+        port = free_port()
+        peers = {"core-0": f"127.0.0.1:{stranger.getsockname()[1]}", "core-1": f"127.0.0.1:{port}"}
+        joiner = ControlNode("core-1", free_port(), port, peers, join=True, secret=QUORUM_SECRET)
+        joiner.ready = lambda: True  # a joining node does not listen yet
+        joiner.start()
+        try:
+            with stranger.accept()[0] as call, contextlib.suppress(ConnectionError):
+                frame_with_a_nonce = call.recv(1 << 16)
+                call.sendall(frame_with_a_nonce + b"\xff")
+                call.recv(1 << 16)
+                call.sendall(b"\xff" * 8)
+            next_call, _ = stranger.accept()
+            next_call.close()
+        finally:
+            joiner.kill()
 
 
 @pytest.mark.slow

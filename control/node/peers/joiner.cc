@@ -76,28 +76,31 @@ class JoinCall final : public uv::TcpStream {
 
     void on_read(std::string_view data) override {
         reader_.add(data);
-        auto payload = reader_.next();
-        if (!payload) {
-            end(payload.error());
-        } else if (*payload) {
-            proto::Frame frame;
-            if (!frame.ParseFromArray((**payload).data(), static_cast<int>((**payload).size())))
-                frame.Clear();
-            const PeerProof::Step step = proof_.check(frame);
-            if (step == PeerProof::Step::kAnswerNonce) {
-                send_request();
+        while (!closing()) {
+            const auto payload = reader_.next();
+            if (!payload) {
+                end(payload.error());
                 return;
             }
+            if (!*payload) return;
+            on_frame(**payload);
+        }
+    }
+
+    void on_frame(std::string_view payload) {
+        proto::Frame frame;
+        if (!frame.ParseFromArray(payload.data(), static_cast<int>(payload.size()))) frame.Clear();
+
+        const PeerProof::Step step = proof_.check(frame);
+        if (step == PeerProof::Step::kAnswerNonce) {
+            send_request();
+        } else if (step == PeerProof::Step::kRefuse || frame.has_reject()) {
             // A peer rejects a join request only if the secrets differ.
-            if (step == PeerProof::Step::kRefuse || frame.has_reject()) {
-                end(Error{kPeerSecretDiffers});
-                return;
-            }
-            if (!frame.has_join_tell()) {
-                end(Error{"the other end is not an outrider node"});
-                return;
-            }
+            end(Error{kPeerSecretDiffers});
+        } else if (frame.has_join_tell()) {
             end(frame.join_tell());
+        } else {
+            end(Error{"the other end is not an outrider node"});
         }
     }
 
