@@ -74,7 +74,7 @@ class SchemaWriter final : public FieldPrinter {
                                R"([{"enum": )" + json_strings(value.words) + R"(}, {"pattern": "\\$\\{"}])");
                 break;
             case FieldType::kList:
-                schema.add("type", notes.or_boolean != nullptr ? R"(["boolean", "array"])" : R"("array")");
+                schema.add("type", type_of_list(notes));
                 schema.add("minItems", value.min).add("maxItems", value.max);
                 schema.add("items",
                            notes.numbers ? R"({"type": ["string", "integer"]})" : R"({"type": "string"})");
@@ -88,6 +88,12 @@ class SchemaWriter final : public FieldPrinter {
                            R"({"type": ["string", "array"], "items": {"type": "string"}})");
                 break;
         }
+    }
+
+    static const char* type_of_list(const Notes& notes) {
+        if (notes.or_boolean != nullptr) return R"(["boolean", "array"])";
+        if (notes.or_string) return R"(["string", "array"])";
+        return R"("array")";
     }
 
     void on_value(Key key, const PrintedField& value, const Notes& notes) override {

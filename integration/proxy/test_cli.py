@@ -422,6 +422,11 @@ def test_the_schema_accepts_every_example(schema):
         assert [error.message for error in schema.iter_errors(tomllib.loads(file.read_text()))] == [], file
 
 
+def test_the_schema_accepts_one_secret_or_several(schema):
+    for secret in "${SECRET}", ["${NEW}", "${OLD}"]:
+        schema.validate({"control": {"endpoints": ["core:2379"], "secret": secret}})
+
+
 def test_the_schema_accepts_a_word_from_the_environment(schema):
     assert schema.is_valid({"log": {"level": "${LEVEL:-info}"}})
 
