@@ -36,7 +36,7 @@ void PipelinedConnection::on_connected() {
     }
 
     start_reading();
-    restart_silence_timer();
+    restart_read_or_idle_timer();
     loop().add_turn_end(*this);
     on_opened();
 }
@@ -74,13 +74,7 @@ void PipelinedConnection::on_turn_end() {
     const std::size_t count = alone ? 1 : queue_.size();
     const std::size_t size = alone ? queue_.front().end - written_ : outgoing_.size();
     const bool was_idle = begun_count_ == 0;
-    if (was_idle) {
-        if (timeouts_.read == Duration(0)) {
-            loop().cancel(silence_timer_);
-        } else {
-            loop().schedule(silence_timer_, timeouts_.read);
-        }
-    }
+    if (was_idle) restart_read_timer();
 
     write_stable(std::string_view(outgoing_).substr(0, size));
     loop().flush();
@@ -148,20 +142,33 @@ void PipelinedConnection::read_enable(Id id) {
     if (!read_stalled_) return;
     read_stalled_ = false;
     start_reading();
-    restart_silence_timer();
+    restart_read_or_idle_timer();
 }
 
 // ---- responses --------------------------------------------------------------------------------------------
 
 // The read timeout runs while a sent request is outstanding and we are reading.
-void PipelinedConnection::restart_silence_timer() {
+void PipelinedConnection::restart_read_or_idle_timer() {
     if (gone_ || read_stalled_ || write_failed_) return;
-    const Duration wait = begun_count_ > 0 ? timeouts_.read : timeouts_.idle;
-    if (wait == Duration(0)) {
-        loop().cancel(silence_timer_);
+    if (begun_count_ > 0) {
+        restart_read_timer();
         return;
     }
-    loop().schedule(silence_timer_, begun_count_ > 0 ? wait : std::min(wait, announced_.idle_max()));
+    loop().cancel(read_timer_);
+    if (timeouts_.idle == Duration(0)) {
+        loop().cancel(idle_timer_);
+    } else {
+        loop().schedule(idle_timer_, std::min(timeouts_.idle, announced_.idle_max()));
+    }
+}
+
+void PipelinedConnection::restart_read_timer() {
+    loop().cancel(idle_timer_);
+    if (timeouts_.read == Duration(0)) {
+        loop().cancel(read_timer_);
+    } else {
+        loop().schedule(read_timer_, timeouts_.read);
+    }
 }
 
 void PipelinedConnection::restart_stall_timer() {
@@ -176,7 +183,7 @@ void PipelinedConnection::restart_stall_timer() {
 void PipelinedConnection::on_read(std::string_view data) {
     if (blocked()) report_sent_requests();
     read_responses(data);
-    restart_silence_timer();
+    restart_read_or_idle_timer();
     deliver_failures();
 }
 
@@ -263,7 +270,7 @@ void PipelinedConnection::on_body() {
         if (gone_ || !read_disabled_ || read_stalled_ || held_bytes_ <= kHeldMax) return;
         read_stalled_ = true;
         stop_reading();
-        loop().cancel(silence_timer_);
+        cancel_silence_timers();
         return;
     }
 
@@ -335,7 +342,8 @@ void PipelinedConnection::on_write_error(int os_error) {
         return;
     }
     write_failed_ = true;
-    loop().schedule(silence_timer_, kWriteErrorGrace);
+    cancel_silence_timers();
+    loop().schedule(write_error_timer_, kWriteErrorGrace);
 }
 
 void PipelinedConnection::on_connection_lost(const char* reason) {
@@ -363,22 +371,47 @@ void PipelinedConnection::on_connect_failed() {
     deliver_failures();
 }
 
-void PipelinedConnection::on_silence_timeout() {
+void PipelinedConnection::on_idle_timeout() {
+    if (gone_) return;
+    // A request that was pushed in this turn is written at the turn's end.
+    if (!queue_.empty()) {
+        restart_read_timer();
+        return;
+    }
+    const uv::Loop::Event event(loop());
+    finish(EndReason::kCanceled);
+    deliver_failures();
+}
+
+void PipelinedConnection::on_read_timeout() {
     if (gone_) return;
     const uv::Loop::Event event(loop());
-    if (queue_.empty()) {
-        finish(EndReason::kCanceled);
-    } else if (write_failed_) {
-        on_connection_lost("the upstream closed the connection");
-    } else {
+    if (!queue_.empty()) {
         const bool taken = sent_count_ > 0;
         fail_front(
             taken ? ClientError::kReadTimeout : ClientError::kWriteTimeout,
             taken ? "the upstream did not respond in time" : "the upstream did not take the request in time");
         end_message_ = "an earlier pipelined response timed out";
+    }
+    finish(EndReason::kCanceled);
+    deliver_failures();
+}
+
+void PipelinedConnection::on_write_error_timeout() {
+    if (gone_) return;
+    const uv::Loop::Event event(loop());
+    if (queue_.empty()) {
         finish(EndReason::kCanceled);
+    } else {
+        on_connection_lost("the upstream closed the connection");
     }
     deliver_failures();
+}
+
+void PipelinedConnection::cancel_silence_timers() {
+    loop().cancel(idle_timer_);
+    loop().cancel(read_timer_);
+    loop().cancel(write_error_timer_);
 }
 
 void PipelinedConnection::on_stall_timeout() {
@@ -418,7 +451,7 @@ void PipelinedConnection::drop() {
     sent_count_ = 0;
     outgoing_.clear();
     loop().cancel(connect_timer_);
-    loop().cancel(silence_timer_);
+    cancel_silence_timers();
     loop().cancel(stall_timer_);
     on_gone();
     close();

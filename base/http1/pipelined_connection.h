@@ -183,10 +183,14 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
     void on_body();
     bool on_end();
     void report_sent_requests();
-    void restart_silence_timer();
+    void restart_read_or_idle_timer();
+    void restart_read_timer();
+    void cancel_silence_timers();
     void restart_stall_timer();
     void on_connect_failed();
-    void on_silence_timeout();
+    void on_idle_timeout();
+    void on_read_timeout();
+    void on_write_error_timeout();
     void on_stall_timeout();
     void fail_to_connect(const ClientFailure& failure);
     void fail_front(ClientError error, const char* reason);
@@ -203,9 +207,11 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
     // Ends the attempt to connect: after the timeout, or at once if connect() has failed.
     MemberTimer<&PipelinedConnection::on_connect_failed> connect_timer_{*this};
 
-    // Ends the connection when the upstream has sent nothing for too long. The limit is Timeouts::read with
-    // requests in flight, Timeouts::idle without any, and kWriteErrorGrace after a failed write.
-    MemberTimer<&PipelinedConnection::on_silence_timeout> silence_timer_{*this};
+    // These three end the connection when the upstream is silent for too long: without any request, with
+    // requests in flight, and after a failed write.
+    MemberTimer<&PipelinedConnection::on_idle_timeout> idle_timer_{*this};
+    MemberTimer<&PipelinedConnection::on_read_timeout> read_timer_{*this};
+    MemberTimer<&PipelinedConnection::on_write_error_timeout> write_error_timer_{*this};
 
     // Enforces Timeouts::stall.
     MemberTimer<&PipelinedConnection::on_stall_timeout> stall_timer_{*this};

@@ -81,8 +81,11 @@ Instant ServerConnection::next_deadline() {
 // Returns when the current wait ends: for the client's close, for the rest of a head, or for any input.
 // `sending` is the result of has_unread_output().
 Instant ServerConnection::phase_deadline(bool sending) const {
-    if (state_ == State::kLingering && !blocked())
+    if (state_ == State::kLingering) {
+        // While the client still reads the last response, only the rate window bounds the wait.
+        if (blocked()) return Instant::max();
         return linger_.deadline(handler_.connections_scarce() ? limits_->body_rate_min : 0);
+    }
     if (input_ == Input::kHead) return phase_began_ + limits_->header_timeout;
 
     // A client that pauses before the end of its response is not idle.
