@@ -596,6 +596,19 @@ def test_a_call_without_clients_is_cancelled(serve):
         assert json.loads(ask_post(sidecar, 5).body) == 5, "the queue goes on"
 
 
+@pytest.mark.slow
+def test_an_atomic_call_without_clients_frees_its_queue_and_is_still_halved(serve):
+    gate, refusal = Gate(each()), Gate(says(422))
+    with endpoints(Turns(gate, refusal, each())) as (app,):
+        sidecar = serve(app.port, batch={"atomic": True})
+        with behind(sidecar, app, [post(1), post(2)]):
+            gate.open()
+            wait_until(lambda: refusal.waiting == 1)
+        assert json.loads(ask_post(sidecar, 5).body) == 5, "the queue goes on"
+        refusal.open()
+        wait_until(lambda: sorted(calls(app)[3:]) == [[1], [2]], 10, "the halves")
+
+
 def test_a_retry_of_a_safe_call_whose_parts_all_have_keys(serve, subject):
     gate = Gate(each())
     with endpoints(Turns(gate, says(503), each())) as (app,):

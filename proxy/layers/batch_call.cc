@@ -12,6 +12,9 @@ namespace outrider::proxy {
 
 namespace {
 
+// No event tells a batch that a client has left while that client's request goes on.
+constexpr Duration kBatchClientsCheckInterval = std::chrono::seconds(1);
+
 constexpr std::string_view kRefusedWithOthers =
     "The application gave this status to a batch of several requests. Its response body is withheld, "
     "because it may quote other clients' requests.";
@@ -146,6 +149,12 @@ void BatchLayer::Batch::compose_body() {
 
 void BatchLayer::Batch::on_progress(Progress progress) {
     if (queued_size_ != 0) group_->set_stalled(progress == Progress::kWaiting);
+
+    // A sent request without a client is soon cancelled, and would then be missing from the halves.
+    if (progress == Progress::kSent && may_need_halves()) {
+        progress = Progress::kSending;
+        layer_->worker_.loop().schedule(clients_check_timer_, kBatchClientsCheckInterval);
+    }
     for (const Slot& slot : slots_) {
         if (slot.part == nullptr) continue;
         slot.request->endpoint = request_->endpoint;
@@ -187,6 +196,16 @@ void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
     if (call_) expire_unless_awaited();
 }
 
+// A call that hangs must not block its queue after all its clients have given up.
+void BatchLayer::Batch::check_clients() {
+    const auto is_connected = [](const Slot& slot) { return !slot.request->client.has_value(); };
+    if (std::ranges::any_of(slots_, is_connected)) {
+        layer_->worker_.loop().schedule(clients_check_timer_, kBatchClientsCheckInterval);
+    } else {
+        unblock_queue();
+    }
+}
+
 void BatchLayer::Batch::expire_unless_awaited() {
     if (std::ranges::none_of(slots_, &Slot::awaited))
         layer_->worker_.loop().schedule(call_deadline_, Duration(0));
@@ -225,6 +244,7 @@ void BatchLayer::Batch::unblock_queue() {
 
 void BatchLayer::Batch::end_call() {
     layer_->worker_.loop().cancel(call_deadline_);
+    layer_->worker_.loop().cancel(clients_check_timer_);
     call_.reset();
     unblock_queue();
     if (group_) {

@@ -178,6 +178,10 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     bool blocked() const override;
     std::size_t response_limit() const override;
     void on_call_deadline();
+    void check_clients();
+
+    // True if another part's bad item can keep a good item from being stored until the halves are sent.
+    bool may_need_halves() const { return slots_.size() > 1 && layer_->settings_.atomic; }
 
     bool passes_through() const { return slots_.size() == 1 && layer_->settings_.keeps_format(); }
     Part& only_part() const { return *slots_.front().part; }
@@ -215,6 +219,9 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
 
     // Fires when the batch's time is over. That is at once when no client waits any more.
     MemberTimer<&Batch::on_call_deadline> call_deadline_{*this};
+
+    // Runs while a sent call may need halves, and one of its clients is still connected.
+    MemberTimer<&Batch::check_clients> clients_check_timer_{*this};
 
     const Instant began_;
 
