@@ -21,10 +21,12 @@ void ClusterHealth::configure(const config::ClusterSettings& settings) {
     // Without [cluster.outlier], every ejected endpoint returns.
     limits.max_ejected_percent = 0;
     if (settings.outlier) {
-        limits = {settings.outlier->consecutive_failures, settings.outlier->ejection,
-                  settings.outlier->max_ejected_percent};
+        limits = {.consecutive_failures = settings.outlier->consecutive_failures,
+                  .ejection = settings.outlier->ejection,
+                  .max_ejected_percent = settings.outlier->max_ejected_percent};
     }
     outlier_.configure(limits);
+
     const bool was_checked = checked_;
     checked_ = settings.health.has_value();
     new_may_wait_ = checked_ && settings.limits.hold > Duration(0);
@@ -42,6 +44,7 @@ std::vector<std::shared_ptr<EndpointHealth>> ClusterHealth::set_members(const st
     std::unordered_map<std::string_view, std::shared_ptr<EndpointHealth>> known(members_.size());
     for (const auto& member : members_)
         known.emplace(member->id_, member);
+
     std::vector<std::shared_ptr<EndpointHealth>> next;
     next.reserve(ids.size());
     std::unordered_set<std::string_view> kept(ids.size());
@@ -59,9 +62,10 @@ std::vector<std::shared_ptr<EndpointHealth>> ClusterHealth::set_members(const st
         known.emplace(member->id_, member);
         next.push_back(std::move(member));
     }
+
     for (const auto& gone : members_) {
         // An address that was listed twice appears twice in this list.
-        if (gone->removed_ || kept.count(gone->id_) > 0) continue;
+        if (gone->removed_ || kept.contains(gone->id_)) continue;
         outlier_.remove(gone->outlier_);
         gone->removed_ = true;
     }
@@ -80,12 +84,15 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
         if (failed && endpoint.unhealthy() && !endpoint.refused() && reason != endpoint.unhealthy_reason_)
             log_info("cluster {}: {} is still unhealthy: {}", name_, endpoint.id_, reason);
         if (failed) endpoint.unhealthy_reason_ = std::move(reason);
+
         constexpr int kUnchecked = EndpointHealth::kNew | EndpointHealth::kCold;
         const bool was_new = (endpoint.bits_.load(std::memory_order_relaxed) & kUnchecked) != 0;
         endpoint.clear(EndpointHealth::kRefused | kUnchecked);
         busy = busy && !healthy && !endpoint.misdirected();
-        const bool changed = was_new || endpoint.unhealthy() == healthy;
+        const bool was_healthy = !endpoint.unhealthy();
+        const bool changed = was_new || was_healthy != healthy;
         if (!changed && endpoint.busy() == busy) return;
+
         if (healthy) {
             log_info("cluster {}: {} is healthy", name_, endpoint.id_);
             endpoint.clear(EndpointHealth::kUnhealthy | EndpointHealth::kMisdirected | EndpointHealth::kBusy);
@@ -135,7 +142,9 @@ void ClusterHealth::record_refused_check(EndpointHealth& endpoint) {
 std::uint32_t ClusterHealth::request_probe(const EndpointAddress& endpoint) {
     std::unique_lock lock(mutex_);
     const std::uint32_t ended = endpoint.health->probes_ended();
-    if (std::exchange(endpoint.health->probe_requested_, true)) return ended;
+    if (endpoint.health->probe_requested_) return ended;
+
+    endpoint.health->probe_requested_ = true;
     probe_requests_.push_back(endpoint);
     lock.unlock();
     on_changed_(name_);
@@ -173,6 +182,7 @@ void ClusterHealth::avoid(const std::vector<std::string>& marked, Instant now) {
             return chosen.contains(one.first) || one.second->unhealthy();
         };
         if (std::all_of(all.begin(), all.end(), is_out)) chosen.clear();
+
         bool any = false;
         for (const auto& [id, member] : all) {
             const bool avoided = chosen.contains(id);
@@ -221,6 +231,7 @@ void ClusterHealth::mark_refused(EndpointHealth& endpoint, Refusal refusal, std:
         const bool busy = refusal == Refusal::kTimeout && checked_ && endpoint.responded_.load();
         const bool known = misdirected ? endpoint.misdirected() : endpoint.unhealthy() && !endpoint.busy();
         if (endpoint.removed_ || known || endpoint.cold()) return;
+
         endpoint.unhealthy_reason_ = reason;
         endpoint.checked_since_ = wall;
         log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
@@ -261,12 +272,13 @@ void ClusterHealth::eject(EndpointHealth& endpoint, std::uint32_t streak, std::s
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_ || endpoint.ejected()) return;
-        // After a refused ejection, a whole new streak is needed.
+        // The streak restarts even if the ejection is skipped below.
         endpoint.streak_.store(0, std::memory_order_relaxed);
         if (!usable_without(&endpoint) || !outlier_.on_failure_streak(endpoint.outlier_, now)) {
-            refused_.fetch_add(1, std::memory_order_relaxed);
+            ejections_refused_.fetch_add(1, std::memory_order_relaxed);
             return;
         }
+
         endpoint.set(EndpointHealth::kEjected);
         endpoint.probation_.store(false, std::memory_order_relaxed);
         // One failure is enough right after a return, and with consecutive_failures = 1.
@@ -306,6 +318,7 @@ std::vector<EndpointStatus> ClusterHealth::statuses() const {
             status.start_failure = member->unhealthy_reason_;
             status.reason = "the program runs only while this member leads";
         } else if (member->avoided()) {
+            status.avoided = true;
             status.state = "avoided";
             status.reason = "marked by an operator; see /members";
         } else if (member->unhealthy()) {

@@ -1,20 +1,20 @@
-// Holds the health of a cluster's endpoints for the whole process: the results of checks, and passive
-// ejection.
+// Holds the health of a cluster's endpoints for the whole process. HealthChecker records the results of
+// active checks here, and workers record the results of requests.
 //
 // Workers share it, so that an endpoint is ejected after `consecutive_failures` in total, not for each
 // worker. A successful request costs an atomic load; only state changes take the lock.
 //
+// An endpoint is usable unless it is in one of these states:
+//   * new: it waits for its first check
+//   * cold: its program runs only while this sidecar leads, and is not up
+//   * unhealthy: it failed its checks, or refused a request's connection
+//   * ejected: too many requests to it failed in a row (outlier.h)
+//   * avoided: an operator has marked it through gossip
+//
 // Invariants:
-//   * an endpoint is usable when it is not new, cold, unhealthy, ejected or avoided. A new endpoint has not
-//     passed a check yet. An unhealthy one failed a check or refused a request's connection; HealthChecker
-//     probes it until a check passes
-//   * no endpoint stays ejected, and none is ejected, while no other one is usable: a doubtful endpoint beats
-//     none
+//   * no endpoint is or stays ejected while no other one is usable
 //   * a busy endpoint is unhealthy, but gets requests while no endpoint is usable
 //   * at most half of the endpoints are avoided, and none while all others are unhealthy
-//   * version() grows with each change of usability, after it (release): a worker compares one number for a
-//     pick
-//   * on_changed is called after the change, from whichever thread made it, without the lock
 #pragma once
 
 #include <atomic>
@@ -32,32 +32,44 @@
 
 namespace outrider::proxy {
 
+// Holds one endpoint's state, which any thread may read. ClusterHealth changes it.
 class EndpointHealth {
   public:
     bool usable() const { return bits_.load(std::memory_order_relaxed) == 0; }
     bool unhealthy() const { return (bits_.load(std::memory_order_relaxed) & kUnhealthy) != 0; }
     bool ejected() const { return (bits_.load(std::memory_order_relaxed) & kEjected) != 0; }
     bool avoided() const { return (bits_.load(std::memory_order_relaxed) & kAvoided) != 0; }
-    // True if a cold standby's program does not run, or has not passed a check since its start.
+
+    // Returns true if a cold standby's program does not run, or has not passed a check since its start.
     bool cold() const { return (bits_.load(std::memory_order_relaxed) & kCold) != 0; }
-    // True if a request could not connect, and no check has completed since.
+
+    // Returns true if a request could not connect, and no check has completed since.
     bool refused() const { return (bits_.load(std::memory_order_relaxed) & kRefused) != 0; }
-    // True if a sidecar of another service has refused a request, and no check has passed since.
+
+    // Returns true if a sidecar of another service has refused a request, and no check has passed since.
     bool misdirected() const { return (bits_.load(std::memory_order_relaxed) & kMisdirected) != 0; }
-    // True if only timeouts have made the endpoint unhealthy, while it still completes responses.
+
+    // Returns true if only timeouts have made the endpoint unhealthy, while it still completes responses.
     bool busy() const { return (bits_.load(std::memory_order_relaxed) & kBusy) != 0; }
-    // Records a complete response below 500. Only the first one after a check writes the shared cache line.
+
+    // Records a complete response with a status below 500. Only the first call after a check writes to the
+    // shared cache line.
     void record_response() {
         if (!responded_.load(std::memory_order_relaxed)) responded_.store(true, std::memory_order_relaxed);
     }
-    // Returns true if such a response was recorded since the previous call.
+
+    // Returns true if record_response() has run since the previous call.
     bool take_responded() { return responded_.exchange(false, std::memory_order_relaxed); }
-    // Grows when the endpoint begins to refuse connections. Older connections lead to a process that has
-    // stopped listening, and may keep it from exiting. So they must not be reused, even after the endpoint's
-    // return.
+
+    // Returns a number that grows when the endpoint begins to refuse connections. A connection of an
+    // older generation must never be reused: it leads to a stopping process, and may keep that
+    // process from exiting.
     std::uint32_t generation() const { return generation_.load(std::memory_order_relaxed); }
-    // Counts the probes of ClusterHealth::request_probe() that have ended, and gives the last one's result.
+
+    // Returns how many probes from ClusterHealth::request_probe() have ended.
     std::uint32_t probes_ended() const { return probes_ended_.load(); }
+
+    // Returns true if the endpoint refused or closed the last of those probes.
     bool probe_refused() const { return probe_refused_.load(); }
 
   private:
@@ -81,7 +93,8 @@ class EndpointHealth {
     std::atomic<std::uint32_t> probes_ended_{0};
     std::atomic<bool> probe_refused_{false};
     std::atomic<bool> responded_{false};
-    // Under the cluster's lock.
+
+    // These members are guarded by ClusterHealth::mutex_.
     bool probe_requested_ = false;
     std::string id_;
     policy::OutlierHandle outlier_{};
@@ -92,57 +105,97 @@ class EndpointHealth {
     bool removed_ = false;
 };
 
+// Copies one endpoint's state for the admin pages, the metrics and readiness.
 struct EndpointStatus {
     std::string id;
-    const char* state = "healthy";  // or new, cold, unhealthy, ejected, avoided
-    std::string reason;             // empty when healthy
-    WallTime since{};               // 0: since first seen
+
+    // The state is "healthy", "new", "cold", "unhealthy", "ejected" or "avoided".
+    const char* state = "healthy";
+
+    std::string reason;  // empty when healthy
+
+    // The last check or ejection changed the state at this time. It is 0 if none has.
+    WallTime since{};
+
     std::uint64_t ejections = 0;
     bool usable = true;
     bool busy = false;
-    bool cold = false;          // not usable, and that is no fault
+    bool cold = false;
+    bool avoided = false;       // never set while cold
     std::string start_failure;  // see record_start_failure()
 };
 
 class ClusterHealth {
   public:
+    // `on_changed` runs after each change of health, on the thread that made the change, and
+    // without the lock.
     ClusterHealth(std::string name, std::function<void(const std::string& cluster)> on_changed);
 
     // --- main thread
+
+    // Adopts the settings of a reload. Removing [cluster.health] also discards the results of its checks.
     void configure(const config::ClusterSettings& settings);
-    // Sets the current endpoints. Those that stay keep their state.
+
+    // Replaces the endpoints, and returns their states in the order of `ids`. An endpoint that stays
+    // keeps its state.
     std::vector<std::shared_ptr<EndpointHealth>> set_members(const std::vector<std::string>& ids);
+
+    // Records the state after a check. `healthy` is HealthDetector's decision. `reason` says why this check
+    // failed, and is empty if it passed. For `busy`, see EndpointHealth::busy().
     void record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall,
                       bool busy = false);
+
     // Forgets the health of a process that has ended. The endpoint is cold until record_check().
     void mark_cold(EndpointHealth& endpoint);
-    // Says why a cold endpoint fails its check. Empty while the starting program does not listen.
+
+    // Records why a cold endpoint fails its check. `reason` is empty while the starting program
+    // does not listen.
     void record_start_failure(EndpointHealth& endpoint, std::string reason);
-    // A check was refused, and the previous one was not.
+
+    // Advances the endpoint's generation(). Call it for the first of a series of refused checks.
     void record_refused_check(EndpointHealth& endpoint);
+
+    // Returns the endpoints that were passed to request_probe() since the last call. Each
+    // needs an end_probe().
     std::vector<EndpointAddress> take_probe_requests();
+
     void end_probe(EndpointHealth& endpoint, bool refused);
-    // Takes the endpoints that operators have marked, oldest first. Call it again when endpoints or their
-    // health change.
+
+    // Avoids the endpoints whose ids are in `marked`; if there are too many, the first ones win. Call it
+    // again when the endpoints or their health change.
     void avoid(const std::vector<std::string>& marked, Instant now);
-    // Ends the expired ejections, and returns when the next one expires.
+
+    // Ends the expired ejections. Returns when the next one expires, or nullopt if no endpoint is ejected.
     std::optional<Instant> end_ejections(Instant now);
+
     std::vector<EndpointStatus> statuses() const;
     std::uint64_t ejections() const { return ejections_.load(std::memory_order_relaxed); }
-    std::uint64_t ejections_refused() const { return refused_.load(std::memory_order_relaxed); }
+
+    // Counts the ejections that were skipped, because too few endpoints would have remained.
+    std::uint64_t ejections_refused() const { return ejections_refused_.load(std::memory_order_relaxed); }
 
     // --- any thread
+
+    // Returns a number that grows after each change of usability. So a worker can validate its list of usable
+    // endpoints with one comparison.
     std::uint64_t version() const { return version_.load(std::memory_order_acquire); }
-    // A limit keeps requests out until then, so the resting clients of all workers must give way.
+
+    // Tells all workers that a limit of the cluster keeps requests out. overflows() is then
+    // true until `until`.
     void record_overflow(Instant until) { overflows_until_.store(until, std::memory_order_relaxed); }
+
     bool overflows(Instant now) const { return now < overflows_until_.load(std::memory_order_relaxed); }
+
+    // Records a successful request, which ends the endpoint's failure streak and its probation.
     void on_success(EndpointHealth& endpoint) {
         if (endpoint.streak_.load(std::memory_order_relaxed) != 0)
             endpoint.streak_.store(0, std::memory_order_relaxed);
         if (endpoint.probation_.load(std::memory_order_relaxed)) [[unlikely]]
             end_probation(endpoint);
     }
-    // `reason`: what went wrong, in a few words.
+
+    // Records a failed request, and ejects the endpoint at the threshold. `reason` is a few words
+    // for the log.
     void on_failure(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
         const std::uint32_t threshold = threshold_.load(std::memory_order_relaxed);
         if (threshold == 0) return;  // no outlier detection
@@ -150,26 +203,34 @@ class ClusterHealth {
         if (streak >= threshold || endpoint.probation_.load(std::memory_order_relaxed))
             eject(endpoint, streak, reason, now, wall);
     }
-    // A request could not connect. One refusal is enough: nothing was sent, and the next request would fail
-    // too.
+
+    // Makes the endpoint unhealthy, because it refused a request's connection. One refusal is enough, since
+    // the next request would fail too.
     void on_refused(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
         if (endpoint.unhealthy() && !endpoint.busy()) return;
         endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         mark_refused(endpoint, Refusal::kRefused, reason, now, wall);
     }
-    // The endpoint may only be overloaded, so its connections stay.
+
+    // Works like on_refused(), but the open connections stay in use, because the endpoint may
+    // only be overloaded.
     void on_connect_timeout(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
         if (!endpoint.unhealthy()) mark_refused(endpoint, Refusal::kTimeout, reason, now, wall);
     }
-    // A sidecar of another service has refused a request. Unlike other refusals, this one also counts in
-    // panic.
+
+    // Makes the endpoint unhealthy, because a sidecar of another service has its address. Such an endpoint
+    // gets no requests even in panic mode.
     void on_misdirected(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
         mark_refused(endpoint, Refusal::kMisdirected, reason, now, wall);
     }
-    // Calls on_changed without a change, which makes the server probe a port that its own port follows.
+
+    // Calls on_changed although nothing has changed. The server then probes the application's port, and may
+    // close the listeners that depend on it.
     void request_port_probe() const { on_changed_(name_); }
-    // Asks the health checker to probe an endpoint that has closed a new connection, unless it does so
-    // already. Returns probes_ended() as it is until that probe ends. on_changed announces the end.
+
+    // Asks the health checker to probe an endpoint that has closed a new connection, unless a
+    // probe is pending. Returns the current probes_ended(). When the probe ends, that number grows
+    // and on_changed runs.
     std::uint32_t request_probe(const EndpointAddress& endpoint);
 
   private:
@@ -180,7 +241,8 @@ class ClusterHealth {
     void mark_refused(EndpointHealth& endpoint, Refusal refusal, std::string_view reason, Instant now,
                       WallTime wall);
     void end_probation(EndpointHealth& endpoint);
-    // These need the lock.
+
+    // These functions require that the caller holds mutex_.
     bool usable_without(const EndpointHealth* endpoint) const;
     void uneject(EndpointHealth& endpoint);
     void keep_one_usable(Instant now);
@@ -190,16 +252,18 @@ class ClusterHealth {
     std::atomic<std::uint64_t> version_{1};
     std::atomic<std::uint32_t> threshold_{0};
     std::atomic<std::uint64_t> ejections_{0};
-    std::atomic<std::uint64_t> refused_{0};
+    std::atomic<std::uint64_t> ejections_refused_{0};
     std::atomic<Instant> overflows_until_{Instant::min()};
 
     mutable std::mutex mutex_;
     policy::OutlierPolicy outlier_;
-    bool checked_ = false;  // by active checks
-    // True if requests can wait until a new endpoint has passed a check.
+    bool checked_ = false;  // the cluster has [cluster.health]
+
+    // This is true if requests can wait until a new endpoint has passed a check.
     bool new_may_wait_ = false;
+
     std::vector<std::shared_ptr<EndpointHealth>> members_;
-    std::vector<EndpointAddress> probe_requests_;  // at most one for each endpoint
+    std::vector<EndpointAddress> probe_requests_;  // at most one per endpoint
 };
 
 }  // namespace outrider::proxy

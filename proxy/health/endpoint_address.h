@@ -13,23 +13,29 @@ namespace outrider::proxy {
 
 class EndpointHealth;
 
-// Ends the names under which forwarded requests are counted and logged. No configured name has an '@'.
+// The generated routes and clusters that forward requests to a leader have this suffix in their names. No
+// configured name has an '@'.
 inline constexpr std::string_view kLeaderSuffix = "@leader";
 
-// An address that can be connected to, with the identity the balancers hash.
 struct EndpointAddress {
-    std::string id;  // "ip:port"
+    // The id is "ip:port". The balancers hash it, and logs and metrics show it.
+    std::string id;
+
     uv::SocketAddress address;
     std::shared_ptr<EndpointHealth> health;  // null until HealthChecker::attach()
-    std::string host{};                      // as the settings name it
-    tls::Options tls{};                      // for every connection to it
-    // A server with tls = "public" expects this Host: its name, and its port unless that is 443. For other
-    // servers it is empty.
+    std::string host{};                      // the configured name
+    tls::Options tls{};
+
+    // With tls = "public", the server expects this Host field: its name, and its port unless that is 443. The
+    // string is empty for other servers.
     std::string public_authority{};
-    // Requests name this service (base/http/service_field.h). It is empty unless the registry or gossip has
-    // supplied the endpoint.
+
+    // Each request names this service, so that another service at the address can refuse it
+    // (base/http/service_field.h). The string is empty unless the endpoint comes from the registry or gossip.
     std::string service{};
 };
+
+// Holds all endpoints of a cluster. A set never changes, so threads share it without a lock.
 using EndpointSet = std::shared_ptr<const std::vector<EndpointAddress>>;
 
 }  // namespace outrider::proxy

@@ -3,22 +3,24 @@
 // There is one checker, on the main thread, so the number of probes does not grow with the workers. It also
 // ends expired ejections. policy::HealthDetector decides whether an endpoint is healthy.
 //
-// In any cluster, an endpoint that refused a request's connection is probed until it is back. The probe is
-// the cluster's own check, or else a TCP connection. So no request is spent on finding out. That
-// connection must stay open for policy::kProbeTime, because a port forwarder accepts without its application.
+// In any cluster, an endpoint that refused a request's connection is probed until it is back, so no request
+// is spent on finding out. The probe is the cluster's own check, or else a TCP connection. That connection
+// must stay open for policy::kProbeTime, because a port forwarder accepts even while its application is down.
 //
-// From one request, such a forwarder looks like an application that failed on this request. So an endpoint
-// that has closed a new connection gets one probe connection, which sends nothing. An application has no
-// reason to close it. The endpoint stays usable meanwhile, so one failing request delays no other.
+// If an endpoint closes a new connection without a response, either a port forwarder has lost its
+// application, or the application has failed on that one request. To tell which, the checker opens a
+// connection and sends nothing. Only a forwarder would close it. The endpoint stays usable meanwhile.
 //
-// Without [cluster.health], a probe's timeout takes no endpoint out: a busy application may accept late.
+// Without [cluster.health], a probe's timeout makes no endpoint unhealthy: a busy application
+// may accept late.
 //
 // probe.h says when a check passes. Each check opens its own connection, so it also tests whether the
-// endpoint accepts. A check of another `port` cannot test that, so after a refusal a TCP connection to the
-// endpoint's own port precedes it.
+// endpoint accepts. A check of another `port` cannot test that. So after a refusal, the checker first
+// connects to the endpoint's own port.
 //
-// With prober = "emergent-leader", a check is skipped while the prober's fresh result agrees with this
-// sidecar's own. The prober's result alone never changes an endpoint's health.
+// With prober = "emergent-leader", one sidecar of a service (the prober) checks, and gossips its results. The
+// others skip a check while the prober's recent result agrees with their own last one. The prober's result
+// alone never changes an endpoint's health.
 #pragma once
 
 #include <functional>
@@ -38,6 +40,7 @@
 
 namespace outrider::proxy {
 
+// Counts the health checks of one cluster by their result.
 struct CheckReport {
     std::uint64_t passed = 0;
     std::uint64_t failed = 0;
@@ -45,61 +48,89 @@ struct CheckReport {
 
 class HealthChecker {
   public:
-    // Takes the Outrider-Applied of one check's response. The text is empty if the field has disappeared.
+    // Receives the Outrider-Applied field of a check's response, which is the application's replication
+    // position. The value is empty if earlier responses had the field and this one lacks it.
     using OnApplied = std::function<void(const std::string& applied)>;
-    // `on_changed` fires when an endpoint becomes usable or unusable, and `on_check` before each check. Both
-    // run on the main thread.
+
+    // `on_changed` runs after a cluster's health may have changed. `on_check` runs before each check, and
+    // returns the receiver of that check's position. Both run on the main thread.
     HealthChecker(uv::Loop& loop, std::function<void(const std::string& cluster)> on_changed,
                   std::function<OnApplied(const std::string& cluster)> on_check);
+
     ~HealthChecker();
 
     // Adds and updates clusters, and stops checking the removed ones.
     void configure(const std::vector<config::ClusterSettings>& clusters);
-    // Never null for a configured cluster.
+
+    // Returns the health state that the workers share. The cluster must be configured.
     std::shared_ptr<ClusterHealth> health(const std::string& cluster) const;
-    // Returns the endpoints with their health attached. From now on, exactly these are checked.
+
+    // Replaces the cluster's endpoints, and returns a copy of them with EndpointAddress::health set. For an
+    // unknown cluster, it returns `endpoints` unchanged.
     EndpointSet attach(const std::string& cluster, const EndpointSet& endpoints);
+
+    // Returns zeros for an unknown cluster.
     CheckReport report(const std::string& cluster) const;
-    // Sends the cluster's check to each endpoint now, and adds the checks to `out`. Their results do not
-    // affect health. Does nothing without [cluster.health].
+
+    // Sends an extra check to each endpoint now, and appends the handles to `out`. `done` gets each result,
+    // which does not affect health. Does nothing without [cluster.health].
     void probe(const std::string& cluster, const ProbeDone& done, std::vector<http::Fetch>& out) const;
-    // Finds out whether a local cluster listens, unless it is paused. A cluster with [cluster.health] is
-    // probed only if it is `followed` by a listener's port. If all endpoints refuse, they become unhealthy.
-    void probe_ports(const std::string& cluster, bool followed);
-    // True if all endpoints refused the last conclusive probe_ports().
+
+    // Tests with is_listening() whether a cluster on this machine listens, unless the cluster is paused.
+    //
+    // `closes_listener` says that a listener closes its port while this cluster is down. Then endpoints that
+    // all refuse become unhealthy. Otherwise a cluster with [cluster.health] is skipped.
+    void probe_ports(const std::string& cluster, bool closes_listener);
+
+    // Returns true if all endpoints refused the last probe_ports() that had a clear result.
     bool ports_closed(const std::string& cluster) const;
+
     bool paused(const std::string& cluster) const { return paused_.contains(cluster); }
-    // Describes a cluster of the application for readiness. `watched` says that probe_ports() runs regularly.
+
+    // Returns the state of one of the application's clusters, as Readiness needs it. `watched` says that the
+    // caller runs probe_ports() periodically.
     policy::Readiness::Dependency dependency(const config::ClusterSettings& cluster, bool watched) const;
-    // Returns true when an endpoint of a paused cluster responds. Call it every few milliseconds after the
-    // restart. An http or grpc check of the endpoint's own port decides, or else a HalfCloseProbe.
+
+    // Returns true once an endpoint of a paused cluster responds. Call it every few milliseconds after the
+    // restart. It uses the cluster's http or grpc check, and a HalfCloseProbe unless that check tests the
+    // endpoint's own port. The cluster must be configured.
     bool poll_restart(const std::string& cluster);
-    // Lists the endpoints that refused a connection or failed their checks.
+
+    // Returns the ids of the endpoints that refused a connection or failed their checks.
     std::set<std::string> unhealthy(const std::string& cluster) const;
-    // True when every endpoint of these clusters has been checked once, if it has [cluster.health].
+
+    // Returns true once no endpoint of these clusters waits for its first check.
     bool settled(const std::set<std::string>& clusters) const;
-    // A paused cluster is not checked, so its endpoints keep their health. Afterwards they are checked at
-    // once.
+
+    // Stops or resumes a cluster's checks, for `outrider pause`. The endpoints keep their health during the
+    // pause, and are checked right after it.
     void set_paused(const std::string& cluster, bool paused);
-    // Takes all clusters whose program does not run (standby = "cold"). They are neither usable nor checked.
-    // A cluster that leaves the set is probed in quick succession, and its first success decides.
+
+    // Replaces the set of clusters whose program does not run (standby = "cold"). Their endpoints are
+    // neither usable nor checked. A cluster that leaves the set is probed rapidly, and is healthy after
+    // its first success.
     void set_cold(std::set<std::string> clusters);
 
     // --- for gossip
     struct Sharing {
-        // Returns the number under which all callers know this check of this endpoint.
+        // Returns the subject: a hash by which all sidecars identify this check of this endpoint.
         std::function<std::uint64_t(const std::string& check, const EndpointAddress& endpoint)> subject;
+
         // Gets the result of each check that this sidecar made.
         std::function<void(std::uint64_t subject, bool healthy)> publish;
     };
-    // Call it before the first attach().
+
+    // Enables shared results. Call it before the first attach().
     void share(Sharing sharing) { sharing_ = std::move(sharing); }
-    // Takes the prober's results, by subject.
+
+    // Takes the prober's results, which map a subject to whether its endpoint is healthy.
     void on_prober_results(const std::map<std::uint64_t, bool>& results);
-    // Takes all endpoints that operators have marked, oldest first.
+
+    // Replaces the ids of the endpoints that operators want to avoid. The oldest mark comes first.
     void avoid(std::vector<std::string> marked);
 
-    // Cancels all checks in flight. The loop must run one more turn, and stop before the checker's end.
+    // Cancels all checks. The loop must then run one more turn, and must stop before the
+    // checker is destroyed.
     void close();
 
   private:

@@ -47,8 +47,8 @@ Duration probe_wait(Duration interval, Random& random) {
     return uniform(interval - interval / 5, interval, random);
 }
 
-Duration return_wait(Duration out_for, Duration interval) {
-    return std::min(std::max(out_for / 10, kReturnWaitMin), interval);
+Duration recovery_probe_wait(Duration downtime, Duration interval) {
+    return std::min(std::max(downtime / 10, kRecoveryProbeWaitMin), interval);
 }
 
 Duration first_probe_wait(Duration interval, Random& random) {

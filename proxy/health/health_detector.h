@@ -1,15 +1,13 @@
-// Decides from active probes whether one endpoint is healthy, by counting their results. Pure: the shell
-// sends the probes and arms the timer.
+// Decides whether one endpoint is healthy, by counting the results of its health checks. This file also
+// computes the delays between checks. It does no I/O: HealthChecker sends the probes and arms the timers.
 //
 // Invariants
 //   * Before the first result the endpoint is unknown and counts as healthy: a process that has just started
 //     must be able to serve before its first round of checks.
-//   * The FIRST result decides at once, both ways. An endpoint that never worked has no credit to use up, and
-//     a working one must not wait for healthy_after intervals. (HAProxy takes a new server down on its first
-//     failed check; Envoy's thresholds do not apply to a host's first check either.)
-//   * The first success of a process decides at once. Only an endpoint that passed, then failed and kept its
-//     port needs healthy_after consecutive successes, since it may fail again. A refused connection means
-//     that the process is gone, so the next listener is a new process.
+//   * The first result decides at once, whether it is a success or a failure. HAProxy and Envoy also exempt
+//     a server's first check from their thresholds.
+//   * The first success after a refused connection also decides at once, because it comes from a new process.
+//     Only a process that has passed, and then failed with its port open, needs healthy_after successes.
 //   * After the first result, unhealthy_after consecutive failures make the endpoint unhealthy.
 #pragma once
 
@@ -30,16 +28,22 @@ class HealthDetector {
   public:
     explicit HealthDetector(HealthLimits limits) { configure(limits); }
 
+    // Records a check that passed.
     void on_success();
-    // `refused` means that no process listens, so the next success comes from a new process.
+
+    // Records a failed check. `refused` means that no process listens, so the next success comes from
+    // a new process.
     void on_failure(bool refused = false);
-    // A request's connection was refused or not accepted in time. The endpoint becomes unhealthy at once.
+
+    // Makes the endpoint unhealthy at once, because a request's connection was refused or timed out.
     void on_refused();
 
     bool healthy() const { return healthy_; }
-    // At least one result has come.
+
+    // Returns true once a result has been recorded.
     bool known() const { return known_; }
-    // The process that listens now has passed a check.
+
+    // Returns true if the process that listens now has passed a check.
     bool has_passed() const { return has_passed_; }
 
     // Keeps the health state and the streaks; the new limits apply from the next result.
@@ -54,18 +58,22 @@ class HealthDetector {
     std::uint32_t failures_ = 0;   // in a row
 };
 
-// Uniform in [0.8, 1.0] of `interval`: a fleet that started together does not probe in step for long.
+// Returns the normal delay between probes: 80 to 100 % of `interval`. The jitter keeps sidecars that started
+// together from probing together.
 Duration probe_wait(Duration interval, Random& random);
 
-// Returns the wait between probes of an unhealthy endpoint whose process has not passed a check: a tenth of
-// its downtime, from kReturnWaitMin to `interval`. So a restart is noticed at once, and a dead endpoint costs
-// little.
-inline constexpr Duration kReturnWaitMin = std::chrono::milliseconds(20);
-Duration return_wait(Duration out_for, Duration interval);
+inline constexpr Duration kRecoveryProbeWaitMin = std::chrono::milliseconds(20);
 
-// The wait before an endpoint's first probe is uniform in [0, min(interval, 100 ms)]. It is short, because
-// requests wait for that probe. It is not zero, so that hundreds of connects do not start in one loop turn.
+// Returns the delay between probes of an unhealthy endpoint whose process has not passed a check. It is a
+// tenth of `downtime`, but at least kRecoveryProbeWaitMin and at most `interval`. So a restart is noticed at
+// once, and a dead endpoint costs little.
+Duration recovery_probe_wait(Duration downtime, Duration interval);
+
 inline constexpr Duration kFirstProbeWaitMax = std::chrono::milliseconds(100);
+
+// Returns a random delay before an endpoint's first probe, up to `interval` or kFirstProbeWaitMax. The
+// delay is short, because requests wait for that probe. It keeps hundreds of connects from starting in
+// one loop turn.
 Duration first_probe_wait(Duration interval, Random& random);
 
 }  // namespace outrider::policy

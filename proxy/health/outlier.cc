@@ -47,6 +47,7 @@ bool OutlierPolicy::on_failure_streak(OutlierHandle handle, Instant now) {
     if (endpoint.ejected) return false;
     decay_level(endpoint, now);
     if (ejected_ >= max_ejected()) return false;
+
     const std::uint32_t times = std::min(1U << endpoint.level, kOutlierEjectionsMax);
     endpoint.until = now + limits_.ejection * times;
     endpoint.level = std::min(endpoint.level + 1, kLevelMax);
@@ -129,6 +130,7 @@ void OutlierPolicy::decay_level(Endpoint& endpoint, Instant now) const {
     endpoint.healthy_since = now;
 }
 
+// Makes the ejections above max_ejected() due at once, beginning with those that would end first.
 void OutlierPolicy::release_excess() {
     std::size_t early = 0;  // due already
     for (const Endpoint& endpoint : endpoints_) {

@@ -1,14 +1,12 @@
-// Outlier detection for ONE cluster: ejects endpoints for a while after requests to them failed. Pure: the
-// caller counts consecutive failures, reports when a count reaches threshold(), and arms a timer for
-// next_return(). The process has one object, which is not thread-safe (callers lock).
+// Implements outlier detection for one cluster: it ejects an endpoint for a while after requests to it have
+// failed. The caller, ClusterHealth, counts consecutive failures and reports when a count reaches
+// threshold(). The class reads no clock, and is not thread-safe.
 //
 // Invariants
-//   * At most max_ejected() endpoints are ejected at once: floor(max_ejected_percent * n / 100), but at least
-//     one with several endpoints and a percentage above 0. A sole endpoint is never ejected. When the set or
-//     the limit shrinks, the ejections that end first are due at once, and next_return() is in the past. So a
-//     caller with a new set adds before it removes.
+//   * At most max_ejected() endpoints are ejected at once. When that number shrinks, the ejections that would
+//     end first are due at once. So a caller that replaces endpoints should add before it removes.
 //   * The k-th consecutive ejection lasts min(2^(k-1), kOutlierEjectionsMax) * ejection. Each whole
-//     `ejection` period in the cluster takes one step off again; a refused ejection restarts that period.
+//     `ejection` period without a failure streak lowers k by one.
 //   * A returning endpoint is on probation: threshold() is 1 until a success. So an endpoint that is still
 //     broken does not fail another consecutive_failures requests.
 //   * Responses that arrive while an endpoint is ejected (requests that were in flight) change nothing.
@@ -23,22 +21,29 @@
 
 namespace outrider::policy {
 
-inline constexpr std::uint32_t kOutlierEjectionsMax = 10;  // times `ejection`
+// An ejection lasts at most this many times OutlierLimits::ejection.
+inline constexpr std::uint32_t kOutlierEjectionsMax = 10;
 
 struct OutlierLimits {
-    std::uint32_t consecutive_failures = 5;        // at least 1
-    Duration ejection = std::chrono::seconds(30);  // the first; above 0
-    std::uint32_t max_ejected_percent = 50;        // 0 (never eject) to 100
+    std::uint32_t consecutive_failures = 5;  // at least 1
+
+    // An endpoint's first ejection lasts this long. The value must be positive.
+    Duration ejection = std::chrono::seconds(30);
+
+    std::uint32_t max_ejected_percent = 50;  // 0 (never eject) to 100
 };
 
-// Handles are small and dense, to index arrays. They are reused after remove().
+// Identifies an endpoint. Handles are small and dense, so they can index arrays. They are
+// reused after remove().
 enum class OutlierHandle : std::uint32_t {};
 
 class OutlierPolicy {
   public:
     explicit OutlierPolicy(OutlierLimits limits);
 
+    // Adds an endpoint that is not ejected. Passing any other handle to the functions below ends the process.
     OutlierHandle add();
+
     // Removes an endpoint, ejected or not; the handle is invalid from here on.
     void remove(OutlierHandle handle);
 
@@ -48,21 +53,27 @@ class OutlierPolicy {
     // Reports threshold() consecutive failures. Returns true if that ejects the endpoint, and false if the
     // cap forbids the ejection or the endpoint is already ejected.
     bool on_failure_streak(OutlierHandle handle, Instant now);
+
+    // Ends the endpoint's probation.
     void on_success(OutlierHandle handle);
 
     // Returns when return_due() has work, perhaps in the past, or nullopt while no endpoint is ejected.
     std::optional<Instant> next_return() const;
+
     // Unejects the endpoints whose time is up, puts them on probation, and returns them.
     std::vector<OutlierHandle> return_due(Instant now);
+
     // Ends the ejection of one endpoint before its time, because no other endpoint is usable.
     void return_early(OutlierHandle handle, Instant now);
 
     // Counts the endpoint's ejections since add().
     std::uint64_t times_ejected(OutlierHandle handle) const;
 
+    // Returns max_ejected_percent of the endpoints, rounded down, but at least 1. It returns 0 if the
+    // percentage is 0, or if there are fewer than two endpoints.
     std::size_t max_ejected() const;
 
-    // Current ejections keep their end time.
+    // Replaces the limits. Current ejections keep their end time, unless they exceed the new max_ejected().
     void configure(OutlierLimits limits);
 
   private:
@@ -89,8 +100,9 @@ class OutlierPolicy {
     std::size_t ejected_ = 0;
 };
 
-// The panic threshold: true when usable / total < panic_percent / 100, and never with 0 per cent. The caller
-// then uses all endpoints, since the checks are probably wrong or the few usable endpoints would be crushed.
+// Returns true if fewer than `panic_percent` per cent of the endpoints are usable (Envoy's panic
+// threshold). The caller then uses all endpoints: either the checks are wrong, or the few usable ones
+// would be overloaded.
 bool panic(std::size_t usable, std::size_t total, std::uint32_t panic_percent);
 
 }  // namespace outrider::policy

@@ -26,7 +26,7 @@ constexpr const char* kTlsDemands[] = {"request to an HTTPS server", "sent to HT
                                        "to an SSL-enabled server", "port requires TLS"};
 
 bool connect_has_ended(int fd, int wait_millis) {
-    pollfd entry{fd, POLLOUT, 0};
+    pollfd entry{.fd = fd, .events = POLLOUT, .revents = 0};
     return ::poll(&entry, 1, wait_millis) == 1;
 }
 
@@ -34,7 +34,7 @@ bool connect_has_ended(int fd, int wait_millis) {
 // delayed, and a reset takes its place. So the connection never enters the accept queue.
 int half_open(int fd, const uv::SocketAddress& address) {
     int error = 0;
-    const linger reset{1, 0};
+    const linger reset{.l_onoff = 1, .l_linger = 0};
     const int off = 0;
     ::setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &off, sizeof off);
     ::setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
@@ -45,7 +45,8 @@ int half_open(int fd, const uv::SocketAddress& address) {
     if (!connect_has_ended(fd, kHandshakeMillisMax)) return ETIMEDOUT;
     socklen_t size = sizeof error;
     ::getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &size);
-    // A closed port in the ephemeral range, such as gRPC's 50051, may become the probe's own.
+    // A socket connects to itself if it gets the closed target port as its local port. That can happen in the
+    // ephemeral range, which includes gRPC's 50051.
     if (error == 0 && uv::local_address(fd).port() == address.port()) return ECONNREFUSED;
     return error;
 }
@@ -84,16 +85,19 @@ bool HalfCloseProbe::poll(Instant now) {
         if (now >= deadline_) close();
         return false;
     }
+
     char byte = 0;
     const ssize_t size = ::recv(fd_, &byte, 1, 0);
     if (size >= 0 || errno != EAGAIN) {
-        // An HTTP/2 server sends its preface before any request. A listener that closes resets the
-        // connections in its queue, and refuses the next one. So only a server resets two in a row.
+        // Any byte proves a server: HTTP/2 servers send their preface first. One reset proves nothing,
+        // because a closing listener resets its queued connections. But that listener would refuse the next
+        // connection, so two resets in a row prove a server.
         const bool passed = size > 0 || (stage_ == Stage::kFinSent && (size == 0 || was_reset_));
         close();
         was_reset_ = stage_ == Stage::kFinSent;
         return passed;
     }
+
     if (stage_ == Stage::kConnecting) {
         stage_ = Stage::kSilent;
         deadline_ = now + policy::kProbeTime;
@@ -117,6 +121,7 @@ void HalfCloseProbe::close() {
 void ProtocolProbe::poll(uv::Loop& loop, const uv::SocketAddress& address, const std::string& path) {
     if (passed_ || fetch_.in_flight() || loop.now() < next_at_) return;
     const bool http2 = failures_ % 2 == 1;
+
     http::FetchSink sink;
     sink.on_head = [](const http::ResponseHead& head) {
         return head.status == 400 ? http::FetchStep::kContinue : http::FetchStep::kStop;
@@ -134,6 +139,7 @@ void ProtocolProbe::poll(uv::Loop& loop, const uv::SocketAddress& address, const
                 result.head.status == 0 && result.failure ? result.failure->reason : "the server demands TLS";
         }
     };
+
     fetch_ = http::fetch(loop, {.server = address, .http2 = http2},
                          {.path = path,
                           .authority = "localhost",

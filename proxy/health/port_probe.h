@@ -1,4 +1,5 @@
-// Probes an endpoint's port where a cluster's own check is missing or proves too little.
+// Declares three probes for the application's port. Readiness and `outrider pause` use them if a cluster has
+// no health check, or if its check proves too little. They run on the main thread.
 #pragma once
 
 #include <chrono>
@@ -12,8 +13,9 @@
 
 namespace outrider::proxy {
 
-// Says whether a socket listens at an address of this machine, or nothing if that stays unknown. The listener
-// gets no connection to accept. The call blocks for a few milliseconds if the accept queue is full.
+// Returns whether a socket listens at `address`, which must be on this machine. Returns nullopt after a
+// timeout, or if this process lacks resources. The listening process sees no connection. The call blocks for
+// a few milliseconds if the accept queue is full.
 std::optional<bool> is_listening(const uv::SocketAddress& address);
 
 // Finds out whether a restarted application accepts and reads its connections.
@@ -28,9 +30,11 @@ class HalfCloseProbe {
     HalfCloseProbe& operator=(const HalfCloseProbe&) = delete;
     ~HalfCloseProbe() { close(); }
 
-    // Does nothing while the last connection is open.
+    // Begins to connect, unless the previous connection is still open. Call it again until the probe passes.
     void start(const uv::SocketAddress& address, Instant connect_deadline);
-    // Advances the probe without blocking. Returns true when the probe passes.
+
+    // Advances the probe without blocking; call it every few milliseconds. Returns true when the probe
+    // passes, and false while the probe runs or after it has failed.
     bool poll(Instant now);
 
   private:
@@ -40,20 +44,28 @@ class HalfCloseProbe {
     int fd_ = -1;
     Stage stage_ = Stage::kConnecting;
     Instant deadline_{};  // of the stage
-    // Doubles whenever it expires, so that a slow server gets enough time in the end.
+
+    // The server must close this soon after our FIN. Each expiry doubles the time, so a slow server passes
+    // in the end.
     Duration close_timeout_ = std::chrono::seconds(1);
+
     bool was_reset_ = false;
-    bool ipv6_ = false;  // for localhost
+
+    // For localhost, the probe switches between 127.0.0.1 and ::1 after each failed connect.
+    bool ipv6_ = false;
 };
 
-// Finds out whether a port speaks HTTP without TLS. It sends a GET, by HTTP/1.1 and HTTP/2 in turn, until one
-// gets a response with any status.
+// Finds out whether a port speaks HTTP without TLS. It sends GET requests, alternating between HTTP/1.1 and
+// HTTP/2, until one gets a response with any status.
 class ProtocolProbe {
   public:
-    // Sends the next request, if one is due.
+    // Sends the next request for `path`, if one is due. Call it periodically.
     void poll(uv::Loop& loop, const uv::SocketAddress& address, const std::string& path);
+
     bool passed() const { return passed_; }
-    // Says how HTTP/1.1 has failed, once HTTP/2 has failed too. Empty while the port is closed.
+
+    // Returns why the HTTP/1.1 request failed, once HTTP/2 has failed too. Returns an empty string before
+    // that, and while the port refuses connections.
     std::string failure() const { return failures_ >= 2 ? failure_ : ""; }
 
   private:

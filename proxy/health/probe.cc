@@ -43,8 +43,8 @@ const char* probe_reason_for(http::ClientError error) {
     return "failed";
 }
 
-// HealthCheckRequest of grpc/health/v1/health.proto has one field, the name. The configuration keeps its
-// length within one byte.
+// Encodes a HealthCheckRequest (grpc/health/v1/health.proto) by hand: the tag of its only field, a length,
+// and the service's name. Validation ensures that the length fits into one byte.
 std::string health_check_request(const std::string& service) {
     std::string body;
     grpc::append_message(
@@ -52,7 +52,7 @@ std::string health_check_request(const std::string& service) {
     return body;
 }
 
-// HealthCheckResponse has one field, too, and SERVING is 1.
+// The two bytes are the tag of HealthCheckResponse's only field, and the value SERVING.
 bool says_serving(std::string_view body) {
     return grpc::take_message(body, kProbeBodyMax).bytes.starts_with("\x08\x01");
 }
@@ -91,24 +91,24 @@ ProbeOutcome judge_failed_probe(const http::FetchFailure& failure) {
     std::string reason = probe_reason_for(error);
     if (error == http::ClientError::kProtocol || failure.connection.is_tls_error())
         reason += ": " + failure.reason;
-    return {error == http::ClientError::kConnectRefused ? ProbeResult::kRefused
-            : error == http::ClientError::kLocal        ? ProbeResult::kUnknown
-                                                        : ProbeResult::kFailed,
-            std::move(reason)};
+    if (error == http::ClientError::kConnectRefused) return {ProbeResult::kRefused, std::move(reason)};
+    if (error == http::ClientError::kLocal) return {ProbeResult::kUnknown, std::move(reason)};
+    return {ProbeResult::kFailed, std::move(reason)};
 }
 
 bool is_expected(int status, const config::HealthSettings& settings) {
     const std::string exact = std::to_string(status);
-    const std::string its_class = std::to_string(status / 100) + "xx";
+    const std::string status_class = std::to_string(status / 100) + "xx";
     return std::ranges::any_of(settings.expect_status, [&](const std::string& entry) {
-        return entry == exact || entry == its_class;
+        return entry == exact || entry == status_class;
     });
 }
 
 ProbeOutcome judge_probe(const http::FetchResult& response, const config::HealthSettings& settings,
                          bool has_text) {
     if (response.failure) return judge_failed_probe(*response.failure);
-    if (settings.kind == config::HealthKind::kTcp) return {};  // any response but a refusal
+    // The caller has ruled out a refusal of the service, so any response passes a tcp probe.
+    if (settings.kind == config::HealthKind::kTcp) return {};
     if (const int status = response.head.status; !is_expected(status, settings))
         return {ProbeResult::kFailed,
                 fmt::format("status {}{}; expected {}", status, status / 100 == 3 ? ", a redirect" : "",
@@ -188,12 +188,14 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
         target.server = *uv::SocketAddress::to_connect(
             endpoint.address.is_localhost ? "localhost" : endpoint.address.ip(),
             static_cast<std::uint16_t>(settings.port));
+
     http::FetchRequest request{.authority = probe_authority(settings, endpoint),
                                .fields = probe_fields(settings),
                                .timeout = settings.timeout,
                                .body_bytes_max = kProbeBodyMax};
     const bool names_service = !endpoint.service.empty() && !other_port;
     if (names_service) request.fields += fmt::format("{}: {}\r\n", http::kServiceField, endpoint.service);
+
     switch (settings.kind) {
         case config::HealthKind::kTcp:
             if (names_service && endpoint.health->misdirected()) {
@@ -223,6 +225,7 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
             request.body = health_check_request(settings.service);
             break;
     }
+
     http::FetchSink sink;
     sink.on_head = [settings](const http::ResponseHead& head) {
         return is_expected(head.status, settings) ? http::FetchStep::kContinue : http::FetchStep::kStop;
@@ -234,12 +237,16 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
     sink.on_done = [settings, search, names_service, connect_only = request.connect_only,
                     stay_open = request.stay_open, health = endpoint.health,
                     report = std::move(done)](const http::FetchResult& response) {
-        if (names_service && http::is_service_refusal(response.head))
-            return report(ProbeResult::kRefused, std::string(http::service_refusal_reason(response.head)),
-                          {});
-        // A request was refused while this check was in flight. A connection does not show the service.
-        if (names_service && connect_only && health->misdirected())
-            return report(ProbeResult::kUnknown, {}, {});
+        if (names_service && http::is_service_refusal(response.head)) {
+            report(ProbeResult::kRefused, std::string(http::service_refusal_reason(response.head)), {});
+            return;
+        }
+        // Another service has refused a request while this probe was in flight. A bare connection cannot tell
+        // which service listens, so it must not make the endpoint healthy again.
+        if (names_service && connect_only && health->misdirected()) {
+            report(ProbeResult::kUnknown, {}, {});
+            return;
+        }
         const ProbeOutcome outcome = connect_only ? judge_tcp_probe(response, stay_open)
                                                   : judge_probe(response, settings, search->found());
         report(outcome.result, outcome.reason, std::string(response.head.value_of(http::kAppliedField)));

@@ -1,13 +1,15 @@
-// Sends one health check to one endpoint, and judges the response. It runs on the main thread.
+// Sends one health check (a probe) to one endpoint, and evaluates the response. HealthChecker decides when
+// to probe. Everything runs on the main thread.
 //
-// A probe must pass within `timeout`, which includes connecting. Kind tcp needs an established connection.
-// An unhealthy endpoint must also keep that connection open (health_checker.h).
-// Kind http needs a status of expect_status, and a body that contains expect_body. Beyond 64 KiB the
-// body is read only until that text is found.
-// Kind grpc needs the status SERVING.
+// A probe must pass within `timeout`, which includes connecting. What it needs depends on its kind:
+//   * tcp: an established connection. An unhealthy endpoint must also keep it open (health_checker.h).
+//   * http: a status in expect_status, and a body that contains expect_body. Beyond 64 KiB, the body is
+//     read only until that text is found.
+//   * grpc: the status SERVING.
 //
-// A check of an endpoint's own port names the endpoint's service, and fails if another service refuses it.
-// After such a refusal of a request, kind tcp asks for the service too (http::NamedService::is_probe).
+// Another service may have taken over an endpoint's address. So a probe of the endpoint's own port names the
+// expected service, and fails if the sidecar there refuses that name. While an endpoint is known to be
+// misdirected, even a tcp probe sends a request for this purpose (http::NamedService::is_probe).
 #pragma once
 
 #include <cstdint>
@@ -26,19 +28,24 @@ enum class ProbeResult : std::uint8_t {
     kFailed,
     kTimedOut,
     kRefused,  // see refusal_reason()
-    kUnknown,  // no descriptor, or outdated
+    // The probe says nothing about the endpoint: this process lacked resources, or the result is outdated.
+    kUnknown,
 };
-// `reason` says why the probe did not pass. `applied` is the response's Outrider-Applied, whatever its
-// status.
+
+// Receives a probe's result. `reason` says why the probe did not pass. `applied` is the value of the
+// response's Outrider-Applied field, whatever the status, or is empty.
 using ProbeDone =
     std::function<void(ProbeResult result, const std::string& reason, const std::string& applied)>;
 
-// Judges the failure of a fetch that sent nothing. Returns null unless the endpoint counts as refusing.
+// Takes the failure of a connection on which nothing was sent. Returns a static text if the endpoint refused
+// the connection or closed it at once, and null for any other failure.
 const char* refusal_reason(const http::FetchFailure& failure);
 
 // Returns true if the check goes to another port than the endpoint's requests.
 bool checks_other_port(const config::HealthSettings& settings, const EndpointAddress& endpoint);
 
+// Starts a probe, and calls `done` once with the result. Destroying the returned handle cancels the probe.
+// `endpoint.health` must be set. `protocol` is the one that the cluster uses for requests.
 http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
                         const EndpointAddress& endpoint, config::Protocol protocol, ProbeDone done);
 

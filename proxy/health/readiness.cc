@@ -5,7 +5,7 @@
 
 namespace outrider::policy {
 
-bool Readiness::follow(const Dependency& dependency, History& history, Instant now) const {
+bool Readiness::update_history(const Dependency& dependency, History& history, Instant now) const {
     switch (dependency.state) {
         case Dependency::State::kUnwatched:
             return false;
@@ -25,20 +25,25 @@ bool Readiness::follow(const Dependency& dependency, History& history, Instant n
 
 void Readiness::observe(const Facts& facts, Instant now) {
     started_ |= facts.refusal.empty() && facts.starting.empty();
-    sidecar_ = !facts.refusal.empty() ? facts.refusal : started_ ? facts.cut_off : facts.starting;
-    all_ = sidecar_;
+    sidecar_reason_ = facts.refusal;
+    if (sidecar_reason_.empty()) sidecar_reason_ = started_ ? facts.cut_off : facts.starting;
+
+    all_reasons_ = sidecar_reason_;
     const auto add = [&](const std::string& why) {
-        // A refusal says all: the application of a draining sidecar is expected to end.
-        if (!why.empty() && facts.refusal.empty()) all_ += (all_.empty() ? "" : "; ") + why;
+        // A refusal hides the other reasons, because the application of a draining sidecar is
+        // expected to stop.
+        if (!why.empty() && facts.refusal.empty()) all_reasons_ += (all_reasons_.empty() ? "" : "; ") + why;
     };
     add(facts.alone);
     add(facts.wrong_protocol);
+
     bool all_watched = true;
     application_fails_at_ = Instant::max();
     std::map<std::string, History> before = std::exchange(histories_, {});
     for (const Dependency& dependency : facts.dependencies) {
-        History& history = histories_[dependency.id] = before[dependency.id];
-        const bool fails = follow(dependency, history, now);
+        History& history = histories_[dependency.id];
+        history = before[dependency.id];
+        const bool fails = update_history(dependency, history, now);
         if (fails) add(dependency.problem);
         if (dependency.is_application && (fails || (history.responded && history.down_since))) {
             const Instant fails_at = fails ? now : *history.down_since + dependency.hold;
@@ -46,7 +51,7 @@ void Readiness::observe(const Facts& facts, Instant now) {
         }
         all_watched &= dependency.state != Dependency::State::kUnwatched;
     }
-    was_ready_ |= all_.empty() && all_watched;
+    was_ready_ |= all_reasons_.empty() && all_watched;
 }
 
 }  // namespace outrider::policy

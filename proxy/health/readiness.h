@@ -1,14 +1,16 @@
-// Decides whether a sidecar should receive traffic, and says why not. Pure: the shell gathers the facts.
+// Decides whether a sidecar should receive traffic, and says why not. /ready shows the result. The class does
+// no I/O: proxy/server/server_readiness.cc gathers the facts and passes the time.
 //
-// Ready means "can serve". So the decision covers the sidecar itself, its dependencies, and its peers. A
-// dependency is a cluster of the application, a cold standby's wrapper, or a source of endpoints.
+// The decision covers the sidecar itself, its dependencies, and the other members of its leadership
+// groups. A dependency is a cluster of the application, a source of endpoints, or a cold standby's
+// wrapper (`outrider exec`).
 //
 // Invariants:
 //   * a sidecar first becomes ready when all its dependencies have responded
 //   * afterwards only an outage longer than a dependency's `hold` makes it unready
-//   * a reload never makes it unready by adding something: start-up conditions count only once, and a new
-//     dependency counts from its first response
-//   * Scope::kSidecar depends on no application, wrapper or peer, so these may wait for it
+//   * a reload that adds something never makes the sidecar unready: start-up conditions count only once,
+//     and a new dependency counts only after its first response
+//   * Scope::kSidecar ignores the dependencies, so the application may wait for it without a deadlock
 #pragma once
 
 #include <cstdint>
@@ -23,6 +25,7 @@ namespace outrider::policy {
 
 class Readiness {
   public:
+    // kSidecar considers only Facts::refusal, starting and cut_off. kAll considers all facts.
     enum class Scope : std::uint8_t { kSidecar, kAll };
 
     struct Dependency {
@@ -34,29 +37,50 @@ class Readiness {
         };
         std::string id;  // unique and stable
         State state = State::kDown;
-        Duration hold{};        // requests wait this long for it
-        std::string problem{};  // the reason while it is down
+
+        // Requests wait this long for the dependency, so a shorter outage does not affect readiness.
+        Duration hold{};
+
+        // reason() reports this text while the dependency makes the sidecar unready.
+        std::string problem{};
+
         bool is_application = false;
     };
-    // Each text is a reason, and is empty if it does not apply.
+
+    // Each string is a reason for being unready, and is empty if that reason does not apply.
     struct Facts {
-        std::string refusal{};   // holds at any time, such as a drain
-        std::string starting{};  // counts until it is first empty
-        std::string cut_off{};   // counts after the start
-        std::string alone{};     // no other member was ever heard
+        // This reason, such as a drain, applies at any time and hides all others.
+        std::string refusal{};
+
+        // This reason says what the start still waits for. It is ignored once started() is true.
+        std::string starting{};
+
+        // This reason says why the sidecar cannot use its group's leader. It applies once started() is true.
+        std::string cut_off{};
+
+        // This reason says that no other member of a group has ever been heard.
+        std::string alone{};
+
         std::vector<Dependency> dependencies{};
-        std::string wrong_protocol{};  // of the application's port
+
+        // This reason says that the application's port does not speak plain HTTP.
+        std::string wrong_protocol{};
     };
 
-    // Call it after each change of a dependency, and before reason(). An outage counts from the first call
-    // that reports it.
+    // Decides anew. Call it after each change of a dependency, and before reason(). An outage is measured
+    // from the first call that reports it.
     void observe(const Facts& facts, Instant now);
-    // Empty when ready. Several reasons are joined by semicolons.
-    const std::string& reason(Scope scope) const { return scope == Scope::kAll ? all_ : sidecar_; }
-    // True once Facts::starting no longer counts.
+
+    // Returns why the sidecar is not ready, or an empty string if it is. Semicolons separate several reasons.
+    const std::string& reason(Scope scope) const {
+        return scope == Scope::kAll ? all_reasons_ : sidecar_reason_;
+    }
+
+    // Returns true once observe() has seen facts with neither `refusal` nor `starting`.
     bool started() const { return started_; }
-    // Returns from when the application makes the sidecar unready, if nothing changes. That time may have
-    // passed. Instant::max() means never.
+
+    // Returns the time at which the application's outage makes the sidecar unready, if nothing changes. That
+    // time may be in the past. Without an outage, the result is Instant::max().
     Instant application_fails_at() const { return application_fails_at_; }
 
   private:
@@ -65,15 +89,16 @@ class Readiness {
         std::optional<Instant> down_since{};
         bool outage = false;  // down for longer than `hold`
     };
-    // Returns true if the dependency makes the sidecar unready.
-    bool follow(const Dependency& dependency, History& history, Instant now) const;
+
+    // Updates `history`, and returns true if the dependency makes the sidecar unready.
+    bool update_history(const Dependency& dependency, History& history, Instant now) const;
 
     std::map<std::string, History> histories_;  // by Dependency::id
     Instant application_fails_at_ = Instant::max();
     bool started_ = false;
     bool was_ready_ = false;
-    std::string sidecar_;
-    std::string all_;
+    std::string sidecar_reason_;
+    std::string all_reasons_;
 };
 
 }  // namespace outrider::policy

@@ -70,10 +70,10 @@ TEST(HealthDetector, TheFirstSuccessOfAProcessCountsAlone) {
 }
 
 TEST(HealthDetector, AnUnhealthyEndpointIsProbedAfterATenthOfItsDowntime) {
-    EXPECT_EQ(return_wait(0s, 2s), 20ms);
-    EXPECT_EQ(return_wait(2s, 2s), 200ms);
-    EXPECT_EQ(return_wait(1h, 2s), 2s);
-    EXPECT_EQ(return_wait(0s, 10ms), 10ms);
+    EXPECT_EQ(recovery_probe_wait(0s, 2s), 20ms);
+    EXPECT_EQ(recovery_probe_wait(2s, 2s), 200ms);
+    EXPECT_EQ(recovery_probe_wait(1h, 2s), 2s);
+    EXPECT_EQ(recovery_probe_wait(0s, 10ms), 10ms);
 }
 
 TEST(HealthDetector, NewLimitsKeepTheHealthAndApplyToTheNextResult) {

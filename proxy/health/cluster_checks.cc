@@ -1,0 +1,178 @@
+#include "proxy/health/cluster_checks.h"
+
+#include <algorithm>
+#include <utility>
+
+#include <fmt/format.h>
+
+#include "filters/retry/attempt_result.h"
+
+namespace outrider::proxy {
+
+HealthChecker::Cluster::Cluster(HealthChecker& checker, const config::ClusterSettings& settings)
+    : checker_(checker),
+      name_(settings.name),
+      health_(std::make_shared<ClusterHealth>(settings.name, [&checker](const std::string& name) {
+          // Any thread may call this; the checker outlives the workers.
+          checker.loop_.post([&checker, name] { checker.changed(name); });
+      })) {
+    configure(settings);
+}
+
+void HealthChecker::Cluster::configure(const config::ClusterSettings& settings) {
+    checked_ = settings.health.has_value();
+    settings_ = settings.health.value_or(tcp_check_settings());
+    protocol = settings.protocol;
+    connect_timeout_ = settings.connect_timeout;
+
+    signature = fmt::format("{} {} {} {} {} {} {} {} {} {} {} {}", name_, static_cast<int>(settings_.kind),
+                            settings_.path, settings_.host, settings_.service, settings_.timeout.count(),
+                            static_cast<int>(protocol), static_cast<int>(settings.tls), settings.server_name,
+                            settings.ca, settings_.port, settings_.expect_body);
+    for (const std::string& status : settings_.expect_status)
+        signature.append("\n").append(status);
+    for (const auto& [field, value] : settings_.headers)
+        signature.append("\n").append(field).append(": ").append(value);
+
+    health_->configure(settings);
+    for (const auto& [id, check] : checks_)
+        check->configure();
+    // Endpoints that were attached before the reload may need a check now.
+    update_checks();
+    end_ejections();
+}
+
+EndpointSet HealthChecker::Cluster::attach(const EndpointSet& endpoints) {
+    std::vector<std::string> ids;
+    for (const EndpointAddress& e : *endpoints)
+        ids.push_back(e.id);
+    const auto health = health_->set_members(ids);
+    if (!checker_.marked_.empty()) health_->avoid(checker_.marked_, checker_.loop_.now());
+
+    auto set = std::make_shared<std::vector<EndpointAddress>>(*endpoints);
+    for (std::size_t i = 0; i < set->size(); ++i)
+        (*set)[i].health = health[i];
+    members_ = set;
+    update_checks();
+    // Fewer endpoints allow fewer ejections, so some ejections may end at once.
+    end_ejections();
+    return set;
+}
+
+void HealthChecker::Cluster::end_ejections() {
+    if (const auto next = health_->end_ejections(checker_.loop_.now())) {
+        checker_.loop_.schedule(*this, std::max(Duration(0), *next - checker_.loop_.now()));
+    }
+}
+
+void HealthChecker::Cluster::changed() {
+    if (!checker_.marked_.empty()) health_->avoid(checker_.marked_, checker_.loop_.now());
+    if (!checked_) update_checks();
+    for (const auto& [id, check] : checks_)
+        check->notice_refusal();
+    for (const EndpointAddress& endpoint : health_->take_probe_requests())
+        probe_closing(endpoint);
+    end_ejections();
+}
+
+void HealthChecker::Cluster::on_prober_results(const std::map<std::uint64_t, bool>& results) {
+    for (const auto& [id, check] : checks_)
+        check->on_prober_results(results);
+}
+
+void HealthChecker::Cluster::probe_ports(bool closes_listener) {
+    if ((checked_ && !closes_listener) || !members_) return;
+    bool all_refuse = true;
+    for (const EndpointAddress& endpoint : *members_) {
+        const std::optional<bool> result = is_listening(endpoint.address);
+        if (result == true) {
+            listens = true;
+            return;
+        }
+        all_refuse &= result.has_value();
+    }
+
+    if (!all_refuse) return;
+    listens = false;
+    if (!closes_listener) return;
+    // Once the listener is closed, no request will find the endpoints dead. But a restarted application
+    // must not inherit their health.
+    for (const EndpointAddress& endpoint : *members_)
+        health_->on_refused(*endpoint.health, "connection refused", checker_.loop_.now(),
+                            checker_.loop_.wall());
+}
+
+bool HealthChecker::Cluster::poll_restart() {
+    if (members_ && !members_->empty()) {
+        probe_restart((*members_)[restart_turn_ % members_->size()]);
+        ++restart_turn_;
+    }
+    for (auto& [id, restart] : restarts_) {
+        if (restart.responded || restart.port.poll(checker_.loop_.now())) return true;
+    }
+    return false;
+}
+
+void HealthChecker::Cluster::on_pause_changed() {
+    restarts_.clear();
+    for (const auto& [id, check] : checks_)
+        check->on_pause_changed();
+}
+
+void HealthChecker::Cluster::on_cold_changed() {
+    for (const auto& [id, check] : checks_)
+        check->on_cold_changed();
+}
+
+bool HealthChecker::Cluster::settled() const {
+    return std::all_of(checks_.begin(), checks_.end(), [](const auto& c) { return c.second->known(); });
+}
+
+void HealthChecker::Cluster::probe_restart(const EndpointAddress& endpoint) {
+    Restart& restart = restarts_[endpoint.id];
+    if (restart.check.in_flight()) return;
+    if (settings_.kind == config::HealthKind::kTcp || restart.check_passed) {
+        restart.port.start(endpoint.address, checker_.loop_.now() + connect_timeout_);
+        return;
+    }
+    // A check on another port says nothing about the endpoint's own port.
+    const bool decides = !checks_other_port(settings_, endpoint);
+    restart.check =
+        start_probe(checker_.loop_, settings_, endpoint, protocol,
+                    [&restart, decides](ProbeResult result, const std::string&, const std::string&) {
+                        restart.check_passed = result == ProbeResult::kPassed;
+                        restart.responded = restart.check_passed && decides;
+                    });
+}
+
+void HealthChecker::Cluster::probe_closing(const EndpointAddress& endpoint) {
+    const auto done = [this, health = endpoint.health](const http::FetchResult& result) {
+        const char* const refusal = result.failure ? refusal_reason(*result.failure) : nullptr;
+        if (refusal != nullptr)
+            health_->on_refused(*health, refusal, checker_.loop_.now(), checker_.loop_.wall());
+        health_->end_probe(*health, refusal != nullptr);
+        closing_probes_.erase(health.get());
+    };
+    // The target has no TLS options, because a handshake would send bytes.
+    closing_probes_[endpoint.health.get()] = http::fetch(
+        checker_.loop_, {.server = endpoint.address},
+        {.connect_timeout = connect_timeout_, .connect_only = true, .stay_open = policy::kProbeTime},
+        {.on_done = done});
+}
+
+void HealthChecker::Cluster::update_checks() {
+    if (!members_) return;
+    std::unordered_map<std::string, std::unique_ptr<Check>> next;
+    for (const EndpointAddress& e : *members_) {
+        const bool needs_check = checked_ || e.health->unhealthy();
+        const bool listed_twice = next.contains(e.id);
+        if (!needs_check || listed_twice) continue;
+        std::unique_ptr<Check>& check = next[e.id];
+        if (const auto known = checks_.find(e.id); known != checks_.end()) check = std::move(known->second);
+        if (!check) check = std::make_unique<Check>(checker_, *this, e, e.health);
+        check->set_endpoint(e);
+    }
+    checks_ = std::move(next);
+}
+
+}  // namespace outrider::proxy

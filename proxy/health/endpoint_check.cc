@@ -1,0 +1,228 @@
+#include "proxy/health/endpoint_check.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "proxy/health/cluster_checks.h"
+
+namespace outrider::proxy {
+
+namespace {
+// A prober's result is valid for this many check intervals.
+constexpr int kProberResultIntervals = 3;
+// A prober that cannot reach an endpoint must not keep it unhealthy for all sidecars. So each sidecar checks
+// an unhealthy endpoint itself after this many intervals.
+constexpr int kRecheckIntervals = 10;
+// A cold standby's starting program is checked this often, because all requests of its group wait for it.
+constexpr Duration kStartProbeWaitMax = std::chrono::milliseconds(100);
+
+policy::HealthLimits detector_limits(const config::HealthSettings& s) {
+    return {.unhealthy_after = s.unhealthy_after, .healthy_after = s.healthy_after};
+}
+}  // namespace
+
+config::HealthSettings tcp_check_settings() {
+    config::HealthSettings settings;
+    settings.kind = config::HealthKind::kTcp;
+    settings.interval = std::chrono::seconds(1);
+    settings.timeout = std::chrono::seconds(1);
+    return settings;
+}
+
+HealthChecker::Check::Check(HealthChecker& checker, Cluster& cluster, const EndpointAddress& endpoint,
+                            std::shared_ptr<EndpointHealth> health)
+    : checker_(checker),
+      cluster_(cluster),
+      endpoint_(endpoint),
+      health_(std::move(health)),
+      detector_(detector_limits(cluster.settings())) {
+    update_subject();
+    down_since_ = checker_.loop_.now();
+    next_probe_ = down_since_ + policy::first_probe_wait(cluster_.settings().interval, checker_.random_);
+    if (checker_.cold_.contains(cluster_.name())) cluster_.health()->mark_cold(*health_);
+    arm();
+}
+
+void HealthChecker::Check::configure() {
+    update_subject();
+    detector_.configure(detector_limits(cluster_.settings()));
+    next_probe_ = std::min(next_probe_, checker_.loop_.now() + cluster_.settings().interval);
+    arm();
+}
+
+void HealthChecker::Check::notice_refusal() {
+    const Instant now = checker_.loop_.now();
+    if (!health_->refused()) return;
+    own_port_refused_ = cluster_.settings().port != 0;
+    const bool was_healthy = detector_.healthy();
+    detector_.on_refused();
+    if (!was_healthy) return;
+    down_since_ = now;
+    next_probe_ = std::min(next_probe_, now + policy::kRecoveryProbeWaitMin);
+    arm();
+}
+
+void HealthChecker::Check::on_pause_changed() {
+    probe_.cancel();
+    // A new process listens after the pause, so its first success decides.
+    if (!detector_.healthy()) detector_.on_refused();
+    next_probe_ = checker_.loop_.now();
+    down_since_ = next_probe_;
+    arm();
+}
+
+void HealthChecker::Check::on_cold_changed() {
+    probe_.cancel();
+    detector_ = policy::HealthDetector(detector_limits(cluster_.settings()));
+    cluster_.health()->mark_cold(*health_);
+    next_probe_ = checker_.loop_.now();
+    down_since_ = next_probe_;
+    arm();
+}
+
+bool HealthChecker::Check::shared() const {
+    return checker_.sharing_.publish && cluster_.settings().prober == config::Prober::kEmergentLeader;
+}
+
+void HealthChecker::Check::update_subject() {
+    const std::uint64_t subject = shared() ? checker_.sharing_.subject(cluster_.signature, endpoint_) : 0;
+    if (subject != subject_) prober_result_until_ = {};
+    subject_ = subject;
+}
+
+bool HealthChecker::Check::prober_says(bool healthy) const {
+    return shared() && checker_.loop_.now() < prober_result_until_ && prober_healthy_ == healthy;
+}
+
+void HealthChecker::Check::on_prober_results(const std::map<std::uint64_t, bool>& results) {
+    const auto entry = results.find(subject_);
+    if (!shared() || entry == results.end()) return;
+    const bool is_news = !prober_says(entry->second);
+    prober_healthy_ = entry->second;
+    prober_result_until_ = checker_.loop_.now() + kProberResultIntervals * cluster_.settings().interval;
+    if (!is_news || prober_healthy_ == detector_.healthy()) return;
+    next_probe_ = checker_.loop_.now();
+    arm();
+}
+
+// Returns the time until the next probe.
+Duration HealthChecker::Check::wait() const {
+    const Duration interval = cluster_.settings().interval;
+    if (health_->cold())
+        return policy::recovery_probe_wait(checker_.loop_.now() - down_since_,
+                                           std::min(interval, kStartProbeWaitMax));
+    if (detector_.healthy() || detector_.has_passed()) return policy::probe_wait(interval, checker_.random_);
+    return policy::recovery_probe_wait(checker_.loop_.now() - down_since_, interval);
+}
+
+// Arms the timer for the next probe. While a probe is in flight, on_result() will call this again.
+void HealthChecker::Check::arm() {
+    if (probe_.in_flight() || checker_.paused_.contains(cluster_.name()) ||
+        checker_.cold_.contains(cluster_.name())) {
+        checker_.loop_.cancel(*this);
+    } else {
+        checker_.loop_.schedule(*this, std::max(Duration(0), next_probe_ - checker_.loop_.now()));
+    }
+}
+
+void HealthChecker::Check::on_timeout(Instant now) {
+    if (!probe_.in_flight() && now >= next_probe_) send_probe();
+    arm();
+}
+
+void HealthChecker::Check::send_probe() {
+    const Instant now = checker_.loop_.now();
+    next_probe_ = now + wait();
+    // The probe is skipped while the prober confirms this sidecar's own result.
+    if (detector_.known() && prober_says(detector_.healthy())) {
+        if (prober_healthy_ && last_reason_.empty()) return;
+        if (!prober_healthy_ && !health_->busy() &&
+            now < probed_at_ + kRecheckIntervals * cluster_.settings().interval)
+            return;
+    }
+
+    if (own_port_refused_) {
+        probe_own_port();
+        return;
+    }
+    probed_at_ = now;
+    probe_ = start_probe(
+        checker_.loop_, cluster_.settings(), endpoint_, cluster_.protocol,
+        [this, on_applied = checker_.on_check_(cluster_.name()), check = cluster_.signature](
+            ProbeResult result, const std::string& reason, const std::string& applied) {
+            if (!applied.empty()) check_with_position_ = check;
+            if (!applied.empty() || (result == ProbeResult::kPassed && check_with_position_ == check))
+                on_applied(applied);
+            on_result(result, reason);
+        });
+}
+
+void HealthChecker::Check::probe_own_port() {
+    probe_ = start_probe(checker_.loop_, tcp_check_settings(), endpoint_, cluster_.protocol,
+                         [this](ProbeResult result, const std::string& reason, const std::string&) {
+                             if (result != ProbeResult::kPassed) {
+                                 on_result(result, reason);
+                                 return;
+                             }
+                             own_port_refused_ = false;
+                             send_probe();
+                             arm();
+                         });
+}
+
+void HealthChecker::Check::on_result(ProbeResult result, const std::string& reason) {
+    if (result == ProbeResult::kUnknown) {
+        arm();
+        return;
+    }
+
+    // A program that is still starting is not unhealthy.
+    if (health_->cold() && !reason.empty()) {
+        const config::HealthSettings& settings = cluster_.settings();
+        // The query may hold a secret.
+        const std::string request = settings.kind == config::HealthKind::kHttp
+                                        ? "GET " + settings.path.substr(0, settings.path.find('?')) + ": "
+                                        : "";
+        cluster_.health()->record_start_failure(*health_,
+                                                result == ProbeResult::kRefused ? "" : request + reason);
+        arm();
+        return;
+    }
+
+    last_reason_ = reason;
+    const bool refused = result == ProbeResult::kRefused;
+    if (refused && !last_refused_) cluster_.health()->record_refused_check(*health_);
+    last_refused_ = refused;
+    const Instant now = checker_.loop_.now();
+    if (reason.empty()) {
+        ++cluster_.count.passed;
+    } else {
+        ++cluster_.count.failed;
+    }
+
+    const bool was_healthy = detector_.healthy();
+    if (reason.empty()) {
+        detector_.on_success();
+    } else {
+        detector_.on_failure(refused);
+    }
+    // The prober has counted the failures already, so one more is enough.
+    if (!reason.empty() && prober_says(false)) detector_.on_refused();
+
+    if (was_healthy && !detector_.healthy()) down_since_ = now;
+    next_probe_ = std::min(next_probe_, now + wait());
+    if (shared()) checker_.sharing_.publish(subject_, detector_.healthy());
+
+    if (detector_.healthy()) {
+        only_timeouts_ = true;
+    } else if (!reason.empty() && result != ProbeResult::kTimedOut) {
+        only_timeouts_ = false;
+    }
+    // A busy endpoint must stay busy, and so keep its requests, while it collects healthy_after successes.
+    const bool responds = health_->take_responded() || (reason.empty() && health_->busy());
+    const bool busy = cluster_.checked() && only_timeouts_ && responds;
+    cluster_.health()->record_check(*health_, detector_.healthy(), reason, now, checker_.loop_.wall(), busy);
+    arm();
+}
+
+}  // namespace outrider::proxy

@@ -1,0 +1,82 @@
+// Probes one endpoint periodically, and records the results in its ClusterHealth. This class is a private
+// part of HealthChecker, whose header explains the rules.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <string>
+
+#include "proxy/health/health_checker.h"
+#include "proxy/health/health_detector.h"
+
+namespace outrider::proxy {
+
+// Returns the check for an endpoint that refused a connection in a cluster without [cluster.health].
+config::HealthSettings tcp_check_settings();
+
+// The inherited timer starts the next probe.
+class HealthChecker::Check final : private Timer {
+  public:
+    // Schedules the first probe. `checker` and `cluster` must outlive this object.
+    Check(HealthChecker& checker, Cluster& cluster, const EndpointAddress& endpoint,
+          std::shared_ptr<EndpointHealth> health);
+
+    // Returns true unless the endpoint waits for its first result.
+    bool known() const { return detector_.known() || health_->cold(); }
+
+    // Adopts the cluster's settings after a reload. The endpoint keeps its health.
+    void configure();
+
+    // Speeds up the probes if a request has failed to connect since the last check.
+    void notice_refusal();
+
+    // These two cancel the probe in flight. They schedule a new one unless the cluster is now paused or cold.
+    void on_pause_changed();
+    void on_cold_changed();
+
+    // A reload may change how an endpoint with the same id is reached.
+    void set_endpoint(const EndpointAddress& endpoint) { endpoint_ = endpoint; }
+
+    void on_prober_results(const std::map<std::uint64_t, bool>& results);
+
+  private:
+    void on_timeout(Instant now) override;
+    void send_probe();
+    void probe_own_port();
+    bool shared() const;
+    void update_subject();
+    bool prober_says(bool healthy) const;
+    void on_result(ProbeResult result, const std::string& reason);
+    Duration wait() const;
+    void arm();
+
+    HealthChecker& checker_;
+    Cluster& cluster_;
+    EndpointAddress endpoint_;
+    std::shared_ptr<EndpointHealth> health_;
+    policy::HealthDetector detector_;
+    http::Fetch probe_;
+    Instant next_probe_{};
+    Instant down_since_{};
+    std::string last_reason_;
+
+    // This is the Cluster::signature of the last check whose response had an Outrider-Applied field.
+    std::string check_with_position_;
+
+    Instant probed_at_{};
+
+    // This is true if the check uses another `port`, and the endpoint's own port has yet to accept again.
+    bool own_port_refused_ = false;
+
+    std::uint64_t subject_ = 0;
+    bool last_refused_ = false;
+
+    // This is true if all failures since the endpoint was last healthy were timeouts.
+    bool only_timeouts_ = true;
+
+    bool prober_healthy_ = false;
+    Instant prober_result_until_{};
+};
+
+}  // namespace outrider::proxy
