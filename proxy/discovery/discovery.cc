@@ -19,6 +19,8 @@ namespace outrider::proxy {
 
 namespace {
 
+constexpr Duration kInheritedWarningDelay = std::chrono::seconds(2);
+
 std::string endpoint_id(const std::string& ip, std::uint16_t port) {
     return config::to_string(config::HostPort{ip, port});
 }
@@ -38,10 +40,11 @@ std::string prefetch_name(const config::ClusterSettings& cluster) {
 
 // Browsers leave the default port out, and some servers know their name only in that form.
 std::string https_authority(const std::string& name, const uv::SocketAddress& address) {
-    const std::uint16_t port = address.is_unix() ? 443 : address.port();
+    constexpr std::uint16_t kHttpsPort = 443;
+    const std::uint16_t port = address.is_unix() ? kHttpsPort : address.port();
     const std::string authority =
         endpoint_id(name.ends_with('.') ? name.substr(0, name.size() - 1) : name, port);
-    return port == 443 ? authority.substr(0, authority.rfind(':')) : authority;
+    return port == kHttpsPort ? authority.substr(0, authority.rfind(':')) : authority;
 }
 
 }  // namespace
@@ -53,7 +56,7 @@ Result<void> check_roots(const std::vector<config::ClusterSettings>& clusters,
         known.insert(cluster.ca);
     for (const config::ClusterSettings& cluster : clusters) {
         if (cluster.ca.empty() || !known.insert(cluster.ca).second) continue;
-        if (const auto roots = uv::read_identity({"", "", cluster.ca}); !roots)
+        if (const auto roots = uv::read_identity({.certificate = "", .key = "", .ca = cluster.ca}); !roots)
             return roots.error().with_context("cluster " + cluster.name);
     }
     return {};
@@ -77,7 +80,7 @@ JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
             if (ip.front() == '[') ip = ip.substr(1, ip.size() - 2);
             const auto port = static_cast<std::uint16_t>(std::stoul(id.substr(colon + 1)));
             if (auto address = uv::SocketAddress::parse(ip, port))
-                out.endpoints.push_back({id, *address, nullptr});
+                out.endpoints.push_back({.id = id, .address = *address, .health = nullptr});
         }
     }
     return out;
@@ -95,6 +98,8 @@ std::string advertised_address(const config::Settings& settings,
     return endpoint_id(config::is_wildcard(ip) ? settings.node.address : ip, open->second.port());
 }
 
+// Joins the sources of one cluster. The inherited timer warns if the sources of a reloaded cluster
+// find no endpoint.
 class Discovery::Cluster final : private Timer {
   public:
     Cluster(Discovery& owner, config::ClusterSettings settings)
@@ -109,21 +114,26 @@ class Discovery::Cluster final : private Timer {
             // An application usually listens on only one address of localhost, so both make one endpoint.
             if (auto address = uv::SocketAddress::to_connect(endpoint.host, endpoint.port)) {
                 const std::string host = address->is_localhost ? address->ip() : endpoint.host;
-                literals_.push_back({endpoint_id(host, endpoint.port), *address, nullptr, endpoint.host});
+                literals_.push_back({.id = endpoint_id(host, endpoint.port),
+                                     .address = *address,
+                                     .health = nullptr,
+                                     .host = endpoint.host});
             } else {
                 add_source(endpoint.host, endpoint.port);
             }
         }
         if (settings_.discover && settings_.discover->kind == config::DiscoverKind::kDns)
             add_source(settings_.discover->name, settings_.discover->port);
+
         take_instances();
         follow_roots();
         rebuild();
-        if (inherited_ && !inherited_->empty()) owner_->loop_.schedule(*this, std::chrono::seconds(2));
+        if (inherited_ && !inherited_->empty()) owner_->loop_.schedule(*this, kInheritedWarningDelay);
     }
 
     // Until its own sources resolve, the cluster uses the endpoints from the previous configuration.
     void inherit(EndpointSet endpoints) { inherited_ = std::move(endpoints); }
+
     void use_tls(const config::ClusterSettings& next) {
         const bool same_roots = settings_.ca == next.ca;
         if (settings_.tls == next.tls && settings_.server_name == next.server_name && same_roots) return;
@@ -131,17 +141,19 @@ class Discovery::Cluster final : private Timer {
         if (!same_roots) follow_roots();
         rebuild();
     }
+
     void stop() {
         owner_ = nullptr;
         sources_.clear();
         roots_.reset();
     }
+
     void refresh_leaders() {
         rebuild();
         owner_->on_change_(settings_.name, set_);
     }
     const EndpointSet& set() const { return set_; }
-    // Null unless the registry, gossip or Kubernetes provides the endpoints.
+    // Returns null unless the registry, gossip or Kubernetes provides the endpoints.
     const Service* service() const {
         return settings_.discover ? owner_->find_service(settings_.discover->kind, settings_.discover->name)
                                   : nullptr;
@@ -151,6 +163,7 @@ class Discovery::Cluster final : private Timer {
         rebuild();
         owner_->on_change_(settings_.name, set_);
     }
+
     void tell_sources_of_health() {
         if (sources_.empty()) return;
         std::set<std::string> unhealthy = owner_->health_.unhealthy(settings_.name);
@@ -163,11 +176,13 @@ class Discovery::Cluster final : private Timer {
         for (DnsSource& source : sources_)
             source.set_unhealthy(unhealthy);
     }
+
     bool settled() const {
         if (const Service* const from = service()) return from->instances || !from->failure.empty();
         return std::all_of(sources_.begin(), sources_.end(),
                            [](const DnsSource& s) { return s.attempted(); });
     }
+
     std::string failure() const {
         if (const Service* const from = service()) return from->failure;
         for (const DnsSource& s : sources_) {
@@ -183,7 +198,8 @@ class Discovery::Cluster final : private Timer {
         if (leaders == owner_->leaders_.end()) return;
         for (const config::HostPort& leader : leaders->second) {
             if (const auto address = uv::SocketAddress::parse(leader.host, leader.port))
-                endpoints.push_back({endpoint_id(leader.host, leader.port), *address, nullptr});
+                endpoints.push_back(
+                    {.id = endpoint_id(leader.host, leader.port), .address = *address, .health = nullptr});
         }
         if (settings_.tls == tls::Mode::kOff) return;
         std::vector<EndpointAddress> secured = endpoints;
@@ -191,16 +207,16 @@ class Discovery::Cluster final : private Timer {
         endpoints.insert(endpoints.end(), secured.begin(), secured.end());
     }
 
-    // Returns whether the endpoints have changed.
+    // Passes the service's instances to the roster, and returns whether the endpoints have changed.
     bool take_instances() {
         const Service* const from = service();
         if (from == nullptr || !from->instances) return false;
         const std::vector<std::string> before = roster_.endpoints();
-        const bool spared_before = roster_.spared() > 0;
-        // Kubernetes knows which pods exist, so a pod that it no longer lists is never spared.
+        const bool retained_before = roster_.retained() > 0;
+        // Kubernetes knows which pods exist, so a pod that it no longer lists is never retained.
         if (settings_.discover->kind == config::DiscoverKind::kKubernetes) roster_ = {};
         roster_.update(owner_->loop_.now(), *from->instances, owner_->health_.unhealthy(settings_.name));
-        if (!spared_before && roster_.spared() > 0)
+        if (!retained_before && roster_.retained() > 0)
             log_warning(
                 "cluster {}: {} lost more than half of its instances; the remaining endpoints stay until "
                 "they fail",
@@ -238,6 +254,7 @@ class Discovery::Cluster final : private Timer {
                         joined.endpoints.size() + joined.left_out, joined.endpoints.size());
         }
         truncated_ = joined.left_out > 0;
+
         auto set = std::make_shared<std::vector<EndpointAddress>>(std::move(joined.endpoints));
         name_service(*set);
         if (!set->empty()) inherited_.reset();
@@ -261,7 +278,7 @@ class Discovery::Cluster final : private Timer {
         roots_.reset();
         if (settings_.ca.empty()) return;
         roots_ = std::make_unique<uv::IdentityFiles>(owner_->loop_, "cluster " + settings_.name);
-        roots_->follow(tls::Files{"", "", settings_.ca});
+        roots_->follow(tls::Files{.certificate = "", .key = "", .ca = settings_.ca});
     }
 
     // Each endpoint carries the cluster's TLS options, so requests, health checks and pipelined connections
@@ -273,13 +290,16 @@ class Discovery::Cluster final : private Timer {
                 hosts.emplace(id, source.name());
         }
         const bool is_public = settings_.tls == tls::Mode::kPublic;
-        if (is_public && !roots_) tls::Context::system();  // spares workers the disk read
+        // The system's root certificates are loaded now, so that no worker waits for the disk.
+        if (is_public && !roots_) tls::Context::system();
         for (EndpointAddress& e : endpoints) {
             if (const auto it = hosts.find(e.id); it != hosts.end() && e.host.empty()) e.host = it->second;
             const std::string& name = settings_.server_name.empty() ? e.host : settings_.server_name;
-            e.tls = settings_.tls == tls::Mode::kOff
-                        ? tls::Options{}
-                        : tls::Options{settings_.tls, owner_->identity_, tls::Offer::kHttp1, name};
+            e.tls = settings_.tls == tls::Mode::kOff ? tls::Options{}
+                                                     : tls::Options{.mode = settings_.tls,
+                                                                    .identity = owner_->identity_,
+                                                                    .offer = tls::Offer::kHttp1,
+                                                                    .server_name = name};
             if (roots_) e.tls.roots = roots_->identity();
             e.public_authority = is_public && !name.empty() ? https_authority(name, e.address) : "";
         }
@@ -361,7 +381,9 @@ Discovery::Prepared Discovery::prepared() const {
 }
 
 void Discovery::forget_prepared() {
-    if (!std::exchange(prepared_, {}).empty()) start_clusters();
+    if (prepared_.empty()) return;
+    prepared_.clear();
+    start_clusters();
 }
 
 void Discovery::start_clusters() {
@@ -369,6 +391,7 @@ void Discovery::start_clusters() {
     for (const auto& [name, cluster] : prepared_)
         clusters.push_back(cluster);
     want_services(clusters);
+
     std::unordered_map<std::string, std::shared_ptr<Cluster>> next;
     std::vector<std::shared_ptr<Cluster>> fresh;
     for (const auto& settings : clusters) {
@@ -380,12 +403,13 @@ void Discovery::start_clusters() {
         }
         fresh.push_back(std::make_shared<Cluster>(*this, settings));
         if (known != clusters_.end()) fresh.back()->inherit(known->second->set());
-        // A version gets only what its own sources gave. With the former endpoints, a wrong name would pass
-        // its trial.
+        // A rolled-out version starts with the endpoints that prepare() has found, even if there are none.
+        // With the former endpoints, a version with a wrong name would pass its trial.
         const auto ahead = clusters_.find(prefetch_name(settings));
         if (ahead != clusters_.end()) fresh.back()->inherit(ahead->second->set());
         next[settings.name] = fresh.back();
     }
+
     for (const auto& [name, cluster] : clusters_) {
         const auto kept = next.find(name);
         if (kept == next.end() || kept->second != cluster) cluster->stop();
@@ -417,7 +441,7 @@ void Discovery::watch_kubernetes(const std::set<std::string>& services) {
             if (addresses != nullptr) {
                 policy::Instances instances;
                 for (const std::string& address : *addresses)
-                    instances.emplace(address, true);
+                    instances[address] = true;  // ready
                 set_instances(config::DiscoverKind::kKubernetes, service, instances);
             }
             set_failure(config::DiscoverKind::kKubernetes, service, why);
@@ -486,7 +510,7 @@ std::vector<policy::Readiness::Dependency> Discovery::dependencies(
         if (!clusters.contains(cluster.name)) continue;
         const auto running = clusters_.find(cluster.name);
         const Service* const from = running == clusters_.end() ? nullptr : running->second->service();
-        // Until its first result or failure, settled() speaks for a source.
+        // Before a source's first result or failure, settled() already keeps the sidecar unready.
         if (from == nullptr || from->instances || from->failure.empty()) continue;
         out.push_back({.id = "source " + cluster.name,
                        .state = State::kDown,

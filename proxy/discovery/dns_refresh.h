@@ -1,14 +1,14 @@
-// Decides when a name is resolved again, and which endpoints apply meanwhile. Pure: DNS results and `now`
-// come in, the next refresh time comes out. The shell arms the timer and calls the resolver.
+// Decides when a DNS name is resolved again, and which endpoints apply until then. It does no I/O: DnsSource
+// arms the timer, calls the resolver and reports each result.
 //
 // A long TTL is not trusted: Docker announces 600 s, and gives a container's address to another one at once.
 //
 // Invariants
 //   * A name is resolved every 5 s, or after its TTL if that is shorter, but at most once a second.
-//   * The pause is one second while the name is missing or has no healthy endpoint, and once after an
-//     endpoint has become unhealthy. So an address that never works causes no further lookups.
-//   * A failure of DNS removes no endpoint. A missing name loses its endpoints after 30 s, because another
-//     service may get their addresses. Those that were unhealthy since the last result go at once.
+//   * The interval is one second while the name does not exist or has no healthy endpoint. A newly unhealthy
+//     endpoint shortens only one interval, so an address that never works causes no further lookups.
+//   * A failure of DNS removes no endpoint. A name that does not exist loses its endpoints after 30 s,
+//     because another service may get their addresses. It loses recently unhealthy endpoints at once.
 //   * endpoints() holds "ip:port", sorted and without duplicates. So a server that rotates its records
 //     changes nothing.
 #pragma once
@@ -24,25 +24,31 @@ namespace outrider::policy {
 
 class DnsRefresh {
   public:
-    // These two return true if endpoints() has changed. An empty result counts as a missing name.
+    // Records a successful lookup, and returns true if endpoints() has changed. An empty list
+    // counts as on_missing().
     bool on_resolved(Instant now, std::vector<std::string> endpoints, Duration ttl);
+
+    // Records that the name does not exist, and returns true if endpoints() has changed.
     bool on_missing(Instant now);
-    // No server has said whether the name exists.
+
+    // Records a lookup in which no server said whether the name exists, such as a timeout.
     void on_failure(Instant now);
-    // Takes the cluster's endpoints that refuse connections or fail their checks.
+
+    // Takes the ids of all unhealthy endpoints of the cluster, and ignores those of other names.
     void set_unhealthy(const std::set<std::string>& of_cluster);
 
     // Returns when to resolve again.
     Instant next() const;
+
     // Returns the last good endpoints, or none before the first result.
     const std::vector<std::string>& endpoints() const { return endpoints_; }
 
   private:
     Instant last_lookup_{};
-    Duration pause_{};
+    Duration interval_{};
     std::vector<std::string> endpoints_;
     std::set<std::string> unhealthy_;
-    std::set<std::string> doubtful_;  // unhealthy since the last result
+    std::set<std::string> recently_unhealthy_;  // unhealthy since the last result
     std::optional<Instant> missing_since_;
 };
 

@@ -51,6 +51,7 @@ void DnsSource::on_resolution(const uv::Resolution& resolution) {
             refresh_.on_failure(now);
         }
     }
+
     loop_.timers().schedule(*this, refresh_.next());
     on_result_(changed);
 }

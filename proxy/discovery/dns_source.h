@@ -17,20 +17,26 @@
 
 namespace outrider::proxy {
 
+// The inherited timer starts the next lookup.
 class DnsSource final : private Timer {
   public:
-    // `cluster` is for the log. `on_result` runs after each lookup, learns whether endpoints() has changed,
-    // and must not destroy the object.
+    // Starts the first lookup of `name`. Each address becomes an endpoint with `port`. `cluster` only appears
+    // in the log. `on_result` runs after each lookup, and must not destroy this object; its argument says
+    // whether endpoints() has changed.
     DnsSource(uv::Loop& loop, uv::Resolver& resolver, std::string cluster, std::string name,
               std::uint16_t port, std::function<void(bool changed)> on_result);
 
-    // Takes the cluster's endpoints that refuse connections or fail their checks.
+    // Takes the ids of all unhealthy endpoints of the cluster. If they include one of this name's, the next
+    // lookup may come sooner.
     void set_unhealthy(const std::set<std::string>& unhealthy);
 
     const std::string& name() const { return name_; }
     const std::vector<std::string>& endpoints() const { return refresh_.endpoints(); }
+
+    // Returns true once a lookup has ended, with or without success.
     bool attempted() const { return attempted_; }
-    // Empty if the last lookup succeeded.
+
+    // Returns the error of the last lookup, or an empty string if there was none.
     const std::string& failure() const { return failure_; }
 
   private:

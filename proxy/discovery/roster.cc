@@ -15,18 +15,20 @@ void Roster::update(Instant now, const Instances& listed, const std::set<std::st
             endpoints_.erase(address);
         }
     }
+
     std::vector<std::string> lost;
-    for (const auto& [address, was_spared] : endpoints_) {
+    for (const auto& [address, was_retained] : endpoints_) {
         if (!listed.contains(address)) lost.push_back(address);
     }
-    // Failing endpoints go first, so that those that work are the ones to stay.
+    // Failing endpoints are removed first, so that the working ones stay.
     std::stable_partition(lost.begin(), lost.end(), [&](const auto& one) { return failing.contains(one); });
+
     const std::size_t half = (endpoints_.size() + removed_.size()) / 2;
     const bool replaced = 2 * lost.size() <= endpoints_.size();
     for (const std::string& address : lost) {
-        bool& is_spared = endpoints_[address];
-        const bool allowed = removed_.size() < half && (!is_spared || replaced);
-        is_spared = true;
+        bool& is_retained = endpoints_[address];
+        const bool allowed = removed_.size() < half && (!is_retained || replaced);
+        is_retained = true;
         if (!allowed && !failing.contains(address)) continue;
         endpoints_.erase(address);
         removed_[address] = now;
@@ -35,12 +37,12 @@ void Roster::update(Instant now, const Instances& listed, const std::set<std::st
 
 std::vector<std::string> Roster::endpoints() const {
     std::vector<std::string> out;
-    for (const auto& [address, is_spared] : endpoints_)
+    for (const auto& [address, is_retained] : endpoints_)
         out.push_back(address);
     return out;
 }
 
-std::size_t Roster::spared() const {
+std::size_t Roster::retained() const {
     return static_cast<std::size_t>(
         std::count_if(endpoints_.begin(), endpoints_.end(), [](const auto& one) { return one.second; }));
 }

@@ -1,4 +1,5 @@
-// Decides which instances of a service stay in a cluster, given the list from the registry or gossip. Pure.
+// Decides which instances of a service stay in a cluster, given the list from the registry or gossip.
+// Discovery keeps one Roster for each cluster. The class does no I/O.
 //
 // An instance that reports "not ready" is removed at once. An instance that vanishes while ready is *lost*:
 // its registration expired, or gossip declared it dead. When many are lost together, the discovery source is
@@ -24,17 +25,22 @@ using Instances = std::map<std::string, bool>;
 
 class Roster {
   public:
-    // `listed` holds all instances that the source knows now. `failing` holds the endpoints that this sidecar
-    // found unhealthy.
+    // Adds and removes endpoints. `listed` holds all instances that the source knows now. `failing` holds the
+    // endpoints that this sidecar has found unhealthy.
     void update(Instant now, const Instances& listed, const std::set<std::string>& failing);
-    // Returns the endpoints in sorted order.
+
+    // Returns the endpoints in use, as sorted "ip:port".
     std::vector<std::string> endpoints() const;
+
     // Counts the lost endpoints that are still in use.
-    std::size_t spared() const;
+    std::size_t retained() const;
 
   private:
-    std::map<std::string, bool> endpoints_;   // true: lost, and spared
-    std::map<std::string, Instant> removed_;  // the last minute's losses
+    // Maps each endpoint in use to whether it is lost but retained.
+    std::map<std::string, bool> endpoints_;
+
+    // Maps the lost endpoints that were removed in the last minute to the time of their removal.
+    std::map<std::string, Instant> removed_;
 };
 
 }  // namespace outrider::policy

@@ -23,8 +23,8 @@ constexpr Duration kNeighbourTimeout = 300ms;
 constexpr Duration kNeighbourDelay = 80ms;
 constexpr Duration kTextFetchTimeout = 700ms;
 constexpr Duration kVersionCallTimeout = 2s;
-// All members want a new text at once. After each miss about this many of them read from the quorum, and the
-// rest ask a neighbour again.
+// All members want a new text at the same time. In each round, about this many members give up and read it
+// from the quorum. The others ask another member.
 constexpr std::size_t kFirstReaders = 32;
 constexpr const char* kNoMemberResponds =
     "no member of gossip.join has responded, will keep trying; check addresses, keys, and that UDP and TCP "
@@ -44,7 +44,8 @@ Result<uv::SocketAddress> member_address(const std::string& text) {
 }  // namespace
 
 const char* name_of(swim::State state) {
-    return state == swim::State::kAlive ? "alive" : state == swim::State::kDead ? "dead" : "left";
+    if (state == swim::State::kAlive) return "alive";
+    return state == swim::State::kDead ? "dead" : "left";
 }
 
 Gossip::Gossip(uv::Loop& loop, const config::Settings& settings, Discovery& discovery, HealthChecker& health,
@@ -56,10 +57,9 @@ Gossip::Gossip(uv::Loop& loop, const config::Settings& settings, Discovery& disc
       health_(health),
       hooks_(std::move(hooks)),
       port_(loop, spellings_to_accept(settings_.keys),
-            {[this](const uv::SocketAddress& from, const mesh::Envelopes::Packet& packet) {
-                 on_packet(from, packet);
-             },
-             [this](std::string_view request) { return handle_request(request); }}),
+            {.on_packet = [this](const uv::SocketAddress& from,
+                                 const mesh::Envelopes::Packet& packet) { on_packet(from, packet); },
+             .respond = [this](std::string_view request) { return handle_request(request); }}),
       resolver_(loop.raw()),
       random_(uv::random_seed()),
       seeds_(settings_.join.size()) {}
@@ -79,6 +79,7 @@ Result<void> Gossip::open() {
     if (!address) return address.error().with_context("gossip");
     const Result<std::uint16_t> port = port_.open(*address);
     if (!port) return port.error().with_context("gossip");
+
     const config::HostPort own{everywhere ? node_.address : address->ip(), *port};
     swim_.emplace(swim::Member{.id = swim::id_of(port_.id()),
                                .name = node_.name,
@@ -86,6 +87,7 @@ Result<void> Gossip::open() {
                                .address = config::to_string(own)},
                   random_.next(), loop_.now());
     log_info("gossip on {}", swim_->self().address);
+
     const auto is_other = [&](const config::HostPort& seed) { return seed != own; };
     if (std::any_of(settings_.join.begin(), settings_.join.end(), is_other))
         joining_until_ = uv::read_clock() + kJoinTimeout;
@@ -95,14 +97,16 @@ Result<void> Gossip::open() {
     discovery_.follow(config::DiscoverKind::kGossip, [this](const std::set<std::string>& services) {
         wanted_ = services;
         for (const std::string& service : services)
-            changed_[service];
+            changed_.try_emplace(service);
         publish();
     });
-    health_.share({[this](const std::string& check, const EndpointAddress& e) { return subject(check, e); },
-                   [this](std::uint64_t checked, bool healthy) {
-                       swim_->publish_health(checked, healthy);
-                       if (swim_->wake_at() < deadline()) refresh();
-                   }});
+    HealthChecker::Sharing sharing;
+    sharing.subject = std::bind_front(&Gossip::subject, this);
+    sharing.publish = [this](std::uint64_t checked, bool healthy) {
+        swim_->publish_health(checked, healthy);
+        if (swim_->wake_at() < deadline()) refresh();
+    };
+    health_.share(std::move(sharing));
     refresh();
     return {};
 }
@@ -113,14 +117,19 @@ void Gossip::on_timeout(Instant now) {
         if (swim_->self().joined == 0) log_warning("gossip: {}", kNoMemberResponds);
         joining_until_.reset();
     }
-    if (!std::exchange(logged_udp_blocked_, swim_->udp_blocked()) && logged_udp_blocked_)
+
+    const bool was_blocked = logged_udp_blocked_;
+    logged_udp_blocked_ = swim_->udp_blocked();
+    if (logged_udp_blocked_ && !was_blocked)
         log_warning("gossip: members respond only by TCP, so news comes seconds late; open UDP for {}",
                     swim_->self().address);
+
     publish();
     if (std::vector<std::string> avoided = swim_->marks().avoided(now); avoided != avoided_) {
         avoided_ = std::move(avoided);
         health_.avoid(avoided_);
     }
+
     swim_->advertise(hooks_.endpoint(), hooks_.ready());
     swim_->on_time(now);
     loop_.schedule(*this, kHookInterval);
@@ -164,13 +173,20 @@ void Gossip::set_seeds(std::size_t entry, const std::vector<std::string>& ips) {
 
 void Gossip::on_packet(const uv::SocketAddress& from, const mesh::Envelopes::Packet& packet) {
     const std::optional<swim::Message> message = swim::decode(packet.body, loop_.now());
-    if (!message) return port_.drop("malformed");
-    if (!packet.named && message->kind != swim::Message::Kind::kPing) return port_.drop("other_receiver");
+    if (!message) {
+        port_.drop("malformed");
+        return;
+    }
+    if (!packet.named && message->kind != swim::Message::Kind::kPing) {
+        port_.drop("other_receiver");
+        return;
+    }
     swim_->on_message({swim::id_of(packet.sender), from.text()}, *message, loop_.now());
     carry_out();
 }
 
-// An empty response means that this member does not have the text.
+// Returns the response to a TCP request. It is empty for an unknown type, or for a text that
+// this member lacks.
 std::string Gossip::handle_request(std::string_view request) {
     if (request.starts_with(kStateRequest)) {
         merge_state(request.substr(1));
@@ -188,12 +204,15 @@ std::string Gossip::handle_request(std::string_view request) {
 
 void Gossip::merge_state(std::string_view bytes) {
     const std::optional<swim::Message> state = swim::decode(bytes, loop_.now());
-    if (!state) return port_.drop("malformed");
+    if (!state) {
+        port_.drop("malformed");
+        return;
+    }
     swim_->on_state(*state, loop_.now());
     carry_out();
 }
 
-// By TCP, a version's message follows the id of its sender.
+// Over TCP, a version message is prefixed with its sender's id.
 std::string Gossip::own_version() const {
     return port_.id() + swim::encode(swim_->version_response(), loop_.now());
 }
@@ -201,7 +220,10 @@ std::string Gossip::own_version() const {
 void Gossip::take_version(std::string_view bytes) {
     const std::string_view id = bytes.substr(0, mesh::kIdSize);
     const std::optional<swim::Message> message = swim::decode(bytes.substr(id.size()), loop_.now());
-    if (!message) return port_.drop("malformed");
+    if (!message) {
+        port_.drop("malformed");
+        return;
+    }
     swim_->on_version(swim::id_of(id), message->version);
     carry_out();
 }
@@ -229,6 +251,7 @@ void Gossip::carry_out() {
             if (outcome.response) take_version(*outcome.response);
         });
     }
+
     for (const swim::Effects::Offer& offer : effects.offers)
         hooks_.on_offer(offer);
     for (const swim::Effects::Note& note : effects.notes)
@@ -241,7 +264,10 @@ void Gossip::carry_out() {
 
 void Gossip::send(const swim::Effects::Datagram& datagram) {
     const auto to = member_address(datagram.to.address);
-    if (!to) return port_.drop("not_sent");
+    if (!to) {
+        port_.drop("not_sent");
+        return;
+    }
     port_.send(*to, swim::to_bytes(datagram.to.id), swim::encode(datagram.message, loop_.now()));
 }
 
@@ -269,15 +295,18 @@ void Gossip::on_note(const swim::Effects::Note& note) {
     const swim::Member& self = swim_->self();
     switch (note.kind) {
         case swim::Effects::Note::Kind::kUnreachable:
-            return warn(self.name + " at " + self.address + " cannot reach " + member.name + " at " +
-                        member.address + ", but another member can");
+            warn(self.name + " at " + self.address + " cannot reach " + member.name + " at " +
+                 member.address + ", but another member can");
+            return;
         case swim::Effects::Note::Kind::kNameConflict:
-            return warn("two sidecars have the name " + self.name + ", at " + self.address + " and at " +
-                        member.address + "; give each its own [node] name");
+            warn("two sidecars have the name " + self.name + ", at " + self.address + " and at " +
+                 member.address + "; give each its own [node] name");
+            return;
         case swim::Effects::Note::Kind::kDeclaredDead:
-            return warn(
+            warn(
                 "another member took this sidecar for dead; it was cut off, stood still, or shares its "
                 "address");
+            return;
         case swim::Effects::Note::Kind::kState:
             // A joining member would otherwise log a line for each existing member.
             if (!joining_until_)
@@ -289,8 +318,8 @@ void Gossip::on_note(const swim::Effects::Note& note) {
     note_endpoint(member);
 }
 
-// A cluster may keep using a dead member's endpoint, but not after a member of another service has taken that
-// address.
+// Queues a member's change for publish(). A cluster may keep using a dead member's endpoint, but not after a
+// member of another service has taken that address.
 void Gossip::note_endpoint(const swim::Member& member) {
     if (member.state == swim::State::kAlive) {
         for (const std::string& service : wanted_)
@@ -309,6 +338,7 @@ bool Gossip::isolated() const {
     return swim_->isolated() || (swim_->self().joined == 0 && !unresolved_.empty());
 }
 
+// Gives Discovery the instances of each service that has changed.
 void Gossip::publish() {
     if (joining_until_ || changed_.empty()) return;
     if (isolated()) {
@@ -340,7 +370,7 @@ std::uint64_t Gossip::subject(const std::string& check, const EndpointAddress& e
     hash.add(check + " " + endpoint.id + " " +
              (local && !config::is_loopback(node_.address) ? node_.address : ""));
     const Sha256::Digest digest = hash.finish();
-    return mesh::read_number({reinterpret_cast<const char*>(digest.data()), 8});
+    return mesh::read_number({reinterpret_cast<const char*>(digest.data()), sizeof(std::uint64_t)});
 }
 
 void Gossip::fetch_text(const std::string& sha256, std::function<void(Text)> done) {
@@ -350,7 +380,10 @@ void Gossip::fetch_text(const std::string& sha256, std::function<void(Text)> don
 void Gossip::fetch_text_from(const std::string& address, const std::string& sha256,
                              const std::function<void(Text)>& done) {
     const auto to = member_address(address);
-    if (!to) return done(std::nullopt);
+    if (!to) {
+        done(std::nullopt);
+        return;
+    }
     port_.call(*to, kTextRequest + sha256, kVersionCallTimeout,
                [done](const auto& outcome) { done(outcome.response); });
 }
@@ -360,19 +393,33 @@ void Gossip::fetch_text_until(Instant until, const std::string& sha256, std::fun
         loop_.after(kNeighbourDelay, retries_.wrap([=, this] { fetch_text_until(until, sha256, done); }));
     };
     // A starting sidecar usually hears from the quorum a moment before it has joined gossip.
-    if (joining_until_ && swim_->self().joined == 0 && loop_.now() + kNeighbourTimeout < until)
-        return again();
+    if (joining_until_ && swim_->self().joined == 0 && loop_.now() + kNeighbourTimeout < until) {
+        again();
+        return;
+    }
+    // Reservoir sampling picks one of the service's other members.
     std::size_t others = 0;
     std::string chosen;
     swim_->living().for_each([&](const swim::Member& member) {
         if (member.service != node_.service || member.id == swim_->self().id) return;
-        if (random_.below(++others) == 0) chosen = member.address;
+        ++others;
+        if (random_.below(others) == 0) chosen = member.address;
     });
+
     const auto to = member_address(chosen);
-    if (!to || loop_.now() >= until) return done(std::nullopt);
+    if (!to || loop_.now() >= until) {
+        done(std::nullopt);
+        return;
+    }
     port_.call(*to, kTextRequest + sha256, kNeighbourTimeout, [=, this](const mesh::Port::Outcome& outcome) {
-        if (outcome.response && !outcome.response->empty()) return done(outcome.response);
-        if (random_.below(others) < kFirstReaders) return done(std::nullopt);
+        if (outcome.response && !outcome.response->empty()) {
+            done(outcome.response);
+            return;
+        }
+        if (random_.below(others) < kFirstReaders) {
+            done(std::nullopt);
+            return;
+        }
         again();
     });
 }

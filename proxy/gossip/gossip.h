@@ -1,5 +1,9 @@
-// Runs swim::Swim over a mesh::Port, and connects it to the sidecar (docs/explanations/gossip.md). Members
-// become endpoints, marks and health results reach the health checker, and neighbours exchange version texts.
+// Connects the sidecar to gossip (docs/explanations/gossip.md). swim::Swim makes the protocol's decisions,
+// and this class carries them out over a mesh::Port.
+//
+// It passes the members to Discovery as endpoints. It passes shared health results, and the operators'
+// marks on endpoints, to HealthChecker. For rollouts, it lets members fetch a configuration version's text
+// from each other.
 //
 // Runs on the main thread. Close discovery and the health checker before destroying this object, and run one
 // more loop iteration afterwards.
@@ -19,41 +23,66 @@
 
 namespace outrider::proxy {
 
+// The inherited timer is the protocol's tick, which also polls the hooks.
 class Gossip final : private Timer {
   public:
+    // Holds the configuration text of a version, or nullopt if that text is not available.
     using Text = std::optional<std::string>;
+
     struct Hooks {
-        std::function<std::string()> endpoint;  // where callers reach this sidecar
+        // Returns the "ip:port" at which callers reach this sidecar.
+        std::function<std::string()> endpoint;
+
+        // Returns whether callers should send requests to this sidecar.
         std::function<bool()> ready;
+
+        // Looks up a text that another member has requested.
         std::function<Text(const std::string& sha256)> text_of;
+
+        // Receives a version that another member offers.
         std::function<void(const swim::Effects::Offer&)> on_offer;
     };
 
     // `settings` must have [gossip]. No hook is called before the loop runs.
     Gossip(uv::Loop& loop, const config::Settings& settings, Discovery& discovery, HealthChecker& health,
            Hooks hooks);
+
     // Tells the other members that this one leaves.
     ~Gossip() override;
-    // Call this first, and before discovery is configured.
+
+    // Opens the UDP and TCP port, and begins to join. It fails if the port cannot be opened. Call it before
+    // all other functions, and before Discovery::configure().
     Result<void> open();
 
     // Polls the hooks in this loop iteration. They are also polled five times a second.
     void refresh() { loop_.schedule(*this, Duration(0)); }
-    // See Swim::mark().
+
+    // Makes all members avoid the endpoint ("ip:port") for `avoid_for`; nullopt allows the endpoint again.
+    // Returns false if the table of marks is full.
     bool mark(const std::string& endpoint, std::optional<Duration> avoid_for);
-    // Requests a text from members of this sidecar's service. Calls `done` once, within about a second, and
-    // perhaps at once. The caller must verify the text's SHA-256.
+
+    // Requests a text from random members of this sidecar's service. Calls `done` once, within about a
+    // second, and perhaps before this function returns. The caller must verify the text's SHA-256.
     void fetch_text(const std::string& sha256, std::function<void(Text)> done);
-    // Does the same with one member, which has two seconds.
+
+    // Requests a text from the member at the gossip address `address`. `done` gets nullopt if no response
+    // comes within two seconds, and an empty string if the member lacks the text.
     void fetch_text_from(const std::string& address, const std::string& sha256,
                          const std::function<void(Text)>& done);
+
+    // Sets the version that this member reports to its service; see swim::Swim::announce().
     void announce(swim::VersionStatus status, bool spreads) { swim_->announce(std::move(status), spreads); }
 
     const swim::Swim& core() const { return *swim_; }
-    // True while gossip.join may lead to other members, and none has ever responded.
+
+    // Returns true while gossip.join may lead to other members, and none has ever responded.
     bool isolated() const;
-    // Lists the live members, and for each other address the member that left or died last.
+
+    // Returns the live members, and for each other address the member that left or died last. The pointers
+    // are valid only until the next event.
     std::vector<const swim::Member*> members() const;
+
+    // Adds the gossip metrics to a scrape.
     void collect(Samples& samples) const;
 
   private:
@@ -90,17 +119,23 @@ class Gossip final : private Timer {
     std::set<std::size_t> unresolved_;             // entries without a DNS result
     std::size_t resolving_ = 0;
     Instant resolve_at_{};
-    std::optional<Instant> joining_until_;  // clusters wait until then
-    std::set<std::string> wanted_;          // services that clusters name
+
+    // While this deadline is set, the member is still joining, and gives Discovery no endpoints.
+    std::optional<Instant> joining_until_;
+
+    std::set<std::string> wanted_;  // services that clusters name
+
     // Holds the services whose members have changed. Each lists the endpoints to withdraw unless a ready
     // member of the service has them.
     std::map<std::string, policy::Instances> changed_;
+
     std::vector<std::string> avoided_;
     std::map<std::string, Instant> warned_;  // the last minute's warnings
     bool logged_udp_blocked_ = false;
     std::uint64_t texts_given_ = 0;
 };
 
+// Returns "alive", "dead" or "left".
 const char* name_of(swim::State state);
 
 }  // namespace outrider::proxy

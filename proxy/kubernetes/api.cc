@@ -16,12 +16,13 @@ namespace {
 
 constexpr const char* kAccountDirectory = "/var/run/secrets/kubernetes.io/serviceaccount";
 constexpr Duration kWatchConnectTimeout = std::chrono::seconds(5);
-// The server ends a watch after one to two times this period, so the sidecars of a fleet fall out of step.
+// Each watch asks for a random timeout of one to two periods, so the sidecars do not all list at
+// the same time.
 constexpr std::chrono::seconds kWatchPeriod{180};
 // The server sends a bookmark once a minute, so a longer silence means a dead connection or a stuck server.
 constexpr Duration kWatchSilenceMax = std::chrono::seconds(90);
 
-// Reads a file that holds one word, which is then safe in a request's head.
+// Reads a file that must hold one word of printable ASCII, so that its content is safe in a request head.
 Result<std::string> read_word(const std::string& path) {
     Result<std::string> text = config::read_file(path);
     if (!text) return Error{path + " " + text.error().message, text.error().code};
@@ -47,6 +48,7 @@ Result<std::shared_ptr<Api>> Api::open(uv::Loop& loop) {
         return Error{
             "this process runs in no Kubernetes pod: KUBERNETES_SERVICE_HOST or "
             "KUBERNETES_SERVICE_PORT is not set"};
+
     const std::string directory = variable("OUTRIDER_SERVICE_ACCOUNT_DIR").value_or(kAccountDirectory);
     const std::shared_ptr<Api> api(new Api(loop, directory, host, static_cast<std::uint16_t>(port)));
     const Result<std::string> own = read_word(directory + "/namespace");
@@ -73,12 +75,13 @@ Result<void> Api::read_credentials() {
     const Result<std::string> token = read_word(directory_ + "/token");
     if (!token) return token.error();
     token_ = *token;
+
     const std::string path = directory_ + "/ca.crt";
     const Result<std::string> text = config::read_file(path);
     if (!text) return Error{path + " " + text.error().message, text.error().code};
     if (text->empty()) return Error{path + " is empty"};
     if (*text == roots_text_) return {};
-    const auto context = tls::Context::make({"", "", *text}, loop_.wall());
+    const auto context = tls::Context::make({.certificate = "", .key = "", .ca = *text}, loop_.wall());
     if (!context) return context.error().with_context(path);
     roots_->renew(*context);
     roots_text_ = *text;
@@ -112,10 +115,11 @@ http::Fetch Api::watch(const Resource& resource, const std::string& selector, co
                        std::function<void(const std::string& type, const nlohmann::json& object)> on_event,
                        std::function<void(const std::string& failure)> on_end) {
     const auto period = kWatchPeriod + std::chrono::seconds(uv::random_seed() % kWatchPeriod.count());
-    // The version is opaque, and comes from outside.
+    // The version is an opaque string from the server, so it must be escaped.
     std::string escaped;
     for (const char c : version)
         escaped += ascii_digit(c) ? std::string(1, c) : fmt::format("%{:02X}", static_cast<unsigned char>(c));
+
     const auto end = std::make_shared<std::optional<WatchEnd>>();
     http::FetchSink sink;
     sink.by_line = true;
@@ -133,11 +137,16 @@ http::Fetch Api::watch(const Resource& resource, const std::string& selector, co
     };
     sink.on_done = [end, resource, server = authority_,
                     on_end = std::move(on_end)](http::FetchResult& result) {
-        if (*end) return on_end((*end)->failure);
-        // A watch that breaks says nothing about the server: a load balancer may have closed it.
+        if (*end) {
+            on_end((*end)->failure);
+            return;
+        }
+        // A broken connection is no failure of the server, because a load balancer may have closed it. Status
+        // 410 only means that the version is too old.
         const bool normal = result.head.status == 200 || result.head.status == 410;
         on_end(normal ? "" : reply_of(resource, server, result).failure);
     };
+
     return send(
         {.path = fmt::format("{}?watch=1&allowWatchBookmarks=true&{}&resourceVersion={}&timeoutSeconds={}",
                              resource.collection(), selector, escaped, period.count()),

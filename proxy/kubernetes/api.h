@@ -1,5 +1,5 @@
-// Calls the Kubernetes API server as the pod's service account, by HTTP/1.1 and JSON. Runs on the main
-// thread.
+// Calls the Kubernetes API server as the pod's service account, with HTTP/1.1 and JSON. Discovery and the
+// Lease election use it, on the main thread.
 //
 // The server's address comes from KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT. The files `token`,
 // `ca.crt` and `namespace` are in /var/run/secrets/kubernetes.io/serviceaccount, or in the directory that
@@ -23,29 +23,35 @@ namespace outrider::kubernetes {
 
 class Api {
   public:
-    // Fails outside a pod, and in a pod that mounts no token. The message says what to change.
+    // Reads the environment and the service account's files, but does not connect. It fails outside a pod,
+    // and in a pod that mounts no token. The error says what to change.
     static Result<std::shared_ptr<Api>> open(uv::Loop& loop);
 
     const std::string& own_namespace() const { return namespace_; }
 
-    // Sends one request, and never retries. `path` follows resource.collection(): "/ledger" or "?limit=1".
-    // An empty `body` is not sent. Destroying the handle cancels the call.
+    // Sends one request, and never retries. `path` is appended to resource.collection(), as in "/ledger" or
+    // "?limit=1". An empty `body` is not sent. `done` gets the response, or a Reply whose `failure` says what
+    // went wrong. Destroying the returned handle cancels the call.
     http::Fetch call(const Resource& resource, std::string method, const std::string& path, std::string body,
                      Duration timeout, std::function<void(Reply&)> done);
 
-    // Watches the objects that `selector` names, such as "fieldSelector=metadata.name%3Dledger", for changes
-    // after `version`. `on_event` gets the type (ADDED, MODIFIED or DELETED) and the object. Every watch ends
-    // within some minutes, often because `version` is too old. Then the caller reads the objects again and
-    // starts another watch. `on_end` gets an empty text for such a normal end, and otherwise the failure.
-    // Both callbacks may destroy the handle. A watch may end at once, so the caller must pause between two.
+    // Watches the objects that `selector` names, such as "fieldSelector=metadata.name%3Dledger", for
+    // changes after the resourceVersion `version`. `on_event` gets the type (ADDED, MODIFIED or DELETED)
+    // and the object.
+    //
+    // Every watch ends within minutes. `on_end` then gets the failure, or an empty string after a normal end.
+    // The caller should read the objects again and start a new watch, but after a delay: a watch may end at
+    // once. Both callbacks may destroy the returned handle.
     http::Fetch watch(const Resource& resource, const std::string& selector, const std::string& version,
                       std::function<void(const std::string& type, const nlohmann::json& object)> on_event,
                       std::function<void(const std::string& failure)> on_end);
 
   private:
     Api(uv::Loop& loop, std::string directory, const std::string& host, std::uint16_t port);
-    // After a failure the last good token and roots stay in use.
+
+    // Reads the token and the root certificates. After a failure, the last good ones stay in use.
     Result<void> read_credentials();
+
     http::Fetch send(http::FetchRequest request, http::FetchSink sink);
 
     uv::Loop& loop_;

@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/contains.h"
 #include "base/json/accessors.h"
 #include "config/text/syntax.h"
 
@@ -13,7 +14,7 @@ namespace outrider::kubernetes {
 
 namespace {
 
-// Kubernetes allows no longer name.
+// No name in Kubernetes is longer than this.
 constexpr std::size_t kSliceTextBytesMax = 253;
 constexpr std::size_t kPortsShownMax = 8;
 
@@ -21,8 +22,8 @@ std::string slice_text(const nlohmann::json& value) {
     return json::printable_text_of(value, kSliceTextBytesMax);
 }
 
-bool slice_condition(const nlohmann::json& endpoint, const char* name, bool absent) {
-    return json::flag_of(json::at(endpoint, "conditions", name)).value_or(absent);
+bool slice_condition(const nlohmann::json& endpoint, const char* name, bool if_absent) {
+    return json::flag_of(json::at(endpoint, "conditions", name)).value_or(if_absent);
 }
 
 }  // namespace
@@ -30,11 +31,13 @@ bool slice_condition(const nlohmann::json& endpoint, const char* name, bool abse
 EndpointSlices::Slice EndpointSlices::parse(const nlohmann::json& object) {
     Slice slice;
     slice.ipv6 = slice_text(json::at(object, "addressType")) == "IPv6";
-    // Only a headless Service may have no ports. The slices of any other omit the ports that their pods lack.
+    // Only a headless Service can have no ports. Any other Service has ports even if this slice lists none,
+    // because a slice omits the ports that its pods lack.
     const nlohmann::json& labels = json::at(object, "metadata", "labels");
     slice.has_ports = !labels.contains("service.kubernetes.io/headless") &&
                       slice_text(json::at(labels, "endpointslice.kubernetes.io/managed-by")) ==
                           "endpointslice-controller.k8s.io";
+
     for (const nlohmann::json& port : json::items_of(json::at(object, "ports"))) {
         const nlohmann::json& number = json::at(port, "port");
         if (!number.is_number_integer() || number < 1 || number > 65535) continue;
@@ -44,19 +47,20 @@ EndpointSlices::Slice EndpointSlices::parse(const nlohmann::json& object) {
             slice.ports.push_back({slice_text(json::at(port, "name")), number.get<std::uint16_t>()});
         }
     }
+
     for (const nlohmann::json& endpoint : json::items_of(json::at(object, "endpoints"))) {
         // The API defines no meaning for further addresses.
         const auto& addresses = json::items_of(json::at(endpoint, "addresses"));
         std::string ip = addresses.empty() ? "" : slice_text(addresses.front());
         if (!config::is_ip_literal(ip)) continue;
         const nlohmann::json& pod = json::at(endpoint, "targetRef");
-        const bool ready = slice_condition(endpoint, "ready", true);
+        const bool ready = slice_condition(endpoint, "ready", /*if_absent=*/true);
         // With publishNotReadyAddresses, even a terminating pod is `ready`.
         slice.endpoints.push_back(
             {.ip = std::move(ip),
              .pod = slice_text(json::at(pod, "name")) + slice_text(json::at(pod, "uid")),
-             .ready = ready && !slice_condition(endpoint, "terminating", false),
-             .serving = ready || slice_condition(endpoint, "serving", false)});
+             .ready = ready && !slice_condition(endpoint, "terminating", /*if_absent=*/false),
+             .serving = ready || slice_condition(endpoint, "serving", /*if_absent=*/false)});
     }
     return slice;
 }
@@ -65,6 +69,7 @@ std::string EndpointSlices::replace(const nlohmann::json& list) {
     std::string version = slice_text(json::at(list, "metadata", "resourceVersion"));
     const nlohmann::json& items = json::at(list, "items");
     if (version.empty() || !(items.is_array() || items.is_null())) return {};
+
     slices_.clear();
     entries_ = 0;
     overflowed_ = false;
@@ -81,6 +86,7 @@ void EndpointSlices::apply(const std::string& type, const nlohmann::json& object
         slices_.erase(known);
     }
     if (type == "DELETED") return;
+
     Slice slice = parse(object);
     if (entries_ + slice.entries() > kSliceEntriesMax) {
         overflowed_ = true;
@@ -94,13 +100,14 @@ void EndpointSlices::remember(const Port& port) {
     last_port_ = port;
     other_ports_.clear();
     for (const auto& [name, slice] : slices_) {
-        if (std::find(slice.ports.begin(), slice.ports.end(), port) == slice.ports.end()) continue;
+        if (!contains(slice.ports, port)) continue;
         for (const Port& other : slice.ports)
             other_ports_.insert(other.name);
     }
     other_ports_.erase(port.name);
 }
 
+// Applies the four rules at the top of the header.
 EndpointSlices::Choice EndpointSlices::choose_port() {
     std::set<Port> ports;
     bool has_ports = false;
@@ -108,6 +115,7 @@ EndpointSlices::Choice EndpointSlices::choose_port() {
         ports.insert(slice.ports.begin(), slice.ports.end());
         has_ports |= slice.has_ports;
     }
+
     const auto select = [&](const auto& fits) {
         const auto port = std::find_if(ports.begin(), ports.end(), fits);
         if (port != ports.end()) remember(*port);
@@ -121,6 +129,7 @@ EndpointSlices::Choice EndpointSlices::choose_port() {
         return target_.port_name.empty() ? port.number == target_.port_number
                                          : port.name == target_.port_name;
     };
+
     if (select([&](const Port& port) { return is_wanted(port) && has_last_name(port); }) || select(is_wanted))
         return {last_port_->name, {}};
     const bool numbered = target_.port_name.empty();
@@ -134,16 +143,18 @@ EndpointSlices::Choice EndpointSlices::choose_port() {
     std::string known;
     std::size_t shown = 0;
     for (const Port& port : ports) {
-        if (++shown > kPortsShownMax) break;
+        if (shown == kPortsShownMax) break;
+        ++shown;
         known += fmt::format("{}{} ({})", known.empty() ? "" : ", ",
                              port.name.empty() ? "no name" : port.name, port.number);
     }
+
     const std::string wanted = numbered ? std::to_string(target_.port_number) : "named " + target_.port_name;
     if (ports.empty())
         return {{}, "no pod has a TCP port " + wanted + "; check the Service's ports and their targetPort"};
     const std::string problem = fmt::format(
         "no pod has a TCP port {}; in `discover`, write one of the Service's ports: {}", wanted, known);
-    // A Service that gets a second port must name its first one, so the number may be all that stays.
+    // A Service that gets a second port must give its first port a name, so only the number may still match.
     if (numbered && (select(has_last_name) || select(has_last_number)))
         return {last_port_->name, problem + ". The former port stays in use until this sidecar restarts"};
     return {{}, problem};

@@ -1,20 +1,21 @@
-// Merges the EndpointSlices of one Service into the addresses that should get requests. Pure.
+// Merges the EndpointSlices of one Kubernetes Service into the addresses that should get requests.
+// ServiceWatch feeds it the API server's JSON; this class does no I/O.
 //
-// Pods: those that are ready and not terminating. If there is none, those that still serve, as kube-proxy
-// does. A dual-stack pod is in two slices, and counts once.
+// It selects the pods that are ready and not terminating. If there are none, it selects the pods that still
+// serve, as kube-proxy does. A dual-stack pod appears in two slices, and counts once.
 //
-// Ports: a slice has the Service's names for its ports, with the pods' numbers. It never has the Service's
-// own numbers. So a number selects, in this order:
+// A slice lists each port with the Service's name for it and the pods' number (the targetPort). It never has
+// the Service's own number. So a port number in `discover` selects the first of these that exists:
 //   1. the port for which some pods have this number. Its name then applies to all slices, because old and
 //      new pods may differ in the number;
 //   2. the Service's only port, so that "ledger:80" means what it means in a URL;
 //   3. the number itself, if the Service has no ports (a headless Service may);
-//   4. the port that it selected last, with a problem, because a restarted sidecar would find none.
+//   4. the port that was selected last. Merged::problem then warns that a restart would find no port.
 //
 // Invariants:
 //   * any JSON value is accepted; members of the wrong type count as absent
 //   * at most kSliceEntriesMax slices, ports and endpoints are held together
-//   * a result without addresses has a problem
+//   * if Merged::addresses is empty, Merged::problem says why
 #pragma once
 
 #include <cstdint>
@@ -34,20 +35,25 @@ inline constexpr std::size_t kSliceEntriesMax = 65536;
 
 class EndpointSlices {
   public:
-    // `prefer_ipv6` chooses the address of a dual-stack pod.
+    // `prefer_ipv6` decides which of a dual-stack pod's two addresses is used.
     EndpointSlices(config::ServicePort target, bool prefer_ipv6)
         : target_(std::move(target)), prefer_ipv6_(prefer_ipv6) {}
 
-    // Replaces all slices by those of an EndpointSliceList, and returns the list's resourceVersion. If `list`
-    // is no such list, nothing changes and the result is empty.
+    // Replaces all slices with those of an EndpointSliceList, and returns the list's resourceVersion. If
+    // `list` is not a valid EndpointSliceList, it changes nothing and returns an empty string.
     std::string replace(const nlohmann::json& list);
-    // Takes an event of a watch: ADDED, MODIFIED or DELETED.
+
+    // Applies one event of a watch. `type` is ADDED, MODIFIED or DELETED, and `object` is the EndpointSlice.
     void apply(const std::string& type, const nlohmann::json& object);
 
     struct Merged {
         std::set<std::string> addresses;  // "ip:port"
-        std::string problem;              // says what to do
+
+        // This text tells the operator what is wrong and what to do. It is empty if all is well.
+        std::string problem;
     };
+
+    // Computes the current addresses, and remembers the selected port for the next call.
     Merged merge();
 
   private:
@@ -56,12 +62,14 @@ class EndpointSlices {
         std::uint16_t number = 0;
         friend auto operator<=>(const Port&, const Port&) = default;
     };
+
     struct Endpoint {
         std::string ip;
-        std::string pod;       // empty: not known
-        bool ready = false;    // and not terminating
-        bool serving = false;  // or ready
+        std::string pod;       // empty if unknown
+        bool ready = false;    // ready and not terminating
+        bool serving = false;  // ready or serving
     };
+
     struct Slice {
         bool ipv6 = false;
         std::vector<Port> ports;  // only TCP
@@ -69,8 +77,10 @@ class EndpointSlices {
         std::vector<Endpoint> endpoints;
         std::size_t entries() const { return 1 + ports.size() + endpoints.size(); }
     };
+
+    // If both members are empty, the configured number is used as it is (rule 3 above).
     struct Choice {
-        std::optional<std::string> name;  // unset without a problem: rule 3
+        std::optional<std::string> name;
         std::string problem;
     };
 

@@ -14,7 +14,7 @@ namespace {
 
 constexpr Duration kSliceListTimeout = std::chrono::seconds(10);
 // A watch that has stayed open this long counts as a success.
-constexpr Duration kSliceWatchProof = std::chrono::seconds(3);
+constexpr Duration kWatchStableAfter = std::chrono::seconds(3);
 
 // Every pod has an address of the cluster's primary family, which is that of the API server's Service.
 bool primary_family_is_ipv6() {
@@ -36,23 +36,27 @@ ServiceWatch::ServiceWatch(uv::Loop& loop, config::ServicePort target, OnChange 
       on_change_(std::move(on_change)),
       random_(uv::random_seed()),
       slices_(std::move(target), primary_family_is_ipv6()) {
-    loop_.schedule(*this, Duration(0));
+    loop_.schedule(list_timer_, Duration(0));
 }
 
 std::string ServiceWatch::selector() const {
     return "labelSelector=kubernetes.io%2Fservice-name%3D" + service_;
 }
 
-void ServiceWatch::on_timeout(Instant) {
-    if (!watching_) return list();
+void ServiceWatch::on_watch_stable() {
     attempts_ = 0;
-    if (!std::exchange(failure_, {}).empty()) report();
+    if (failure_.empty()) return;
+    failure_.clear();
+    report();
 }
 
 void ServiceWatch::list() {
     if (!api_) {
         auto api = Api::open(loop_);
-        if (!api) return retry(api.error().message);
+        if (!api) {
+            retry(api.error().message);
+            return;
+        }
         api_ = std::move(*api);
         if (resource_.ns.empty()) resource_.ns = api_->own_namespace();
     }
@@ -64,12 +68,13 @@ void ServiceWatch::on_list(const Reply& reply) {
     const std::string version = reply.failure.empty() ? slices_.replace(reply.body) : "";
     if (version.empty()) {
         watch_failed_ = false;
-        return retry(reply.failure.empty() ? "the API server sent an invalid list of EndpointSlices"
-                                           : reply.failure);
+        retry(reply.failure.empty() ? "the API server sent an invalid list of EndpointSlices"
+                                    : reply.failure);
+        return;
     }
     if (!watch_failed_) failure_.clear();
-    watching_ = true;
-    loop_.schedule(*this, kSliceWatchProof);
+
+    loop_.schedule(watch_stable_timer_, kWatchStableAfter);
     watch_ = api_->watch(
         resource_, selector(), version,
         [this](const std::string& type, const nlohmann::json& object) {
@@ -78,7 +83,7 @@ void ServiceWatch::on_list(const Reply& reply) {
             report();
         },
         [this](const std::string& failure) {
-            watching_ = false;
+            loop_.cancel(watch_stable_timer_);
             watch_failed_ = !failure.empty();
             retry(failure);
         });
@@ -88,22 +93,24 @@ void ServiceWatch::on_list(const Reply& reply) {
 
 void ServiceWatch::retry(std::string failure) {
     failure_ = std::move(failure);
-    loop_.schedule(*this, relist_wait(attempts_++, random_));
+    loop_.schedule(list_timer_, relist_wait(attempts_, random_));
+    ++attempts_;
     report();
 }
 
+// Calls on_change_, and logs the current problem if it has changed.
 void ServiceWatch::report() {
     const std::string name = "Service " + (resource_.ns.empty() ? service_ : service_ + "." + resource_.ns);
     std::string text = failure_;
     if (merged_ && !merged_->problem.empty())
         text += (text.empty() ? "" : ". Last seen: ") + merged_->problem;
-    if (text != logged_) {
+    if (text != logged_problem_) {
         if (text.empty()) {
             log_info("{}: its endpoints are up to date", name);
         } else {
             log_warning("{}: {}", name, text);
         }
-        logged_ = text;
+        logged_problem_ = text;
     }
     on_change_(merged_ ? &merged_->addresses : nullptr, text.empty() ? text : name + ": " + text);
 }

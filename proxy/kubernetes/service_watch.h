@@ -1,5 +1,5 @@
-// Implements `discover = "kubernetes:SERVICE[.NAMESPACE]:PORT"`: lists the Service's EndpointSlices, watches
-// them from the list's version, and begins again when the watch ends. Runs on the main thread.
+// Implements `discover = "kubernetes:SERVICE[.NAMESPACE]:PORT"` for Discovery, on the main thread. It lists
+// the Service's EndpointSlices, and then watches them for changes. When the watch ends, it lists them again.
 //
 // Invariants:
 //   * only a list or an event changes the addresses, so they outlast any failure of the API server
@@ -13,26 +13,31 @@
 #include <optional>
 #include <string>
 
+#include "base/member_timer.h"
 #include "base/random.h"
 #include "proxy/kubernetes/api.h"
 #include "proxy/kubernetes/endpoint_slices.h"
 
 namespace outrider::kubernetes {
 
-// Returns the time before the next list. `attempts` counts the lists since a watch last stayed open.
+// Returns the delay before the next list request. `attempts` counts the list requests since a watch
+// last stayed open.
 //
-// The first wait is at most 0.5 s, so that a deleted pod leaves within 1 s even between two watches. Later
-// ones grow to between 7.5 and 15 s: 3,000 sidecars then send a recovering API server 270 lists a second.
+// The first delay is at most 0.5 s, so a deleted pod is removed within 1 s even between two watches. Later
+// delays grow to between 7.5 and 15 s: 3,000 sidecars then send a recovering API server 270 lists a second.
 Duration relist_wait(unsigned attempts, Random& random);
 
-class ServiceWatch final : private Timer {
+class ServiceWatch final {
   public:
-    // `addresses` is null before the first list. `failure` says why they are missing or may be out of date.
+    // Receives all addresses, as "ip:port", after each list, event or failure. `addresses` is null until a
+    // list has succeeded. `failure` says why addresses are missing or may be stale, and is otherwise empty.
     using OnChange = std::function<void(const std::set<std::string>* addresses, const std::string& failure)>;
+
+    // Sends the first list request from a timer of `loop`. Destroying the object cancels all its requests.
     ServiceWatch(uv::Loop& loop, config::ServicePort target, OnChange on_change);
 
   private:
-    void on_timeout(Instant now) override;
+    void on_watch_stable();
     void list();
     void on_list(const Reply& reply);
     void retry(std::string failure);
@@ -49,12 +54,15 @@ class ServiceWatch final : private Timer {
     std::shared_ptr<Api> api_;
     http::Fetch list_;
     http::Fetch watch_;
-    bool watching_ = false;
+    MemberTimer<&ServiceWatch::list> list_timer_{*this};
+    MemberTimer<&ServiceWatch::on_watch_stable> watch_stable_timer_{*this};
     unsigned attempts_ = 0;
-    // A list that succeeds does not clear the failure of a watch: the Role may allow only the list.
+
+    // A successful list does not clear the failure of a watch, because the pod's Role may allow only lists.
     std::string failure_;
+
     bool watch_failed_ = false;
-    std::string logged_;
+    std::string logged_problem_;
 };
 
 }  // namespace outrider::kubernetes

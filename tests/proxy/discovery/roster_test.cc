@@ -41,7 +41,7 @@ TEST(Roster, SparedEndpointsGoWhenTheyFail) {
     update(roster, 0, "abcdef");
     EXPECT_EQ(update(roster, 1, ""), "def");
     EXPECT_EQ(update(roster, 600, ""), "def");
-    EXPECT_EQ(roster.spared(), 3u);
+    EXPECT_EQ(roster.retained(), 3u);
     EXPECT_EQ(update(roster, 601, "", "e"), "df");
     EXPECT_EQ(update(roster, 602, "", "df"), "");
     EXPECT_EQ(update(roster, 603, "a", "f"), "a");
