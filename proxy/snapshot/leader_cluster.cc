@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstdint>
 
+#include "base/contains.h"
 #include "config/rules/tls_modes.h"
 
 namespace outrider::proxy {
@@ -10,12 +11,11 @@ namespace outrider::proxy {
 namespace {
 
 bool uses(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
-    return std::any_of(route.clusters.begin(), route.clusters.end(),
-                       [&](const config::WeightedCluster& choice) { return choice.name == cluster.name; });
+    return contains(route.clusters, cluster.name, &config::WeightedCluster::name);
 }
 
-// The leader's sidecar applies its own limits, and may be silent through a wait and all of its attempts. Only
-// a frozen sidecar is silent for longer. Duration::max() means no limit.
+// Returns how long a working leader's sidecar may send nothing: through its own wait, and through all its
+// attempts. Duration::max() means no limit.
 Duration silence_max(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
     if (cluster.read_timeout == Duration(0)) return Duration::max();
     const Duration wait = std::max(route.timeout, config::RouteSettings{}.timeout);
@@ -27,8 +27,10 @@ config::ClusterSettings cluster_for(const config::LeadershipSettings& group,
     config::ClusterSettings out;
     out.name = leader_cluster(group.name);
     out.limits.hold = config::hold_of(group);
-    // The leader's sidecar keeps forwarded requests apart (Call::stream_options).
+    // Clients may share these connections, because the leader's sidecar keeps their
+    // requests apart (Call::stream_options).
     out.reuse = config::Reuse::kAlways;
+
     std::vector<std::uint32_t> bounds;
     Duration silence{};
     for (const config::RouteSettings& route : settings.routes) {
@@ -40,6 +42,7 @@ config::ClusterSettings cluster_for(const config::LeadershipSettings& group,
             silence = std::max(silence, silence_max(route, cluster));
         }
     }
+
     out.read_timeout = silence == Duration::max() ? Duration(0) : silence;
     std::sort(bounds.begin(), bounds.end());
     // A bound of 0 means no limit.

@@ -14,6 +14,7 @@
 
 namespace outrider::proxy {
 
+// Returns the name of the group's cluster, "GROUP@leader".
 inline std::string leader_cluster(std::string_view group) {
     return std::string(group).append(kLeaderSuffix);
 }

@@ -15,7 +15,7 @@ constexpr Duration kLossAlertTime = std::chrono::hours(1);
 void Reads::configure(Duration max_staleness) {
     const std::lock_guard lock(mutex_);
     freshness_.configure(max_staleness);
-    on_ = max_staleness != Duration(0);
+    by_followers_ = max_staleness != Duration(0);
 }
 
 bool Reads::alerts_loss(Instant now) const {
@@ -28,11 +28,13 @@ void Reads::on_applied(std::string_view text, const std::string& group, leadersh
     const std::optional<leadership::Position> applied =
         text.empty() ? leadership::Position{} : leadership::parse_position(text);
     if (!applied) {
-        if (!warned_.exchange(true))
+        const bool warned_before = warned_.exchange(true);
+        if (!warned_before)
             log_warning("{}: ignored the application's Outrider-Applied \"{}\", which is not TOKEN.POSITION",
                         group, text.substr(0, 80));
         return;
     }
+
     const std::lock_guard lock(mutex_);
     const Instant now = uv::read_boot_clock();
     // The second comparison excludes the floor of an earlier term.
@@ -43,6 +45,7 @@ void Reads::on_applied(std::string_view text, const std::string& group, leadersh
         }
         loss_alert_until_ = now + kLossAlertTime;
     }
+
     if (text.empty()) return;
     has_floor_ = has_led_;
     freshness_.on_applied(*applied, now);

@@ -1,7 +1,9 @@
-// Shares one group's positions among threads: what its application has reported, and Freshness with its
-// clock.
+// Tracks the replication positions of one leadership group. An application reports its position, the last
+// write that it has applied, in the response field Outrider-Applied. The positions decide whether a follower
+// may serve a read (leadership::Freshness), and show when a leader's application has lost writes.
 //
-// Each call reads CLOCK_BOOTTIME again, so a paused process wakes up stale.
+// The class reads CLOCK_BOOTTIME anew in each call, so a process that was suspended knows that its
+// data is stale.
 #pragma once
 
 #include <atomic>
@@ -18,43 +20,63 @@ namespace outrider::proxy {
 // Outrider-Applied cannot carry it, because that field never falls below the position of a former leader.
 inline constexpr std::string_view kLastPositionField = "Outrider-Last-Position";
 
-// Thread-safe.
+// All functions are thread-safe.
 class Reads {
   public:
-    // With 0, followers serve no reads.
+    // Sets how stale a follower's response may be. With 0, followers serve no reads, and
+    // by_followers() is false.
     void configure(Duration max_staleness);
-    bool by_followers() const { return on_.load(std::memory_order_relaxed); }
 
-    // Returns the lowest position that a leader's application may report to a request that is sent from now
-    // on.
+    bool by_followers() const { return by_followers_.load(std::memory_order_relaxed); }
+
+    // Returns the lowest position that the leader's application may report for a request that is sent now. A
+    // lower position means that writes were lost.
     leadership::Position floor() const { return has_floor_ ? reported().highest : leadership::Position{}; }
-    // True from a response below its floor() until the next term. No request is admitted or acknowledged
-    // then.
+
+    // Returns true from a response below its floor() until the next term. In that time no request is
+    // admitted or acknowledged.
     bool lost_writes() const { return lost_writes_; }
-    // True for an hour after a response below its floor(). In that time a further fall in a health check or
-    // a read only renews the alert: an application that caches its position would otherwise lose each term.
-    // A fall in a write always ends the term, because a write on top of old data must not be acknowledged.
+
+    // Returns true for an hour after a response below its floor(). In that hour, another low position in a
+    // read or a health check only extends the alert: an application that caches its position would otherwise
+    // lose every term. A low position in a write always ends the term, because a write on top of old data
+    // must not be acknowledged.
     bool alerts_loss(Instant now) const;
 
     enum class ResponseTo : std::uint8_t { kRead, kWrite };
 
-    // Takes the Outrider-Applied field of each application response, with floor() from before the request. An
-    // empty text means no write at all. The first malformed value is logged with `group`.
+    // Records `text`, the Outrider-Applied field of an application's response. An empty text means that the
+    // application has applied no write. `floor` is floor() from before the request was sent. A malformed text
+    // is ignored; the first one is logged with the name `group`.
     void on_applied(std::string_view text, const std::string& group, leadership::Position floor,
                     ResponseTo request);
-    // Does the same for the response to a health check.
+
+    // Works like on_applied(), for the response to a health check.
     void on_checked(std::string_view text, const std::string& group, leadership::Position floor = {});
+
+    // Records the leader's position, from the response to a poll that this follower sent at `sent_at`.
     void on_leader(leadership::Position last, Instant sent_at);
-    // LeaderPoll leaves the leader's latest Outrider-Last-Position here, and SuccessionRunner takes it.
+
+    // Holds the leader's latest Outrider-Last-Position, and when it arrived.
     struct Polled {
         leadership::Position last;
         Instant at{};
     };
+
+    // LeaderPoll stores the leader's position with this function.
     void on_polled(leadership::Position last);
+
+    // Hands that position to SuccessionRunner. Returns nullopt if none has arrived since the last call.
     std::optional<Polled> take_polled();
+
+    // Returns the positions that the local application has reported.
     leadership::ReportedPositions reported() const;
-    // Restarts ReportedPositions::highest. A group that never calls this has no floor().
+
+    // Begins a term as leader at `position`, and clears lost_writes(). Before the first call,
+    // floor() is zero.
     void begin_term(leadership::Position position);
+
+    // Returns the highest position that this sidecar knows, from its application or from the leader.
     leadership::Position newest() const;
 
     // Returns the lowest position that a follower's response to a read must report; nullopt if the leader
@@ -62,9 +84,12 @@ class Reads {
     std::optional<leadership::Position> min_position(const std::string_view* session) const;
 
   private:
-    std::atomic<bool> on_{false};
+    std::atomic<bool> by_followers_{false};
     std::atomic<bool> warned_{false};
-    std::atomic<bool> has_floor_{false};  // spares other groups the lock
+
+    // This flag lets floor() skip the lock in groups that use no positions.
+    std::atomic<bool> has_floor_{false};
+
     std::atomic<bool> lost_writes_{false};
     mutable std::mutex mutex_;
     bool has_led_ = false;

@@ -1,5 +1,5 @@
-// Remembers the latest request that suggests a wrong setting. The log says so once, and the page while it
-// goes on. Any thread may use it.
+// Remembers the latest request that suggests a wrong setting. The first such request is logged, and the admin
+// page shows an alert while more keep coming. The class is thread-safe.
 #pragma once
 
 #include <atomic>
@@ -19,14 +19,21 @@ class RecentWarning {
         std::string_view subject;
         std::string_view event;
         std::string_view advice;
+
+        // recent_detail() reports a request for this long.
         std::int64_t recent_seconds;
-        bool once_a_second;  // workers skip further records
+
+        // If this is true, only the first request of each second is recorded, so workers seldom
+        // take the lock.
+        bool once_a_second;
     };
 
     explicit RecentWarning(const Kind& kind) : kind_(kind) {}
 
-    // The log's line is "SUBJECT NAME: EVENT DETAIL. ADVICE".
+    // Records a request. The first call logs the line "SUBJECT NAME: EVENT DETAIL. ADVICE".
     void record(std::string_view name, std::string_view detail, WallTime now);
+
+    // Returns the last recorded detail, or nullopt if nothing was recorded within Kind::recent_seconds.
     std::optional<std::string> recent_detail(WallTime now) const;
 
   private:

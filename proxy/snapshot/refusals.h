@@ -1,8 +1,8 @@
-// Paces a member's requests while the leader that it knows refuses them with 421. That leader hands over, or
-// waits for its application, which may take a minute. So one request at a time probes it, and the others
-// wait.
+// Paces a follower's forwarded requests while the leader refuses them with 421. Such a leader is handing
+// over, or waits for its application, which may take a minute. So one request at a time probes the leader,
+// while the other requests wait.
 //
-// Thread-safe, and without a clock. A race between threads costs at most one more refusal or one more wait.
+// The class is thread-safe. A race between threads costs at most one more refusal or one more wait.
 #pragma once
 
 #include <atomic>
@@ -13,22 +13,30 @@ namespace outrider::proxy {
 
 class Refusals {
   public:
+    // The next probe is due this long after a refusal.
     static constexpr Duration kProbeAfter = std::chrono::milliseconds(50);
-    // A probe's response may take long, so the other requests follow when no refusal has come for this time.
+
+    // A probe's response may take long. So all requests are sent again once no refusal has come
+    // for this long.
     static constexpr Duration kForgetAfter = std::chrono::milliseconds(200);
 
-    // `planned`: the leader has said that a planned hand-over is in progress.
+    // Records a 421. `planned` is true if the leader has said that a planned hand-over is in progress.
     void record(Instant now, bool planned) {
         planned_.store(planned);
         probe_at_.store(now + kProbeAfter);
         until_.store(now + kForgetAfter);
     }
-    // The leader has changed, or has accepted a probe.
+
+    // Forgets the refusals. Call it when the leader has changed, or has accepted a probe.
     void clear() { until_.store(Instant::min()); }
 
+    // Returns true while requests should wait.
     bool recent(Instant now) const { return now < until_.load(); }
+
     bool planned(Instant now) const { return recent(now) && planned_.load(); }
-    // Returns true once after each refusal: the caller's request is the probe.
+
+    // Returns true for one caller after each refusal, once a probe is due. That caller sends its request
+    // as the probe.
     bool take_probe(Instant now) {
         Instant at = probe_at_.load();
         return now >= at && probe_at_.compare_exchange_strong(at, Instant::max());

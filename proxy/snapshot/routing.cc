@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/function_ref.h"
 #include "base/path_pattern.h"
 #include "base/tls/caller.h"
@@ -38,10 +39,7 @@ bool host_matches(std::string_view wanted, std::string_view host) {
 
 bool matches_apart_from_path(const config::MatchSettings& match, const http::RequestHead& request) {
     if (!match.host.empty() && !host_matches(match.host, host_of(request))) return false;
-    if (!match.methods.empty() &&
-        std::find(match.methods.begin(), match.methods.end(), request.method_text()) == match.methods.end()) {
-        return false;
-    }
+    if (!match.methods.empty() && !contains(match.methods, request.method_text())) return false;
     return std::all_of(match.headers.begin(), match.headers.end(), [&](const config::HeaderMatch& wanted) {
         return std::any_of(request.all().begin(), request.all().end(), [&](const http::FieldRef& f) {
             return iequals(request.name(f), wanted.name) && request.value(f) == wanted.value;
@@ -49,7 +47,8 @@ bool matches_apart_from_path(const config::MatchSettings& match, const http::Req
     });
 }
 
-// Selectors of other kinds have the segment 0. A hash_key is no shard: every endpoint can serve every key.
+// Collects the settings of a route that depend on the path. A selector that reads no path segment has
+// `segment` 0. The cluster's hash_key is left out, because every endpoint can serve every key.
 policy::PathRoute path_route(const RouteEntry& route) {
     const config::RouteSettings& s = *route.settings;
     policy::PathRoute out{.path = s.match.path, .prefix = s.match.path_prefix};
@@ -71,9 +70,7 @@ const std::string& pattern_of(const RouteEntry& route) {
 }
 
 bool has_keys_for(const config::RouteSettings& route, std::string_view method) {
-    if (!route.idempotency) return false;
-    const std::vector<std::string>& methods = route.idempotency->methods;
-    return std::ranges::find(methods, method) != methods.end();
+    return route.idempotency && contains(route.idempotency->methods, method);
 }
 
 bool denies_all(const config::RouteSettings& route) {
@@ -85,6 +82,7 @@ bool has_guard(const config::RouteSettings& route, std::string_view method) {
            has_keys_for(route, method);
 }
 
+// Returns true if a request loses none of the guards of `from` when it takes the route `to` instead.
 bool keeps_guards(const config::RouteSettings& from, const config::RouteSettings& to,
                   std::string_view method) {
     if (!from.callers.empty() && !std::ranges::is_permutation(from.callers, to.callers)) return false;
@@ -101,20 +99,21 @@ bool corrects_spelling(const config::RouteSettings& route) {
     return path_matches(route.match.path, route.match.path_prefix, target, kAnySpelling);
 }
 
-// Chooses the route for one reading of a path, given the reading's own route.
+// Chooses the route for one reading of a path, which is one way in which an application may decode that path.
 struct SpellingSearch {
     const ListenerEntry& listener;
     const http::RequestHead& head;
     std::string_view path;
-    unsigned decodings;  // of `path`
-    std::uint32_t own;
+    unsigned decodings;  // times `path` was percent-decoded
+    std::uint32_t own;   // index of the own route
     // Says whether the request meets a route's conditions apart from the path.
     FunctionRef<bool(std::uint32_t)> reachable;
 
     RouteChoice choose() const {
         const std::uint32_t taken = first_guard(kAnySpelling);
         if (taken == own) return {.route = &listener.routes[own]};
-        // A stricter application reads the path as that of one of these routes.
+        // An application may ignore only letter case, only the slash, or neither. The guards must hold
+        // in each case.
         for (const std::uint32_t meant :
              {own, first_guard({.letter_case = true}), first_guard({.last_slash = true})}) {
             if (!keeps_guards(settings(meant), settings(taken), head.method_text()))
@@ -128,7 +127,8 @@ struct SpellingSearch {
         return *listener.routes[route].settings;
     }
 
-    // Returns `own` if no earlier route takes the request.
+    // Returns the first route with a guard that matches if the `ignored` differences do not count. Returns
+    // `own` if no such route comes before it.
     std::uint32_t first_guard(PathTolerance ignored) const {
         const auto takes = [&](std::uint32_t route) {
             return route < own && has_guard(settings(route), head.method_text()) && reachable(route) &&
@@ -138,14 +138,16 @@ struct SpellingSearch {
         return std::min(own, listener.index.first(host_of(head), path, takes));
     }
 
-    // An id does not name what the guarded route spells out: "/users/{id}" does not name "/users/ADMIN".
+    // Returns true if the own route spells this exact path out, and so keeps the request. A placeholder does
+    // not count where the guarded route has a word: "/users/{id}" does not spell out "/users/ADMIN".
     bool own_names_path(std::uint32_t guarded) const {
         const std::string& pattern = settings(own).match.path;
         return !pattern.empty() && policy::reading_matches({.path = pattern}, path, decodings) &&
                count_ids(with_ids_from(pattern, pattern_of(listener.routes[guarded]))) == count_ids(pattern);
     }
 
-    // No spelling revives a route that never matches, whose cluster may be out of service.
+    // A route that an earlier one shadows must get no request in any spelling, because its cluster may be
+    // out of service.
     bool is_shadowed(std::uint32_t route) const {
         const auto hides = [&](std::uint32_t earlier) {
             return earlier < route && config::shadows(settings(earlier).match, settings(route).match);

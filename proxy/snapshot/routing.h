@@ -1,14 +1,16 @@
 // Finds a request's route, and decides which spelling of its path the routes and the upstream get.
 //
-// A request's own route is the first that matches. But many applications serve "/Refund" and "/refund/" as
-// "/refund", and no such spelling may evade a guard: `callers`, keys for the request's method,
-// `leader_guard`, `rate_limit`, or a `respond` from 400. So an earlier route with a guard takes a request
-// that it matches but for letter case or a last slash (docs/explanations/http.md#other-spellings).
+// A request's *own route* is the first one that matches its path exactly as spelt. A *guard* is a setting
+// that no request may evade: `callers`, idempotency for the request's method, `leader_guard`, `rate_limit`,
+// or `respond` with a status of 400 or above.
+//
+// Many applications serve "/Refund" and "/refund/" as "/refund". So an earlier route with a guard also takes
+// a request that differs only in letter case or a trailing slash (docs/explanations/http.md#other-spellings).
 //
 // Invariants:
-//   * A request has one route, and that route has each kind of guard that the request's own route has. So the
-//   rule is also safe before an application that tells the spellings apart.
-//   * A request without a route of its own gets none.
+//   * The chosen route has each kind of guard that the request's own route has. So the rule is also safe for
+//     an application that tells the spellings apart.
+//   * A request without an own route gets no route at all.
 #pragma once
 
 #include <string_view>
@@ -24,23 +26,30 @@ namespace outrider::proxy {
 void index_routes(ListenerEntry& listener);
 
 // Replaces the head's path if the listener's PathHandling demands another spelling. The new text lives in
-// `arena`. An error is a sentence for the client, whose request must be refused.
+// `arena`. It fails for an invalid or ambiguous path; the caller must then refuse the request, and may show
+// the error to the client.
 Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head, Arena& arena);
 
 struct RouteChoice {
     const RouteEntry* route = nullptr;  // null: refuse the request
-    // The route matches only if letter case or a last slash is ignored.
+
+    // This is true if the route matches only when letter case or a trailing slash is ignored.
     bool other_spelling = false;
-    // There is no route, because the route of another spelling lacks a guard that the request needs.
+
+    // This is true if `route` is null because the route of another spelling lacks a guard that
+    // the request needs.
     bool loses_guard = false;
 };
 
-// Call settle_path() first.
+// Chooses the request's route, which points into `listener`. Call settle_path() first.
 RouteChoice find_route(const ListenerEntry& listener, const http::RequestHead& head);
 
-// `caller` is empty for a client without a name.
+// Returns true if the route has no `callers`, or lists `caller`. That is the name in the client's
+// certificate, and is empty for a client without one.
 bool allows_caller(const RouteEntry& route, std::string_view caller);
-// Returns true if the listener would refuse a request that is already open, because of its caller.
+
+// Returns true if the listener would refuse this request because of its caller. A reload uses it to check the
+// requests that are already open.
 bool refuses_caller(const ListenerEntry& listener, http::RequestHead head, std::string_view caller);
 
 }  // namespace outrider::proxy

@@ -6,7 +6,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
-#include "base/http2/session.h"
+#include "base/contains.h"
 #include "base/random.h"
 #include "base/uv/acceptor.h"
 #include "filters/idempotency/factory/open_store.h"
@@ -19,151 +19,6 @@
 namespace outrider::proxy {
 
 namespace {
-
-std::vector<RouteMetrics> route_metrics(Registry& registry, unsigned workers, const std::string& listener,
-                                        const std::string& route, const std::string& cluster) {
-    auto& requests = registry.status_counters("http_requests_total", "Requests completed, by status.",
-                                              {"listener", "route", "cluster"});
-    auto& duration = registry.histogram("http_request_duration_seconds",
-                                        "From the request's head to the response's last byte.",
-                                        {"listener", "route", "cluster"});
-    auto& calls = registry.grpc_counters("grpc_requests_total",
-                                         "gRPC calls, by the status that their client got.", {"route"});
-    std::vector<RouteMetrics> metrics;
-    for (unsigned w = 0; w < workers; ++w) {
-        metrics.push_back({&requests.at({listener, route, cluster}, w),
-                           &duration.at({listener, route, cluster}, w), &calls.at({route}, w)});
-    }
-    return metrics;
-}
-
-std::vector<Http2Metrics> http2_metrics(Registry& registry, unsigned workers) {
-    auto& streams = registry.gauge("http2_streams", "Open HTTP/2 streams of clients.", {});
-    auto& violations = registry.counter(
-        "http2_trouble_total", "Times that an HTTP/2 client broke a rule or met a bound, by kind.", {"kind"});
-    std::vector<Http2Metrics> metrics(workers);
-    for (unsigned w = 0; w < workers; ++w) {
-        metrics[w].streams = &streams.at({}, w);
-        for (std::size_t kind = 0; kind < http2::kViolationKinds; ++kind)
-            metrics[w].violations.push_back(
-                &violations.at({http2::violation_name(static_cast<http2::Violation>(kind))}, w));
-    }
-    return metrics;
-}
-
-PipelineMetrics pipeline_metrics(Registry& registry, unsigned worker, const std::string& cluster) {
-    auto& attempts = registry.counter(
-        "upstream_attempts_total", "Attempts on an upstream endpoint, by outcome.", {"cluster", "outcome"});
-    auto& depth =
-        registry.gauge("pipeline_depth", "Requests in flight on pipelined connections.", {"cluster"});
-    auto& requests =
-        registry.counter("pipeline_requests_total", "Requests sent on a pipelined connection.", {"cluster"});
-    auto& stalls = registry.counter(
-        "pipeline_stalls_total",
-        "Responses in front of a pipelined connection that took longer than stall_timeout.", {"cluster"});
-    auto& fallbacks = registry.counter(
-        "pipeline_fallbacks_total",
-        "Times that an endpoint got pooled connections, because pipelining failed or was slower.",
-        {"cluster"});
-    auto& replays = registry.counter(
-        "pipeline_replays_total",
-        "Requests sent once more because their pipelined connection ended before the response.", {"cluster"});
-    return {&depth.at({cluster}, worker),   &requests.at({cluster}, worker),
-            &stalls.at({cluster}, worker),  &fallbacks.at({cluster}, worker),
-            &replays.at({cluster}, worker), &attempts.at({cluster, "returned"}, worker)};
-}
-
-std::vector<ClusterMetrics> cluster_metrics(Registry& registry, unsigned workers, const std::string& cluster,
-                                            bool pipelined) {
-    auto& attempts = registry.counter(
-        "upstream_attempts_total", "Attempts on an upstream endpoint, by outcome.", {"cluster", "outcome"});
-    auto& connections = registry.gauge("upstream_connections", "Open upstream connections.", {"cluster"});
-    auto& in_flight =
-        registry.gauge("upstream_in_flight", "Attempts that await their response's end.", {"cluster"});
-    auto& pending = registry.gauge("upstream_pending", "Requests that wait for an endpoint or a connection.",
-                                   {"cluster"});
-    auto& held = registry.counter("upstream_held_total",
-                                  "Requests that had to wait for an endpoint or a connection.", {"cluster"});
-    auto& overflow =
-        registry.counter("upstream_overflow_total", "Requests refused at a limit of the cluster, by limit.",
-                         {"cluster", "limit"});
-    std::vector<ClusterMetrics> metrics;
-    for (unsigned w = 0; w < workers; ++w) {
-        const auto outcome = [&](std::string_view name) { return &attempts.at({cluster, name}, w); };
-        metrics.push_back({outcome("success"),
-                           outcome("connect_failed"),
-                           outcome("connect_timeout"),
-                           outcome("reset"),
-                           outcome("incomplete"),
-                           outcome("protocol_error"),
-                           outcome("timeout"),
-                           outcome("canceled"),
-                           outcome("discarded"),
-                           &connections.at({cluster}, w),
-                           &in_flight.at({cluster}, w),
-                           &pending.at({cluster}, w),
-                           &held.at({cluster}, w),
-                           &overflow.at({cluster, "requests"}, w),
-                           &overflow.at({cluster, "pending"}, w),
-                           outcome("refused"),
-                           outcome("misdirected"),
-                           {}});
-        if (pipelined) metrics.back().pipeline = pipeline_metrics(registry, w, cluster);
-    }
-    return metrics;
-}
-
-std::vector<PolicyMetrics> policy_metrics(Registry& registry, unsigned workers, const std::string& listener,
-                                          const std::string& route) {
-    const LabelNames labels = {"listener", "route"};
-    auto& retries = registry.counter("retries_total", "Attempts made again after a failure.", labels);
-    auto& exhausted = registry.counter("retry_budget_exhausted_total",
-                                       "Retries left out because the budget was spent.", labels);
-    auto& limited = registry.counter("rate_limited_total", "Requests refused by the rate limit.", labels);
-    auto& shed = registry.counter("shed_total", "Requests refused by the concurrency limit.", labels);
-    auto& faults =
-        registry.counter("faults_injected_total", "Faults injected, by kind.", {"listener", "route", "kind"});
-    std::vector<PolicyMetrics> metrics;
-    for (unsigned w = 0; w < workers; ++w) {
-        metrics.push_back({&retries.at({listener, route}, w), &exhausted.at({listener, route}, w),
-                           &limited.at({listener, route}, w), &shed.at({listener, route}, w),
-                           &faults.at({listener, route, "delay"}, w),
-                           &faults.at({listener, route, "abort"}, w), nullptr, nullptr});
-    }
-    return metrics;
-}
-
-std::vector<BatchMetrics> batch_metrics(Registry& registry, unsigned workers, const std::string& listener,
-                                        const std::string& route) {
-    auto& size = registry.size_histogram("batch_size", "Requests in an upstream call of a batch route.",
-                                         {"listener", "route"});
-    auto& waiting =
-        registry.gauge("batch_waiting", "Requests that wait for a batch's call.", {"listener", "route"});
-    auto& outcomes =
-        registry.counter("batch_requests_total", "Requests that shared a call, or why they went alone.",
-                         {"listener", "route", "outcome"});
-    std::vector<BatchMetrics> metrics(workers);
-    for (unsigned w = 0; w < workers; ++w) {
-        metrics[w].size = &size.at({listener, route}, w);
-        metrics[w].waiting = &waiting.at({listener, route}, w);
-        for (std::size_t i = 0; i < metrics[w].outcomes.size(); ++i)
-            metrics[w].outcomes[i] =
-                &outcomes.at({listener, route, std::string(policy::kBatchOutcomes[i].label)}, w);
-    }
-    return metrics;
-}
-
-std::vector<GuardMetrics> guard_metrics(Registry& registry, unsigned workers, const std::string& group) {
-    auto& requests = registry.counter(
-        "guarded_requests_total", "Requests on routes with leader_guard, by outcome.", {"group", "outcome"});
-    std::vector<GuardMetrics> metrics(workers);
-    for (unsigned w = 0; w < workers; ++w) {
-        metrics[w] = {&requests.at({group, "passed"}, w), &requests.at({group, "follower"}, w),
-                      &requests.at({group, "forwarded"}, w), &requests.at({group, "no_leader"}, w),
-                      &requests.at({group, "lost"}, w)};
-    }
-    return metrics;
-}
 
 void add_observed_metrics(RouteEntry& entry, const SnapshotParts& parts) {
     auto& requests = parts.registry.counter(
@@ -190,7 +45,7 @@ policy::RetryLimits retry_limits(const config::RetrySettings& s) {
     return out;
 }
 
-// The attempt of a key's owner goes on this long beyond the route's timeout.
+// A request that owns an idempotency key awaits its response for this long after the route's timeout.
 constexpr Duration kLateResponseTime = std::chrono::seconds(60);
 
 idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& route) {
@@ -211,15 +66,18 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
                                                           const std::vector<config::StoreSettings>& stores,
                                                           const SnapshotParts& parts) {
     auto out = std::make_shared<RouteIdempotency>();
-    out->policy = out->content_policy = idempotency_policy(route);
+    out->policy = idempotency_policy(route);
+    out->content_policy = out->policy;
     out->content_policy.window = route.idempotency->window;
     out->content_policy.window_from_response = true;
     out->content_policy.on_unknown = idempotency::OnUnknown::kRelease;
+
     out->store = parts.store(route.idempotency->store);
     const auto store = std::ranges::find(stores, route.idempotency->store, &config::StoreSettings::name);
     require(store != stores.end(), "a route's store is in the settings");
     out->store_is_shared = config::is_shared(store->kind);
     out->codec = {.compress = out->store_is_shared, .secrets = store->encryption_keys};
+
     auto& requests = parts.registry.counter(
         "idempotency_requests_total", "Requests with an idempotency key, or without one that was expected.",
         {"route", "outcome"});
@@ -236,6 +94,7 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
         per_worker("idempotency_early_marks_total", "Fenced requests whose mark came before any write.");
     out->late_responses = per_worker("idempotency_late_responses_total",
                                      "Responses for a key that came after the client's timeout.");
+
     out->metrics.resize(parts.workers);
     for (unsigned w = 0; w < parts.workers; ++w)
         out->store_metrics.push_back(idempotency::store_metrics(parts.registry, route.idempotency->store, w));
@@ -248,11 +107,12 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
     return out;
 }
 
+// Returns the entry with the route's name in `snapshot`, or null. `snapshot` may be null.
 const RouteEntry* same_route(const config::RouteSettings& route, const Snapshot* snapshot) {
     if (snapshot == nullptr) return nullptr;
     for (const ListenerEntry& listener : snapshot->listeners) {
-        for (const RouteEntry& had : listener.routes) {
-            if (had.settings->name == route.name) return &had;
+        for (const RouteEntry& former : listener.routes) {
+            if (former.settings->name == route.name) return &former;
         }
     }
     return nullptr;
@@ -261,18 +121,18 @@ const RouteEntry* same_route(const config::RouteSettings& route, const Snapshot*
 std::shared_ptr<filters::RetryFloor> retry_floor(const config::RouteSettings& route,
                                                  const Snapshot* previous) {
     const std::uint32_t per_second = route.retry->budget_min_per_second;
-    const RouteEntry* had = same_route(route, previous);
-    if (had == nullptr || !had->retry_floor) return std::make_shared<filters::RetryFloor>(per_second);
-    had->retry_floor->configure(per_second);
-    return had->retry_floor;
+    const RouteEntry* former = same_route(route, previous);
+    if (former == nullptr || !former->retry_floor) return std::make_shared<filters::RetryFloor>(per_second);
+    former->retry_floor->configure(per_second);
+    return former->retry_floor;
 }
 
 // The token bucket keeps its state over a reload, as long as its settings are the same.
 std::shared_ptr<filters::RateLimiter> rate_limiter(const config::RouteSettings& route,
                                                    const Snapshot* previous) {
     if (!route.rate_limit) return {};
-    const RouteEntry* had = same_route(route, previous);
-    if (had != nullptr && had->settings->rate_limit == route.rate_limit) return had->rate_limiter;
+    const RouteEntry* former = same_route(route, previous);
+    if (former != nullptr && former->settings->rate_limit == route.rate_limit) return former->rate_limiter;
     return std::make_shared<filters::RateLimiter>(*route.rate_limit, uv::random_seed());
 }
 
@@ -293,7 +153,8 @@ http::ServerLimits limits_of(const config::ListenerSettings& s, const config::Se
     limits.parser.target_bytes_max = s.max_target_bytes.value;
     limits.parser.body_bytes_max = s.max_body_bytes.value;
     limits.header_timeout = s.header_timeout;
-    // Browsers and pools connect before they have a request. A lowered header_timeout asks for less patience.
+    // Browsers and pools connect before they have a request, so the first byte may take longer than a head.
+    // That does not apply if the operator has lowered header_timeout.
     if (s.header_timeout >= config::ListenerSettings().header_timeout)
         limits.first_byte_timeout = std::min<Duration>(s.idle_timeout, std::chrono::seconds(60));
     limits.idle_timeout = s.idle_timeout;
@@ -306,7 +167,8 @@ http::ServerLimits limits_of(const config::ListenerSettings& s, const config::Se
     limits.http2 = s.http2;
     limits.streams_max = s.max_streams;
     limits.any_grpc_authority = !matches_hosts(s, all);
-    limits.tls = {s.tls, parts.identity, s.http2 ? tls::Offer::kBoth : tls::Offer::kHttp1};
+    limits.tls = {
+        .mode = s.tls, .identity = parts.identity, .offer = s.http2 ? tls::Offer::kBoth : tls::Offer::kHttp1};
     return limits;
 }
 
@@ -334,14 +196,14 @@ std::vector<ClusterEntry> build_clusters(const std::vector<config::ClusterSettin
     std::vector<ClusterEntry> entries;
     for (const config::ClusterSettings& cluster : clusters) {
         const bool pipelined = cluster.channel.mode == config::ChannelMode::kPipelined;
-        const ClusterEntry* const had = previous[cluster.name];
+        const ClusterEntry* const former = previous[cluster.name];
         entries.push_back({.settings = &cluster,
                            .metrics = cluster_metrics(parts.registry, parts.workers, cluster.name, pipelined),
                            .health = parts.health(cluster.name),
-                           .requests = had != nullptr ? had->requests : new_cells(),
-                           .pending = had != nullptr ? had->pending : new_cells()});
+                           .requests = former != nullptr ? former->requests : new_cells(),
+                           .pending = former != nullptr ? former->pending : new_cells()});
         ClusterEntry& entry = entries.back();
-        if (had != nullptr) entry.cookie_users = had->cookie_users;
+        if (former != nullptr) entry.cookie_users = former->cookie_users;
         if (pipelined && !entry.cookie_users) entry.cookie_users = std::make_shared<CookieUsers>();
     }
     return entries;
@@ -364,6 +226,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
     entry.listener = &listener;
     static const filters::Chain chain;  // has no state
     entry.filters = chain.filters_for(route);
+
     std::vector<std::uint32_t> weights;
     for (const auto& choice : route.clusters) {
         entry.clusters.push_back(cluster_index(snapshot, choice.name));
@@ -384,22 +247,27 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
     }
     if (entry.clusters.empty())
         entry.metrics.push_back(route_metrics(registry, workers, listener.name, route.name, ""));
+
     if (route.retry || route.rate_limit || route.concurrency || route.fault)
         entry.policy_metrics = policy_metrics(registry, workers, listener.name, route.name);
     if (route.concurrency) {
-        const RouteEntry* had = same_route(route, parts.previous);
-        entry.concurrency = had != nullptr && had->concurrency ? had->concurrency
-                                                               : std::make_shared<ConcurrencyView>(workers);
+        const RouteEntry* former = same_route(route, parts.previous);
+        entry.concurrency = former != nullptr && former->concurrency
+                                ? former->concurrency
+                                : std::make_shared<ConcurrencyView>(workers);
         for (unsigned w = 0; w < workers; ++w) {
             entry.policy_metrics[w].concurrency_limit = &entry.concurrency->limit[w];
             entry.policy_metrics[w].concurrency_in_flight = &entry.concurrency->in_flight[w];
         }
     }
-    if (route.retry) entry.retry = retry_limits(*route.retry);
-    if (route.retry) entry.retry_floor = retry_floor(route, parts.previous);
+    if (route.retry) {
+        entry.retry = retry_limits(*route.retry);
+        entry.retry_floor = retry_floor(route, parts.previous);
+    }
     if (route.idempotency) entry.idempotency = route_idempotency(route, snapshot.settings.stores, parts);
     if (route.batch) entry.batch = batch_metrics(registry, workers, listener.name, route.name);
     if (route.is_observed()) add_observed_metrics(entry, parts);
+
     if (const std::string& group = route.leader_guard; !group.empty()) {
         entry.leader_states = parts.leader_states(group);
         for (const config::LeadershipSettings& settings : snapshot.settings.leadership) {
@@ -421,7 +289,7 @@ config::RouteSettings forwarding_route(const config::RouteSettings& guarded) {
     route.timeout = guarded.timeout_given ? guarded.timeout : Duration(0);
     route.timeout_given = guarded.timeout_given;
     route.safe = guarded.safe;
-    route.clusters = {{leader_cluster(guarded.leader_guard), 1}};
+    route.clusters = {{.name = leader_cluster(guarded.leader_guard), .weight = 1}};
     return route;
 }
 
@@ -433,6 +301,7 @@ void add_forwarding_routes(Snapshot& snapshot, ListenerEntry& listener, const Sn
     for (std::size_t i = 0; i < configured; ++i) {
         RouteEntry& guarded = listener.routes[i];
         if (guarded.settings->leader_guard.empty()) continue;
+
         const auto& settings = snapshot.forwarding_routes.emplace_back(forwarding_route(*guarded.settings));
         RouteEntry& route =
             listener.routes.emplace_back(build_route(snapshot, settings, *listener.settings, parts));
@@ -442,8 +311,7 @@ void add_forwarding_routes(Snapshot& snapshot, ListenerEntry& listener, const Sn
         route.guard = guarded.guard;
         guarded.to_leader = &route;
         auto& known = listener.leader_states;
-        if (std::find(known.begin(), known.end(), route.leader_states.front()) == known.end())
-            known.push_back(route.leader_states.front());
+        if (!contains(known, route.leader_states.front())) known.push_back(route.leader_states.front());
     }
 }
 
@@ -478,12 +346,12 @@ void list_content_routes(ListenerEntry& listener) {
     for (std::size_t i = 0; i < listener.routes.size(); ++i) {
         const auto& keys = listener.routes[i].settings->idempotency;
         if (!keys || !keys->content()) continue;
-        const auto keeps_same_people = [&](std::size_t listed) {
+        const auto identifies_people_alike = [&](std::size_t listed) {
             const config::IdempotencySettings& other = *listener.routes[listed].settings->idempotency;
             return other.store == keys->store && other.key_namespace == keys->key_namespace &&
                    other.cookies == keys->cookies && other.scope == keys->scope;
         };
-        if (std::ranges::none_of(listener.content_routes, keeps_same_people))
+        if (std::ranges::none_of(listener.content_routes, identifies_people_alike))
             listener.content_routes.push_back(i);
     }
     for (RouteEntry& route : listener.routes)
@@ -492,12 +360,13 @@ void list_content_routes(ListenerEntry& listener) {
 
 std::shared_ptr<RecentWarning> dropped_forwarding(const config::ListenerSettings& listener,
                                                   const Snapshot* previous) {
-    const ListenerEntry* const had = previous != nullptr ? previous->listener(listener.name) : nullptr;
-    const bool same_trust = had != nullptr && had->settings->trust_forwarded == listener.trust_forwarded &&
-                            had->settings->trusted_networks == listener.trusted_networks &&
-                            had->settings->pass_forwarded == listener.pass_forwarded &&
-                            had->settings->passed_networks == listener.passed_networks;
-    return same_trust ? had->dropped_forwarding : std::make_shared<RecentWarning>(kDroppedForwarding);
+    const ListenerEntry* const former = previous != nullptr ? previous->listener(listener.name) : nullptr;
+    const bool same_trust = former != nullptr &&
+                            former->settings->trust_forwarded == listener.trust_forwarded &&
+                            former->settings->trusted_networks == listener.trusted_networks &&
+                            former->settings->pass_forwarded == listener.pass_forwarded &&
+                            former->settings->passed_networks == listener.passed_networks;
+    return same_trust ? former->dropped_forwarding : std::make_shared<RecentWarning>(kDroppedForwarding);
 }
 
 }  // namespace
@@ -529,10 +398,12 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
     for (const config::ReachableCluster& one : snapshot->reachable)
         snapshot->reachable_names.insert(one.cluster->name);
     snapshot->suspended = parts.suspended;
+
     snapshot->clusters = build_clusters(snapshot->settings.clusters, parts);
     snapshot->leader_clusters = leader_clusters(snapshot->settings);
     for (ClusterEntry& entry : build_clusters(snapshot->leader_clusters, parts))
         snapshot->clusters.push_back(std::move(entry));
+
     snapshot->outcomes =
         parts.previous != nullptr ? parts.previous->outcomes : std::make_shared<OutcomeTable>();
     snapshot->outcomes->trim();
@@ -540,6 +411,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
         if (parts.previous != nullptr) snapshot->repeats = parts.previous->repeats;
         if (!snapshot->repeats) snapshot->repeats = std::make_shared<RepeatObserver>(parts.seed);
     }
+
     snapshot->http2 = http2_metrics(registry, workers);
     auto& connections =
         registry.gauge("http_downstream_connections", "Open client connections.", {"listener"});
@@ -559,6 +431,7 @@ std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::u
             entry.routes.back().index = i;
             entry.batches |= route.batch.has_value();
         }
+
         entry.paths = path_handling(*snapshot, entry);
         index_routes(entry);
         entry.dropped_forwarding = dropped_forwarding(listener, parts.previous);

@@ -1,7 +1,8 @@
-// One configuration, ready to serve: immutable, shared by every worker, swapped as a whole between requests.
+// A snapshot is one configuration in the form that requests need: each listener, route and cluster has an
+// entry with its settings, its metrics and its shared state.
 //
-// The main thread builds it from validated settings. An exchange that began under an older snapshot ends
-// under that snapshot.
+// The main thread builds a snapshot from validated settings, and all workers share it. It never changes; a
+// reload builds a new one. A request keeps the snapshot under which it began.
 #pragma once
 
 #include <array>
@@ -32,6 +33,7 @@
 #include "proxy/snapshot/cookie_users.h"
 #include "proxy/snapshot/recent_warning.h"
 #include "proxy/snapshot/shared_count.h"
+#include "proxy/snapshot/worker_metrics.h"
 #include "proxy/telemetry/outcomes.h"
 #include "proxy/telemetry/repeats.h"
 
@@ -40,57 +42,8 @@ namespace outrider::proxy {
 class ClusterHealth;
 class LeaderState;
 
-// The counters of one worker for a (listener, route, cluster).
-struct RouteMetrics {
-    StatusCounters* requests = nullptr;
-    Histogram* duration = nullptr;
-    GrpcCounters* grpc = nullptr;
-};
-// The counters of a cluster with [cluster.channel] mode = "pipelined"; all null otherwise.
-struct PipelineMetrics {
-    Gauge* depth = nullptr;       // pipelined requests in flight
-    Counter* requests = nullptr;  // pipelined requests in total
-    Counter* stalls = nullptr;
-    Counter* fallbacks = nullptr;
-    Counter* replays = nullptr;
-    Counter* returned = nullptr;  // outcome="returned"
-};
-struct ClusterMetrics {
-    Counter* success = nullptr;  // complete response, any status
-    Counter* connect_failed = nullptr;
-    Counter* connect_timeout = nullptr;
-    Counter* reset = nullptr;
-    Counter* incomplete = nullptr;
-    Counter* protocol_error = nullptr;
-    Counter* timeout = nullptr;
-    Counter* canceled = nullptr;  // client gone, or route timeout
-    // Counts unused responses: the request was retried, or another attempt was faster.
-    Counter* discarded = nullptr;
-    Gauge* connections = nullptr;
-    Gauge* in_flight = nullptr;
-    Gauge* pending = nullptr;              // awaiting an endpoint or connection
-    Counter* held = nullptr;               // requests that had to wait
-    Counter* overflow_requests = nullptr;  // refused: max_requests
-    Counter* overflow_pending = nullptr;   // refused: max_pending
-    Counter* refused = nullptr;            // HTTP/2 says "not processed"
-    Counter* misdirected = nullptr;        // refused by another service
-    PipelineMetrics pipeline;
-};
-
-// The counters of one worker for a route's policies.
-struct PolicyMetrics {
-    Counter* retries = nullptr;
-    Counter* budget_exhausted = nullptr;
-    Counter* rate_limited = nullptr;
-    Counter* shed = nullptr;
-    Counter* fault_delays = nullptr;
-    Counter* fault_aborts = nullptr;
-    // These two are null without [route.concurrency].
-    Gauge* concurrency_limit = nullptr;
-    Gauge* concurrency_in_flight = nullptr;
-};
-
-// Holds a route's adaptive limit, as of each worker's last request.
+// Publishes a route's adaptive concurrency limit to the main thread. Each worker writes the gauges at
+// its own index.
 struct ConcurrencyView {
     explicit ConcurrencyView(unsigned workers) : limit(workers), in_flight(workers) {}
     std::vector<Gauge> limit;
@@ -102,72 +55,83 @@ struct RouteIdempotency {
     idempotency::IdempotencyPolicy policy;
     idempotency::IdempotencyPolicy content_policy;  // see IdempotencyKey::from_content
     std::shared_ptr<idempotency::Store> store;
-    bool store_is_shared = false;
+    bool store_is_shared = false;  // Redis or PostgreSQL
     idempotency::ResponseCodec codec;
     std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> metrics;  // per worker, by outcome
     std::vector<Counter*> late_responses;                                     // per worker
     std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
     std::vector<Counter*> early_marks;                                        // per worker
     std::vector<Counter*> unmarked;                                           // per worker
-    // Counters outlive a reload, but an alert about a setting must ignore the requests before that setting.
+
+    // Holds the sums of `metrics` when this snapshot was built. Counters outlive a reload, but an alert about
+    // a setting must ignore the earlier requests.
     std::array<std::uint64_t, filters::kKeyOutcomes.size()> counted_before{};
+
     mutable RecentWarning keyless{kKeylessRequest};
     mutable RecentWarning unreadable{kUnreadableResponse};
 };
 
-// The counters of one worker for [route.batch].
-struct BatchMetrics {
-    SizeHistogram* size = nullptr;  // requests in a call
-    Gauge* waiting = nullptr;       // requests waiting for a call
-    std::array<Counter*, std::size(policy::kBatchOutcomes)> outcomes{};
-};
-
-// The counters of a guarded route, of one worker.
-struct GuardMetrics {
-    Counter* passed = nullptr;
-    Counter* follower = nullptr;
-    Counter* forwarded = nullptr;
-    Counter* no_leader = nullptr;
-    Counter* lost = nullptr;
-};
-
+// Describes one route. A *guarded* route has leader_guard, so only the leader's application serves it.
+// Each guarded route has a generated *forwarding* route, ROUTE@leader, which takes a follower's requests
+// to the leader.
 struct RouteEntry {
-    std::size_t index = 0;  // among all routes
+    std::size_t index = 0;  // below Snapshot::route_count()
     const config::RouteSettings* settings = nullptr;
     const config::ListenerSettings* listener = nullptr;
-    // These index Snapshot::clusters, in the order of settings->clusters.
+
+    // Holds indexes into Snapshot::clusters, in the order of settings->clusters.
     std::vector<std::uint32_t> clusters;
-    std::unique_ptr<policy::WeightedPick> pick;  // when there are several
-    // Indexed by [choice][worker]. A route without a cluster has one choice.
+
+    // Chooses among `clusters` by weight. It is null with fewer than two clusters, and with [route.ranges].
+    std::unique_ptr<policy::WeightedPick> pick;
+
+    // The indexes are [position in `clusters`][worker]. A route without a cluster has one row.
     std::vector<std::vector<RouteMetrics>> metrics;
+
     std::shared_ptr<RouteOutcomes> outcomes;
     std::vector<std::vector<Counter*>> range_requests;  // [range][worker]; empty without [route.ranges]
-    std::vector<PolicyMetrics> policy_metrics;          // per worker, with policies
+
+    // Has one element for each worker, or none if the route has no retries, limits or injected faults.
+    std::vector<PolicyMetrics> policy_metrics;
+
     filters::FilterSet filters = filters::kAllFilters;
     policy::RetryLimits retry;
-    // Null without [route.concurrency]. It is kept over reloads.
+
+    // This is null without [route.concurrency]. It is kept over reloads.
     std::shared_ptr<ConcurrencyView> concurrency;
+
     std::shared_ptr<filters::RetryFloor> retry_floor;     // kept over reloads
-    std::shared_ptr<const RouteIdempotency> idempotency;  // null without
+    std::shared_ptr<const RouteIdempotency> idempotency;  // null without [route.idempotency]
     std::vector<BatchMetrics> batch;                      // per worker; empty without [route.batch]
-    // Indexed by [worker][has a key][is a repeat]. It is empty unless the route is observed.
+
+    // Counts the requests for RepeatObserver, by [worker][has a key][is a repeat]. It is empty unless the
+    // route is observed.
     std::vector<std::array<std::array<Counter*, 2>, 2>> observed;
+
     // A guarded or forwarding route has its group's leader state, or one for each partition.
     std::vector<std::shared_ptr<LeaderState>> leader_states;
-    // A forwarding route, ROUTE@leader, counts and logs the forwarded requests of ROUTE. It matches nothing.
+
+    // This is true for a forwarding route. No request matches such a route directly.
     bool forwards = false;
-    bool overtakes = false;                          // its listener has content_routes
+
+    // This is true if the listener has content_routes. The route then needs an OvertakeLayer.
+    bool overtakes = false;
+
     const RouteEntry* to_leader = nullptr;           // a guarded route's forwarding route
     const config::Selector* partition_by = nullptr;  // null without partitions
     std::vector<GuardMetrics> guard;                 // per worker, with a guard
     std::uint64_t seed = 0;                          // per route and process
-    // It is kept over reloads that do not change its settings.
+
+    // This is null without a rate limit. It is kept over reloads that do not change its settings.
     std::shared_ptr<filters::RateLimiter> rate_limiter;
+
     policy::PathRoute path_route;
 };
 
+// Says how a listener treats the spelling of a request's path.
 enum class PathHandling : std::uint8_t {
-    kUnchanged,    // normalize_path = false, or nothing depends on the path
+    // The path is not touched, because normalize_path is false or no decision depends on the path.
+    kUnchanged,
     kUnambiguous,  // see filters/routing/path_choice.h
     kNormalized,   // normalize_path = true
 };
@@ -175,22 +139,37 @@ enum class PathHandling : std::uint8_t {
 struct ListenerEntry {
     const config::ListenerSettings* settings = nullptr;
     PathHandling paths = PathHandling::kNormalized;
-    // If a route matches "/c%2B%2B", even a plain path such as "/c++" has a second reading.
+
+    // This is true if a route's pattern has a %XX escape. With "/c%2B%2B", even the plain path "/c++" can be
+    // read in two ways.
     bool matches_escapes = false;
+
     bool batches = false;  // a route has [route.batch]
-    // These index the `routes` in content mode. Of those that keep the same people, only the first is listed.
+
+    // Holds the indexes of the `routes` in content mode. Of several routes that identify a person in the same
+    // way, and share a store and a namespace, only the first is listed.
     std::vector<std::size_t> content_routes;
-    // It is kept over reloads that change neither trust_forwarded nor pass_forwarded.
+
+    // Remembers an untrusted peer that sent forwarding fields. It is kept over reloads that change neither
+    // trust_forwarded nor pass_forwarded.
     std::shared_ptr<RecentWarning> dropped_forwarding;
+
     std::shared_ptr<const http::ServerLimits> limits;
-    std::vector<RouteEntry> routes;                           // in file order, then forwarding
-    policy::RouteIndex index;                                 // of `routes`, without forwarding
+
+    // The configured routes come first, in file order. The forwarding routes follow, and are not in `index`.
+    std::vector<RouteEntry> routes;
+
+    policy::RouteIndex index;
     std::vector<std::shared_ptr<LeaderState>> leader_states;  // one for each group
-    std::vector<RouteMetrics> unrouted;                       // per worker: unmatched or invalid
+
+    // These two count the requests that are invalid or match no route. The vector is indexed by worker.
+    std::vector<RouteMetrics> unrouted;
     std::shared_ptr<RouteOutcomes> unrouted_outcomes;
+
     // These are per worker, and empty without TLS.
     std::vector<std::array<Counter*, tls::kOutcomes.size()>> handshakes;
     std::vector<Counter*> plaintext_requests;
+
     std::vector<Gauge*> connections;  // per worker
 };
 
@@ -198,55 +177,68 @@ struct ClusterEntry {
     const config::ClusterSettings* settings = nullptr;
     std::vector<ClusterMetrics> metrics;  // per worker
     std::shared_ptr<ClusterHealth> health;
+
     // These count for max_requests and max_pending, and are kept over reloads. The gauges cannot serve,
     // because clusters beyond the registry's bound on label values share one gauge.
     std::shared_ptr<SharedCount::Cells> requests;
     std::shared_ptr<SharedCount::Cells> pending;
-    // It is null until the cluster first pipelines, and is then kept over reloads.
+
+    // This is null until the cluster is first configured for pipelining, and is then kept over reloads.
     std::shared_ptr<CookieUsers> cookie_users{};
 };
 
-struct Http2Metrics {
-    Gauge* streams = nullptr;
-    std::vector<Counter*> violations;  // by kind
-};
-
 struct Snapshot {
-    std::uint64_t generation = 0;
+    std::uint64_t generation = 0;  // grows with each snapshot
     config::Settings settings;
+
+    // These two list the clusters that a request can reach through some route.
     std::vector<config::ReachableCluster> reachable;
-    std::set<std::string> reachable_names;  // of those clusters
-    // The entries for forwarding to leaders point to these, which are no part of the configuration.
+    std::set<std::string> reachable_names;
+
+    // These settings are generated for forwarding to leaders. They are not part of `settings`.
     std::deque<config::RouteSettings> forwarding_routes;
     std::vector<config::ClusterSettings> leader_clusters;
+
     std::vector<ListenerEntry> listeners;
     std::vector<ClusterEntry> clusters;
     std::vector<Http2Metrics> http2;         // per worker
     std::shared_ptr<OutcomeTable> outcomes;  // shared by all snapshots
-    // It is null unless a route is observed, and is kept over reloads.
+
+    // This is null unless a route is observed, and is kept over reloads.
     std::shared_ptr<RepeatObserver> repeats;
-    std::uint64_t seed = 0;  // the process's
-    // The sidecar cannot serve its service's version, so it uses no route and responds 503.
+
+    std::uint64_t seed = 0;  // random for each process
+
+    // This is true if the sidecar cannot serve its service's rolled-out version. Each request then gets 503.
     bool suspended = false;
 
     std::size_t route_count() const { return settings.routes.size() + forwarding_routes.size(); }
+
+    // Returns null if no listener has this name.
     const ListenerEntry* listener(const std::string& name) const;
-    // Names the clusters that the group's guarded routes can reach.
+
+    // Returns the names of the clusters that the group's guarded routes can reach.
     std::set<std::string> guarded_clusters(const std::string& group) const;
 };
 
+// Gives build_snapshot() the parts of the process that outlive a configuration.
 struct SnapshotParts {
     Registry& registry;
     unsigned workers;
     std::function<std::shared_ptr<ClusterHealth>(const std::string& cluster)> health;
     std::function<std::shared_ptr<idempotency::Store>(const std::string& store)> store;
     std::function<std::vector<std::shared_ptr<LeaderState>>(const std::string& group)> leader_states;
-    std::uint64_t seed;        // the process's
-    const Snapshot* previous;  // carries limiters over; nullable
+    std::uint64_t seed;  // random for each process
+
+    // The new snapshot takes over this snapshot's limiters and counts. The pointer is null at the start.
+    const Snapshot* previous;
+
     std::shared_ptr<const tls::Identity> identity{};
     bool suspended = false;
 };
-// The settings must have come out of config::parse() without an error.
+
+// Builds a snapshot, and registers its metrics. It cannot fail, but `settings` must have passed
+// config::parse(), and their stores must be open.
 std::shared_ptr<const Snapshot> build_snapshot(config::Settings settings, std::uint64_t generation,
                                                const SnapshotParts& parts);
 

@@ -28,21 +28,22 @@ enum class Style : std::uint8_t {
     kJson,
 };
 
+// Returns a word with `byte` in each of its eight bytes.
 constexpr std::uint64_t repeat(unsigned char byte) {
     return 0x0101010101010101u * byte;
 }
 
-// Lists the bytes that plain() rejects. Bare values reject '!' too, which saves one comparison; the slow path
-// corrects that.
+// plain() rejects the bytes below kFirst, kOther, the backslash, and the bytes above 0x7E. For bare values
+// that range includes '!', which saves one comparison; the slow path then copies '!' unchanged.
 template <Style style>
 struct SpecialBytes {
     static constexpr unsigned char kFirst = style == Style::kBare ? '"' + 1 : ' ';
     static constexpr unsigned char kOther = style == Style::kBare ? '=' : '"';
 };
 
-// Returns whether all eight bytes can be written unescaped. Sums carry into a neighbour only from a byte that
-// is rejected anyway, so only the last mask is needed ("Bit Twiddling Hacks", haszero, for bytes known to be
-// below 0x80).
+// Returns whether all eight bytes can be written unescaped. Each term sets the high bit of one kind of
+// special byte ("Bit Twiddling Hacks", haszero). A carry into the next byte comes only from a byte that
+// is rejected anyway.
 template <Style style>
 constexpr bool plain(std::uint64_t w) {
     const std::uint64_t special = w | (w - repeat(SpecialBytes<style>::kFirst)) | (w + repeat(1)) |
@@ -91,18 +92,20 @@ Escaped escape(std::string_view s) {
     const auto c = static_cast<unsigned char>(s.front());
     const bool bare_special = style == Style::kBare && (c == ' ' || c == '"' || c == '=');
     if (c > 0x1F && c < 0x7F && !bare_special) {
-        if (c == '"' || c == '\\') return {1, 2, {'\\', s.front()}};
-        return {1, 1, {s.front()}};
+        if (c == '"' || c == '\\') return {.taken = 1, .size = 2, .form = {'\\', s.front()}};
+        return {.taken = 1, .size = 1, .form = {s.front()}};
     }
     if constexpr (style == Style::kJson) {
-        if (c < 0x80) return {1, 6, {'\\', 'u', '0', '0', kHexLower[c >> 4], kHexLower[c & 15]}};
+        if (c < 0x80)
+            return {
+                .taken = 1, .size = 6, .form = {'\\', 'u', '0', '0', kHexLower[c >> 4], kHexLower[c & 15]}};
         const std::size_t n = utf8_sequence(s);
-        if (n == 0) return {1, 6, {'\\', 'u', 'f', 'f', 'f', 'd'}};
-        Escaped whole{n, n, {}};
+        if (n == 0) return {.taken = 1, .size = 6, .form = {'\\', 'u', 'f', 'f', 'f', 'd'}};
+        Escaped whole{.taken = n, .size = n, .form = {}};
         std::memcpy(whole.form.data(), s.data(), n);
         return whole;
     }
-    return {1, 4, {'\\', 'x', kHexLower[c >> 4], kHexLower[c & 15]}};
+    return {.taken = 1, .size = 4, .form = {'\\', 'x', kHexLower[c >> 4], kHexLower[c & 15]}};
 }
 
 template <Style style>
@@ -161,8 +164,8 @@ char* put_escaped(char* p, std::string_view s, std::size_t max) {
     return put_escaped_slowly<style>(p + done, p + max, {s.data() + done, n - done});
 }
 
-// Each thread caches the text of its last second ("2026-01-31T12:00:00."), which consecutive lines usually
-// share.
+// Consecutive lines usually fall into the same second. So each thread caches that second's text,
+// such as "2026-01-31T12:00:00.".
 constexpr std::size_t kSecondText = 20;
 struct SecondCache {
     std::int64_t second = -1;
@@ -245,7 +248,10 @@ class Line {
         }
     }
     void in_quotes(std::string_view s, std::size_t max) {
-        if (s.empty()) return none();
+        if (s.empty()) {
+            none();
+            return;
+        }
         *p_++ = '"';
         constexpr Style kStyle = json ? Style::kJson : Style::kQuoted;
         p_ = put_escaped<kStyle>(p_, s, max);
@@ -275,7 +281,10 @@ class Line {
     }
 
     void flags(filters::Flags set) {
-        if (set.empty()) return none();
+        if (set.empty()) {
+            none();
+            return;
+        }
         if constexpr (json) *p_++ = '"';
         set.for_each([this](filters::Flag flag) {
             const std::string_view name = filters::flag_name(flag);
@@ -283,7 +292,7 @@ class Line {
             p_ += name.size();
             *p_++ = ',';
         });
-        --p_;
+        --p_;  // drops the last comma
         if constexpr (json) *p_++ = '"';
     }
 
@@ -294,7 +303,7 @@ class Line {
     char* p_;
 };
 
-// Most fields are so short that a call would cost as much as the copy.
+// Everything is inlined, because most fields are so short that a call would cost as much as the copy.
 template <bool json>
 [[gnu::flatten]] std::size_t format(const AccessEntry& e, char* out, std::size_t cap) {
     require(cap >= kAccessLineMax, "the buffer must hold the longest line");
@@ -366,11 +375,11 @@ template <bool json>
 }  // namespace
 
 std::size_t format_text(const AccessEntry& entry, char* out, std::size_t cap) {
-    return format<false>(entry, out, cap);
+    return format</*json=*/false>(entry, out, cap);
 }
 
 std::size_t format_json(const AccessEntry& entry, char* out, std::size_t cap) {
-    return format<true>(entry, out, cap);
+    return format</*json=*/true>(entry, out, cap);
 }
 
 }  // namespace outrider::proxy

@@ -50,7 +50,8 @@ std::size_t queue_bound(const AccessLogWriter::Options& options) {
     return std::max<std::size_t>(16, 4 * std::size_t{options.workers});
 }
 
-bool shared_by_lines(int fd) {
+// Other writers may share a pipe, a socket or a terminal, so each write to one must hold whole lines.
+bool needs_whole_lines(int fd) {
     struct stat info{};
     if (::fstat(fd, &info) != 0) return false;
     return S_ISFIFO(info.st_mode) || S_ISSOCK(info.st_mode) || ::isatty(fd) == 1;
@@ -73,7 +74,7 @@ void AccessLogWriter::Worker::append(const AccessEntry& entry, Instant now) {
 void AccessLogWriter::Worker::flush(Instant now) {
     if (buffer_.lines == 0) return;
     buffer_.at = now;
-    if (writer_.exchange(buffer_, false)) return;
+    if (writer_.exchange(buffer_, /*even_when_full=*/false)) return;
     dropped_.add(buffer_.lines);
     buffer_.used = 0;
     buffer_.lines = 0;
@@ -123,8 +124,8 @@ AccessLogWriter::Buffer AccessLogWriter::new_buffer() const {
     return buffer;
 }
 
-// Queues `full` and replaces it with an empty buffer. Returns false, and changes nothing, when the queue is
-// full.
+// Queues `full`, and replaces it with an empty buffer. If the queue has no room, it changes nothing
+// and returns false.
 bool AccessLogWriter::exchange(Buffer& full, bool even_when_full) {
     {
         const std::lock_guard lock(mutex_);
@@ -163,7 +164,7 @@ void AccessLogWriter::stop() {
     for (const auto& worker : workers_) {
         if (worker->buffer_.lines == 0) continue;
         worker->buffer_.at = worker->since_;
-        exchange(worker->buffer_, true);
+        exchange(worker->buffer_, /*even_when_full=*/true);
     }
     {
         const std::lock_guard lock(mutex_);
@@ -187,7 +188,8 @@ std::uint64_t AccessLogWriter::dropped_lines() const {
     return lines;
 }
 
-// Switches to a reopened file before writing the queued buffers, because the rotated file is soon compressed.
+// Runs the writer thread. It switches to a reopened file before it writes the queued buffers, because the
+// rotated file is soon compressed.
 void AccessLogWriter::run() {
     std::vector<Buffer> taken;
     taken.reserve(queue_.capacity());
@@ -213,7 +215,7 @@ void AccessLogWriter::run() {
 void AccessLogWriter::adopt(int fd) {
     if (fd_ >= 0 && fd_ != options_.stdout_fd) ::close(fd_);
     fd_ = fd;
-    line_wise_ = shared_by_lines(fd);
+    line_wise_ = needs_whole_lines(fd);
     torn_ = false;
 }
 
@@ -265,7 +267,7 @@ bool AccessLogWriter::write_all(std::string_view bytes, std::size_t& done) {
 bool AccessLogWriter::wait_writable() {
     Duration waited{0};
     for (;;) {
-        pollfd poll{fd_, POLLOUT, 0};
+        pollfd poll{.fd = fd_, .events = POLLOUT, .revents = 0};
         const int n = ::poll(&poll, 1, static_cast<int>(millis_of(kPollSlice)));
         if (n > 0) return true;  // errors come with the write
         if (n < 0 && errno != EINTR) return false;

@@ -38,15 +38,20 @@ namespace outrider::proxy {
 class AccessLogWriter {
   public:
     struct Options {
-        // Is "stdout" or a path. A file is created with mode 0640, and appended to.
+        // The target is "stdout" or a path. A file is created with mode 0640, and appended to.
         std::string target = "stdout";
+
         config::AccessFormat format = config::AccessFormat::kText;
         unsigned workers = 1;
         std::size_t buffer_bytes = 64 * 1024;  // at least 2 * kAccessLineMax
         std::size_t queue_buffers_max = 0;     // 0: max(16, 4 * workers)
+
+        // A worker hands a buffer to the writer thread once its first line is this old.
         Duration linger = std::chrono::milliseconds(200);
+
         // stop() waits this long for a stalled reader, and then drops the remaining lines.
         Duration stop_timeout = std::chrono::seconds(2);
+
         int stdout_fd = 1;  // backs "stdout"; never closed
     };
 
@@ -73,7 +78,7 @@ class AccessLogWriter {
     // Blocks until all queued buffers are written or dropped. Only tests and tools need this.
     void sync();
 
-    // It is thread-safe, and does not count the lines that workers still hold.
+    // Returns how many lines were lost to a full queue or to write errors. Any thread may call it.
     std::uint64_t dropped_lines() const;
 
   private:
@@ -102,16 +107,18 @@ class AccessLogWriter {
     std::condition_variable wake_;
     std::condition_variable idle_;
     std::vector<Buffer> queue_;     // handed over, oldest first
-    std::vector<Buffer> recycled_;  // empty
+    std::vector<Buffer> recycled_;  // empty, ready for reuse
     int reopened_fd_ = -1;
     std::uint64_t handed_over_ = 0;
     std::uint64_t finished_ = 0;
 
-    // It is set under the mutex. The writer thread reads it without the mutex while it waits for a reader.
+    // stop() sets this flag under the mutex. The writer thread also reads it without the mutex, while it
+    // waits for a reader.
     std::atomic<bool> stopping_{false};
+
     std::atomic<std::uint64_t> lost_{0};  // lost to write errors
 
-    // Only the writer thread uses these.
+    // These members belong to the writer thread.
     int fd_ = -1;
     bool line_wise_ = false;  // a pipe, socket or terminal
     bool torn_ = false;       // last write ended mid-line
@@ -127,13 +134,15 @@ class alignas(64) AccessLogWriter::Worker {
   public:
     Worker(AccessLogWriter& writer, Buffer buffer) : writer_(writer), buffer_(std::move(buffer)) {}
 
+    // Formats one line into the worker's buffer. It never waits for the target.
     void append(const AccessEntry& entry, Instant now);
 
-    // append() calls this; a periodic tick must too, in case no further line comes. It is cheap when nothing
-    // is due.
+    // Calls flush() if the first buffered line is `linger` old. Call it periodically, in case no
+    // further line comes.
     void flush_if_due(Instant now) {
         if (buffer_.lines != 0 && now - since_ >= writer_.options_.linger) flush(now);
     }
+
     // Queues the buffered lines, or drops them when the queue is full.
     void flush(Instant now);
 

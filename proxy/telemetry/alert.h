@@ -10,13 +10,20 @@
 namespace outrider::proxy {
 
 struct Alert {
-    std::string id;        // stable while the alert lasts
+    // The id stays the same while the problem lasts. docs/reference/alerts.md lists how the ids begin.
+    std::string id;
+
     bool failing = false;  // requests fail because of it
-    std::string what;
-    std::string action;
+    std::string what{};    // the problem, in one line
+    std::string action{};  // what the operator should do
     std::vector<std::string> details{};
-    std::optional<WallTime> since{};  // where the source knows
-    Duration grace{0};                // younger alerts are hidden
+
+    // If the alert's source leaves this unset, AlertHistory sets it to the time at which it first
+    // saw the alert.
+    std::optional<WallTime> since{};
+
+    // The alert is hidden until the problem has lasted this long.
+    Duration grace{0};
 };
 
 }  // namespace outrider::proxy

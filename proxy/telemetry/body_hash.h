@@ -1,6 +1,8 @@
-// Hashes a request's body as it passes, for the observer of repeats. Pure.
+// Hashes a request's body while it streams to the upstream, so that RepeatObserver (repeats.h)
+// can recognise copies.
 //
-// Invariant: the results depend neither on how the body is cut, nor on its multipart boundary.
+// The results depend neither on how the body is split into slices, nor on its multipart boundary, which a
+// browser chooses anew for each copy.
 #pragma once
 
 #include <cstddef>
@@ -19,11 +21,16 @@ class BodyHash {
   public:
     static constexpr std::size_t kEndBytes = 256;
 
+    // Begins a new body. `content_type` is the value of the request's Content-Type field.
     void start(std::uint64_t seed, std::string_view content_type);
+
+    // Hashes the next bytes of the body. The slices are not needed after the call.
     void add(std::span<const std::string_view> slices);
-    // Returns the digest of the type and the body. Only start() may follow.
+
+    // Returns the digest of the content type and the body. Call start() before the next add() or finish().
     std::uint64_t finish();
-    // Returns the body's first and last kEndBytes, which show its protocol.
+
+    // Returns the body's first and last kEndBytes, joined. They are enough to recognise GraphQL and JSON-RPC.
     std::string_view ends() const { return ends_; }
 
   private:
@@ -33,6 +40,7 @@ class BodyHash {
 
     std::shared_ptr<XXH3_state_s> state_;
     std::string delimiter_;  // empty unless multipart
+
     // These bytes are not hashed yet, because a delimiter may begin in them.
     std::string pending_;
     std::string ends_;

@@ -9,7 +9,7 @@ namespace outrider::proxy {
 namespace {
 
 constexpr std::ptrdiff_t kPathWordBytesMax = 32;
-// More capitals suggest a token.
+// A segment with more capital letters is probably a token.
 constexpr int kPathWordCapitalsMax = 4;
 // After kFoldedBytesMax, the buffer still has room for a word and an id.
 static_assert(kFoldedBytesMax + 1 + kPathWordBytesMax + 1 + kFoldedId.size() <= sizeof(FoldedPathBuffer));
@@ -27,7 +27,8 @@ bool is_version_digit(const char* word, std::ptrdiff_t at) {
     return ascii_digit(word[at]) && at > 0 && word[at - 1] == 'v' && (at == 1 || word[at - 2] == '.');
 }
 
-// Copies up to `size_max` bytes, and stops at the first one that fits no word. Returns their number.
+// Copies up to `size_max` bytes, and stops at the first byte that cannot be part of a word. Returns
+// the word's size.
 std::ptrdiff_t copy_word(const char* word, std::ptrdiff_t size_max, char* out) {
     int capitals = 0;
     for (std::ptrdiff_t at = 0; at != size_max; ++at) {

@@ -1,4 +1,4 @@
-// Replaces the ids in a path, so that /orders/7/pay and /orders/8/pay both count as /orders/{id}/pay. Pure.
+// Folds a path for the admin statistics: /orders/7/pay and /orders/8/pay both become /orders/{id}/pay.
 //
 // Only a segment that looks like a word stays. Any other segment may be an id or a secret.
 #pragma once
@@ -10,12 +10,14 @@
 namespace outrider::proxy {
 
 inline constexpr std::string_view kFoldedId = "{id}";
-// A longer folded path may have lost its end.
+
+// After this many bytes of output, one kFoldedId replaces the whole rest of the path.
 inline constexpr std::ptrdiff_t kFoldedBytesMax = 160;
 
 using FoldedPathBuffer = std::array<char, 200>;
 
-// Returns the folded path, which lives in `buffer`. The end of a very long path counts as one id.
+// Writes the folded path into `buffer`, and returns a view of it. `path` begins with a slash, and
+// has no query.
 std::string_view fold_ids(std::string_view path, FoldedPathBuffer& buffer);
 
 }  // namespace outrider::proxy

@@ -55,15 +55,17 @@ OutcomeCounts OutcomeCounts::operator-(const OutcomeCounts& earlier) const {
 RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending, Duration took) {
     const RequestOutcome outcome = outcome_of(ending);
     Cell& cell = cells_[worker];
-    cell.durations[Histogram::bucket_of(static_cast<std::uint64_t>(std::max(took, Duration(0)).count()))]
-        .add();
+    const auto nanoseconds = static_cast<std::uint64_t>(std::max(took, Duration(0)).count());
+    cell.durations[Histogram::bucket_of(nanoseconds)].add();
     if (took > cell.longest.load(std::memory_order_relaxed))
         cell.longest.store(took, std::memory_order_relaxed);
+
     Counter& counter = cell.by_outcome[static_cast<std::size_t>(outcome)];
     if (outcome < RequestOutcome::kRejection) [[likely]] {
         counter.add();
         return outcome;
     }
+
     const std::lock_guard lock(cell.mutex);
     counter.add();
     // The table is never emptied, so an application's statuses must leave room for outrider's own errors.
@@ -75,7 +77,10 @@ RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending, Duratio
 void RouteOutcomes::remember(unsigned worker, FailedRequest failed) {
     Cell& cell = cells_[worker];
     const std::lock_guard lock(cell.mutex);
-    if (cell.newest.size() < kNewestMax) return cell.newest.push_back(std::move(failed));
+    if (cell.newest.size() < kNewestMax) {
+        cell.newest.push_back(std::move(failed));
+        return;
+    }
     cell.newest[cell.oldest] = std::move(failed);
     cell.oldest = (cell.oldest + 1) % kNewestMax;
 }

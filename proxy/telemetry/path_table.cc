@@ -10,10 +10,11 @@
 namespace outrider::proxy {
 namespace {
 
+// A request's weight says how strongly it protects its path's row from eviction.
 constexpr std::uint32_t kRejectedWeight = 0;
 constexpr std::uint32_t kServedWeight = 1;
 constexpr std::uint32_t kTroubledWeight = 2;  // slow or failed
-// A rare slow report must keep its row, or its next requests would be overdue again.
+// A rare and slow path must keep its row, or its next requests would be overdue again.
 constexpr std::uint32_t kVerySlowWeight = 10;
 constexpr Duration kSlowWaitMin = std::chrono::seconds(1);
 
@@ -27,11 +28,11 @@ Duration overdue_after(Duration slowest_response) {
     return std::max(kOverdueMin, 2 * slowest_response);
 }
 
-bool excuses_waits(Duration response_time) {
+bool raises_overdue_limit(Duration response_time) {
     return overdue_after(response_time) > kOverdueMin;
 }
 
-// The names in "/package.Service/Method" are too long for words, but they are no ids.
+// fold_ids() would take the long names in "/package.Service/Method" for ids.
 bool is_grpc_method(std::string_view path) {
     const auto fits = [](char c) {
         return ascii_letter(c) || ascii_digit(c) || c == '.' || c == '_' || c == '/';
@@ -81,6 +82,7 @@ bool PathTable::is_overdue(const PathRequest& request, const Row* row) {
 void PathTable::record(const PathRequest& request, RequestOutcome outcome, Instant now) {
     if (now - step_began_ >= kMinuteStep) [[unlikely]]
         expire(now);
+
     FoldedPathBuffer buffer;
     const std::string_view path = counted_path(request, buffer);
     const std::uint64_t id = chained_hash(request.seed, path);
@@ -94,6 +96,7 @@ void PathTable::record(const PathRequest& request, RequestOutcome outcome, Insta
         slot->row->method.assign(request.method);
         slot->row->path.assign(path);
     }
+
     Row& row = *slot->row;
     MinuteStep& step = row.minute[minute_step_];
     slot->weight += weight;
@@ -121,7 +124,7 @@ void PathTable::record(const PathRequest& request, RequestOutcome outcome, Insta
     return slot;
 }
 
-// Forgets what has left the minute or the hour.
+// Drops the counts that are older than a minute, and the response times that are older than an hour.
 [[gnu::noinline]] void PathTable::expire(Instant now) {
     for (Bucket& bucket : buckets_) {
         for (Slot& slot : bucket) {
@@ -130,7 +133,7 @@ void PathTable::record(const PathRequest& request, RequestOutcome outcome, Insta
             clear_new_steps(row.minute, kMinuteStep, step_began_, now);
             clear_new_steps(row.slowest_responses, kHourStep, step_began_, now);
             if (row.succeeded_at && now - *row.succeeded_at > std::chrono::hours(1)) row.succeeded_at.reset();
-            slot.weight = excuses_waits(row.slowest_response()) ? kVerySlowWeight : 0;
+            slot.weight = raises_overdue_limit(row.slowest_response()) ? kVerySlowWeight : 0;
             for (const MinuteStep& step : row.minute)
                 slot.weight += step.weight;
         }
@@ -150,7 +153,7 @@ PathReports PathTable::report(Instant now) {
             PathCounts minute;
             for (const MinuteStep& step : row.minute)
                 minute += step.counts;
-            if (minute.requests == 0 && !excuses_waits(row.slowest_response())) continue;
+            if (minute.requests == 0 && !raises_overdue_limit(row.slowest_response())) continue;
             reports[slot.id] = {.route = row.route.string(),
                                 .method = row.method.string(),
                                 .path = row.path.string(),
@@ -163,7 +166,8 @@ PathReports PathTable::report(Instant now) {
 
 void PathTable::add_in_flight(const PathRequest& request, PathReports& reports) const {
     const bool waits_long = request.lacks_head && request.wait >= kOverdueMin;
-    if (!waits_long && !excuses_waits(request.response_time)) return;
+    if (!waits_long && !raises_overdue_limit(request.response_time)) return;
+
     FoldedPathBuffer buffer;
     const std::string_view path = counted_path(request, buffer);
     const std::uint64_t id = chained_hash(request.seed, path);
@@ -173,6 +177,7 @@ void PathTable::add_in_flight(const PathRequest& request, PathReports& reports) 
                        .method = std::string(request.method.substr(0, kMethodBytesMax)),
                        .path = std::string(path)};
     }
+
     PathReport& report = reports[id];
     report.slowest_response = std::max(report.slowest_response, request.response_time);
     const Bucket& bucket = buckets_[id % buckets_.size()];
@@ -193,6 +198,7 @@ std::vector<PathReport> merge_paths(const std::vector<PathReports>& workers) {
             sum->second.slowest_response = std::max(sum->second.slowest_response, path.slowest_response);
         }
     }
+
     std::vector<PathReport> paths;
     for (auto& [id, path] : sums) {
         if (path.minute.longest_wait < overdue_after(path.slowest_response)) path.minute.overdue = 0;

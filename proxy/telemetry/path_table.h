@@ -1,15 +1,16 @@
-// Counts one worker's requests by route, method and folded path, and finds the requests that hang. Pure.
+// Counts one worker's requests by route, method and folded path (folded_path.h), and finds the requests that
+// hang. The overview page and its alerts show the result. The table reads no clock, and is not thread-safe.
 //
 // A request's *wait* runs from the client's last byte to the response's head. So a slow upload, a download
-// and a stream do not look slow. A request is *overdue* when it lacks that head for kOverdueMin, and for
-// twice its path's slowest response of the last hour. So a long poll is overdue only until the first has
-// ended.
+// and a stream do not look slow. A request is *overdue* once it has waited for kOverdueMin, and for twice as
+// long as its path's slowest response of the last hour. So long polls stop being overdue when the first one
+// has got its response.
 //
 // Clients choose the paths, so the table is bounded, and counting allocates nothing. A new path can replace
 // only the least busy path of its bucket:
 //   * a request that was rejected, as a scanner's is, replaces no path that was served in the last minute
 //   * a quick success replaces no path that had two requests in that minute, or that is slow or fails
-//   * a quick failure replaces no path that had three
+//   * a quick failure replaces no path that had three requests in that minute
 //   * only a request that waited for seconds always gets a row
 #pragma once
 
@@ -30,26 +31,32 @@ namespace outrider::proxy {
 
 inline constexpr Duration kOverdueMin = std::chrono::seconds(5);
 
-// Describes a request that is in flight, or has ended. The views must live only during a call.
+// Describes a request that is in flight, or has ended. The views need to be valid only during the call
+// that takes it.
 struct PathRequest {
-    // Is secret, and differs for each route and method. So no client can aim at a bucket.
+    // The hash seed is secret, and differs for each route and method. So no client can aim at a bucket.
     std::uint64_t seed = 0;
+
     std::string_view route{};
     std::string_view method{};
     std::string_view path{};  // not folded yet
-    bool grpc = false;        // its path has no ids
+    bool grpc = false;        // method names are not folded
     Duration wait{};
-    // True if the client is still owed the application's response head.
+
+    // This is true if the client is still owed the application's response head.
     bool lacks_head = false;
+
     // A gRPC call without a short deadline may be a stream that has sent nothing yet. Such a call is overdue
     // only if another call of its method has succeeded in the last hour.
     bool may_be_stream = false;
-    // The time that the upstream took for a head below 500. It leaves out the waits inside outrider.
+
+    // The upstream took this long to send a head with a status below 500. Waits inside outrider
+    // are not included.
     Duration response_time{};
 };
 
 struct PathCounts {
-    std::uint32_t requests = 0;  // that have ended
+    std::uint32_t requests = 0;  // only finished ones
     std::uint32_t failures = 0;
     std::uint32_t overdue = 0;  // also those in flight
     Duration total_wait{};
@@ -70,11 +77,12 @@ struct PathReport {
 // The key hashes route, method and path, in the same way at each worker.
 using PathReports = std::map<std::uint64_t, PathReport>;
 
-// Sums the workers' reports. One worker's slow response also excuses the waits at the others, unless the
-// longest wait is overdue even so.
+// Sums the workers' reports, and omits idle paths. It then tests each path's longest wait against the slowest
+// response at any worker. If that wait is not overdue, none of the path's requests counts as overdue.
 std::vector<PathReport> merge_paths(const std::vector<PathReports>& workers);
 
-// Returns the `count` most overdue, most failing, slowest and busiest paths, in this order, and each once.
+// Returns the `count` most overdue paths, then as many of the most failing, the slowest and the busiest ones.
+// No path appears twice.
 std::vector<PathReport> notable_paths(std::vector<PathReport> paths, std::size_t count);
 
 class PathTable {
@@ -87,16 +95,21 @@ class PathTable {
 
     // Counts a request whose client has got its response, or has left.
     void record(const PathRequest& request, RequestOutcome outcome, Instant now);
+
     // Returns the paths that had a request in the last minute, or a slow response in the last hour.
     PathReports report(Instant now);
-    // Adds a request in flight to the result of report(), which grows to at most twice kPathsMax.
+
+    // Adds a request in flight to `reports`, the result of report(), if the request is slow. The map grows to
+    // at most twice kPathsMax entries.
     void add_in_flight(const PathRequest& request, PathReports& reports) const;
 
   private:
     static constexpr std::size_t kBucketSize = 8;
     static constexpr std::size_t kMethodBytesMax = 16;
+
     // The minute and the hour each are a ring of this many steps.
     static constexpr std::size_t kSteps = 12;
+
     static constexpr Duration kMinuteStep = std::chrono::seconds(5);
     static constexpr Duration kHourStep = std::chrono::minutes(5);
 
@@ -111,10 +124,12 @@ class PathTable {
         std::array<char, N> bytes_{};
         std::size_t size_ = 0;
     };
+
     struct MinuteStep {
         PathCounts counts;
         std::uint32_t weight = 0;
     };
+
     struct Row {
         Text<64> route;
         Text<kMethodBytesMax> method;
@@ -125,12 +140,16 @@ class PathTable {
 
         Duration slowest_response() const;
     };
+
     struct Slot {
         std::uint64_t id = 0;
+
         // Sums the weights of the last minute's requests. The lightest slot of a bucket is replaced first.
         std::uint32_t weight = 0;
+
         Row* row = nullptr;  // null: never used
     };
+
     using Bucket = std::array<Slot, kBucketSize>;
 
     static bool is_overdue(const PathRequest& request, const Row* row);
@@ -138,8 +157,10 @@ class PathTable {
     void expire(Instant now);
 
     std::array<Bucket, kPathsMax / kBucketSize> buckets_{};
+
     // The rows never move. Those that no path has used yet take no resident memory.
     std::vector<Row> rows_;
+
     Instant step_began_{};
     std::size_t minute_step_ = 0;
     std::size_t hour_step_ = 0;

@@ -17,14 +17,16 @@ namespace {
 
 // A person may send a form twice or three times. The fourth equal request in a row suggests a program.
 constexpr unsigned kSeriesMin = 3;
-// Two tabs that poll slowly make repeats only by chance, so a series outlasts the window.
+// A slow poll seldom falls within the window for repeats, so a series tolerates longer gaps than that window.
 constexpr Duration kSeriesGapMax = std::chrono::minutes(2);
-// The long polls of two tabs overlap, as impatient clicks do. But their responses are further apart.
+// Long polls from two browser tabs overlap, as double clicks do. But their responses are further
+// apart than this.
 constexpr Duration kClickGapMax = std::chrono::seconds(5);
 constexpr std::uint64_t kManyRepeats = 20;
 constexpr std::size_t kShownNameBytesMax = 64;
 
-// Any client chooses these names, and an operator pastes them into a file.
+// Clients choose these names, and an operator may paste them into a configuration. So only harmless
+// ones are shown.
 bool is_showable_name(std::string_view name) {
     return !name.empty() && name.size() <= kShownNameBytesMax &&
            std::ranges::all_of(name, [](char c) { return http::is_token_char(c) && c != '$' && c != '*'; });
@@ -45,7 +47,7 @@ void count_field_name(std::map<std::string, std::uint64_t>& counts, std::string_
     if (counts.size() < PathRepeats::kNamesMax || counts.contains(lower_name)) ++counts[lower_name];
 }
 
-// A wrong yes only withholds the page's lines, so a hint is enough.
+// A rough guess is enough: after a false positive, the page merely suggests no configuration for the path.
 bool is_graphql_or_json_rpc(std::string_view path, std::string_view body_ends) {
     const auto has_any = [](std::string_view text, std::initializer_list<std::string_view> hints) {
         return std::ranges::any_of(
@@ -82,10 +84,11 @@ std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text) {
 }
 
 bool PathRepeats::is_polled() const {
-    // A path may serve polls beside many writes. The shortest series has one such request to three repeats.
+    // The first test finds polls even at a path with many other writes. The shortest series has three
+    // repeats, of which one counts as in_series.
     if (in_series != 0 && kSeriesMin * in_series >= repeats) return true;
     // Even if everybody clicks twice, only half of the requests are copies. A few copies with a key are
-    // retries.
+    // retries, not polls.
     return 2 * both_succeeded > requests && (repeats_with_key == 0 || repeats >= kManyRepeats);
 }
 
@@ -102,7 +105,7 @@ bool RepeatObserver::FieldSet::has(const ObservedField& field) const {
 
 RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& request) {
     if (!request.key && !request.content) return {};
-    const std::uint64_t digest = whole_digest(request) >> 4;
+    const std::uint64_t digest = whole_digest(request) >> 4;  // Seen::digest has 60 bits
     const std::size_t index = digest % (kDigestsMax / 4);
     const std::lock_guard lock(locks_[index % locks_.size()].mutex);
     auto& bucket = buckets_[index].seen;
@@ -115,6 +118,7 @@ RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& 
                   .ended = request.ended};
         return {};
     }
+
     EqualRequests earlier{.in_window = request.key || request.began <= seen->ended + request.window};
     earlier.succeeded = earlier.in_window && seen->succeeded != 0;
     earlier.ended = request.began >= seen->ended;
@@ -126,6 +130,7 @@ RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& 
         if (seen->series < kSeriesMin) ++seen->series;
         earlier.series = seen->series;
     }
+
     seen->succeeded = request.succeeded || earlier.succeeded;
     seen->failed = request.failed;
     seen->ended = request.ended;
@@ -133,9 +138,10 @@ RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& 
 }
 
 std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const ObservedRequest& request) {
-    // Only their fields tell the guests at one address apart.
-    const bool is_guest = request.reason == PassReason::kNoPerson;
-    if (!request.content || (is_guest && !request.key)) return std::nullopt;
+    // Anonymous clients behind one address differ only in their header fields.
+    const bool is_anonymous = request.reason == PassReason::kNoPerson;
+    if (!request.content || (is_anonymous && !request.key)) return std::nullopt;
+
     Similar latest{.content = *request.content,
                    .whole = whole_digest(request),
                    .ended = request.ended,
@@ -143,6 +149,7 @@ std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const Observ
                    .succeeded = request.succeeded};
     for (const ObservedField& field : request.fields)
         latest.fields.add(field);
+
     const std::size_t index = latest.content % kSimilarMax;
     const std::lock_guard lock(locks_[index % locks_.size()].mutex);
     const Similar earlier = std::exchange(similar_[index], latest);
@@ -150,7 +157,7 @@ std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const Observ
     // Two workers may pass the two tables in opposite orders, so only find_equal() reports an equal request.
     if (earlier.whole == latest.whole) return std::nullopt;
     if (request.began > earlier.ended + request.window) return std::nullopt;
-    if (is_guest && earlier.fields != latest.fields) return std::nullopt;
+    if (is_anonymous && earlier.fields != latest.fields) return std::nullopt;
     return earlier;
 }
 
@@ -184,11 +191,13 @@ bool RepeatObserver::record(const ObservedRequest& request) {
     PassReason reason = request.reason;
     if (reason == PassReason::kNone && equal.failed) reason = PassReason::kFirstFailed;
     if (reason == PassReason::kNone && equal.ended && other_write) reason = PassReason::kOtherWrite;
+
     FoldedPathBuffer buffer;
     const std::string_view folded = fold_ids(request.path, buffer);
     // The counts begin anew when a reload turns content mode on.
     const std::uint64_t route = chained_hash(request.content_mode ? ~seed_ : seed_, request.route);
     const std::uint64_t id = chained_hash(chained_hash(route, request.method), folded);
+
     const std::lock_guard lock(locks_[id % paths_.size()].mutex);
     PathRepeats& row = row_of(id, request, folded);
     ++row.requests;
@@ -202,12 +211,14 @@ bool RepeatObserver::record(const ObservedRequest& request) {
 
     ++row.repeats;
     if (request.succeeded && (equal.in_window ? equal.succeeded : similar->succeeded)) ++row.both_succeeded;
-    // These searches are costly, and a path that is polled gets no lines anyway.
+    // These searches are costly. They only serve the suggested configuration, which a polled path
+    // does not get.
     if (row.repeats <= kManyRepeats || !row.is_polled()) {
         row.id_may_be_word = row.id_may_be_word || last_id_may_be_word(request.path, folded);
         row.many_operations = row.many_operations || is_graphql_or_json_rpc(folded, request.body_ends);
         add_cookie_names(row.cookies, request.cookies);
     }
+
     if (request.key) {
         ++row.repeats_with_key;
     } else if (equal.in_window) {

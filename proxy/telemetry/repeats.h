@@ -1,11 +1,16 @@
-// Finds the requests that reach the application more than once, and says why. It keeps digests, counts and
-// names, but no request. The digests are XXH3 with a secret seed; they only feed statistics.
+// Implements `observe_duplicates`: it counts the requests that reach the application more than once, and
+// records why. proxy/admin/repeats_report.cc shows the result. Only digests, counts and names are kept. The
+// digests are XXH3 with a secret seed, and serve only for statistics.
+//
+// A *copy* has the same idempotency key or the same content as an earlier request. A *repeat* is a copy
+// that reached the application. *Content mode* stops copies that have no key, if it can tell which
+// person sent them.
 //
 // A repeat may land on any worker, so all workers share three tables, with a lock for each few buckets:
 //   * kDigestsMax digests of keys and of whole requests (1 MiB). A new one evicts the oldest of its bucket.
 //   * kSimilarMax requests by their content alone (512 KiB). A new one evicts the request in its slot.
 //   * kPathsMax paths. A new path evicts the one of its bucket that has the fewest copies.
-// A fourth table needs no lock. It has the last write of a few thousand senders.
+// A fourth table needs no lock. It holds a digest of the last write of each of a few thousand senders.
 #pragma once
 
 #include <array>
@@ -26,18 +31,25 @@
 
 namespace outrider::proxy {
 
-// Returns a digest of `text` and of all that `earlier` stands for.
+// Hashes `text` with the digest `earlier` as its seed, so that the result covers both.
 std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text);
 
 // Says why content mode lets a copy pass, or would let it pass.
 enum class PassReason : std::uint8_t {
     kNone,
+    // The request has no cookie or credential that identifies its sender.
     kNoPerson,
+    // The body is larger than max_request.
     kTooLarge,
+    // A header field differs from the first request's.
     kFieldDiffers,
+    // The store of keys did not work.
     kStoreFailed,
+    // The first response changed the cookie that identifies the sender.
     kCookieChanged,
+    // The first request got an error response.
     kFirstFailed,
+    // The sender made another write between the two copies.
     kOtherWrite,
     kCount
 };
@@ -47,7 +59,7 @@ struct ObservedField {
     std::uint64_t digest = 0;  // of name and value
 };
 
-// Describes a POST or PATCH that has ended.
+// Describes a POST or PATCH that has ended. The views need to be valid only during RepeatObserver::record().
 struct ObservedRequest {
     std::string_view route;
     std::string_view method;
@@ -55,25 +67,34 @@ struct ObservedRequest {
     bool grpc = false;
     bool content_mode = false;
     bool stopped = false;  // see filters::is_stopped_repeat()
+
     // Both digests are unset unless the application got the request. `content` covers the sender, the target
     // and the body, but not `fields`.
     std::optional<std::uint64_t> key{};
     std::optional<std::uint64_t> content{};
-    std::uint64_t sender = 0;  // a digest, with `content`
+
+    // This digest identifies the sender. It is valid only if `content` is set.
+    std::uint64_t sender = 0;
+
     std::span<const ObservedField> fields{};
-    PassReason reason = PassReason::kNone;  // if this is a copy
-    std::string_view cookies{};             // the Cookie field
-    std::string_view body_ends{};           // see BodyHash::ends()
+
+    // If this request turns out to be a copy, content mode lets it pass for this reason.
+    PassReason reason = PassReason::kNone;
+
+    std::string_view cookies{};    // the Cookie field
+    std::string_view body_ends{};  // see BodyHash::ends()
     bool succeeded = false;
-    bool failed = false;  // the application said so
+    bool failed = false;  // by the application's response
     Instant began{};
     Instant ended{};
+
     // A request without a key is a repeat if it begins at most this long after its copy has ended.
     Duration window = std::chrono::seconds(10);
 };
 
+// Holds the counts for one route, method and folded path (folded_path.h).
 struct PathRepeats {
-    // Further names of fields or cookies are left out.
+    // `differing_fields` and `cookies` each hold at most this many names.
     static constexpr std::size_t kNamesMax = 64;
 
     std::string route;
@@ -82,30 +103,49 @@ struct PathRepeats {
     bool grpc = false;
     bool content_mode = false;
     bool many_operations = false;  // GraphQL or JSON-RPC
-    // True if the last id of a repeat may have been a word, as in /account/2fa.
+
+    // This is true if the last segment of a repeat's path was folded but may be a word, as in /account/2fa.
     bool id_may_be_word = false;
-    std::uint64_t id = 0;
+
+    std::uint64_t id = 0;  // hashes route, method and path
     std::uint64_t requests = 0;
+
+    // Counts the copies that outrider kept from the application.
     std::uint64_t stopped = 0;
-    // A new key declares a new request, so these are no repeats.
+
+    // Counts the copies with the same content but a new key. They are not repeats: a new key declares
+    // a new request.
     std::uint64_t under_new_key = 0;
+
     std::uint64_t repeats = 0;
     std::uint64_t repeats_with_key = 0;
+
+    // Counts the repeats that succeeded although an earlier copy had succeeded too.
     std::uint64_t both_succeeded = 0;
+
     // Counts the requests that followed three equal and successful ones in a row.
     std::uint64_t in_series = 0;
-    std::array<std::uint64_t, static_cast<std::size_t>(PassReason::kCount)> keyless_repeats{};
-    std::map<std::string, std::uint64_t> differing_fields{};  // in lower case
-    std::set<std::string> cookies{};                          // the repeats had these
 
+    std::array<std::uint64_t, static_cast<std::size_t>(PassReason::kCount)> keyless_repeats{};
+
+    // Counts how often each header field differed between copies. The names are in lower case.
+    std::map<std::string, std::uint64_t> differing_fields{};
+
+    // Holds the names of the cookies that the repeats carried.
+    std::set<std::string> cookies{};
+
+    // Returns how many repeats without a key have passed for `reason`.
     std::uint64_t passed(PassReason reason) const {
         return keyless_repeats[static_cast<std::size_t>(reason)];
     }
+
     std::uint64_t copies() const { return repeats + stopped + under_new_key; }
-    // True if equal requests are the rule, as in polling.
+
+    // Returns true if equal requests are normal at this path, as in polling.
     bool is_polled() const;
 };
 
+// All functions are thread-safe.
 class RepeatObserver {
   public:
     static constexpr std::size_t kDigestsMax = 65536;
@@ -116,10 +156,12 @@ class RepeatObserver {
 
     // Counts the request, and returns whether it is a repeat.
     bool record(const ObservedRequest& request);
+
     // Returns all paths, the one with the most repeats first.
     std::vector<PathRepeats> paths() const;
 
   private:
+    // Remembers the last request with one digest.
     struct Seen {
         std::uint64_t digest : 60 = 0;
         std::uint64_t succeeded : 1 = 0;
@@ -127,10 +169,13 @@ class RepeatObserver {
         std::uint64_t series : 2 = 0;  // earlier successes in a row
         Instant ended = Instant::min();
     };
+
     struct alignas(64) Bucket {
         std::array<Seen, 4> seen;
     };
-    // A Bloom filter of a request's fields. With 20 fields it hides about one differing field in 200.
+
+    // This is a Bloom filter of a request's fields. With 20 fields, it misses about one differing
+    // field in 200.
     class FieldSet {
       public:
         void add(const ObservedField& field);
@@ -140,6 +185,9 @@ class RepeatObserver {
       private:
         std::bitset<256> bits_;
     };
+
+    // Remembers the last request with one content, so that a copy with other fields or another
+    // key is recognised.
     struct alignas(64) Similar {
         std::uint64_t content = 0;
         std::uint64_t whole = 0;  // covers the key or fields
@@ -148,32 +196,43 @@ class RepeatObserver {
         bool has_key = false;
         bool succeeded = false;
     };
+
     struct alignas(64) Lock {
         std::mutex mutex;
     };
+
+    // Describes the earlier requests that have the same digest as a new request.
     struct EqualRequests {
         bool in_window = false;
         bool succeeded = false;
-        // The last one had ended before the new request began.
+
+        // This is true if the last equal request had ended before the new request began.
         bool ended = false;
+
         bool failed = false;
+
         // Counts the successes in a row that the new request follows.
         unsigned series = 0;
     };
 
-    // Both remember the request, and describe the earlier ones.
+    // These two record the request in their table, and return what that table knew about earlier copies.
     EqualRequests find_equal(const ObservedRequest& request);
     std::optional<Similar> find_similar(const ObservedRequest& request);
-    // Remembers the request, and returns true if its sender's last write is known and was another one.
+
+    // Records the request as its sender's last write. Returns true if the previous write is known
+    // and was different.
     bool follows_other_write(const ObservedRequest& request);
-    // The caller holds the lock of `id`.
+
+    // Finds or creates the path's row. The caller must hold the lock of the bucket for `id`.
     PathRepeats& row_of(std::uint64_t id, const ObservedRequest& request, std::string_view folded_path);
 
     const std::uint64_t seed_;
     std::vector<Bucket> buckets_ = std::vector<Bucket>(kDigestsMax / 4);
     std::vector<Similar> similar_ = std::vector<Similar>(kSimilarMax);
+
     // Each entry has the upper half of a sender's digest, and the lower half of a request's.
     std::array<std::atomic<std::uint64_t>, 4096> last_writes_{};
+
     std::array<std::array<PathRepeats, 8>, kPathsMax / 8> paths_;
     mutable std::array<Lock, kPathsMax / 8> locks_;
 };

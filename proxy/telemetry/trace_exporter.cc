@@ -44,12 +44,18 @@ void TraceExporter::configure(const config::Settings& settings) {
         loop_.schedule(*this, kExportInterval);
         return;
     }
+
     loop_.cancel(*this);
     failure_.clear();
-    if (!call_.in_flight()) dropped_ += std::exchange(batch_, {}).size();
-    for (collect(); !waiting_.empty(); collect()) {
+    if (!call_.in_flight()) {
+        dropped_ += batch_.size();
+        batch_.clear();
+    }
+    collect();
+    while (!waiting_.empty()) {
         dropped_ += waiting_.size();
         waiting_.clear();
+        collect();
     }
 }
 
@@ -67,7 +73,7 @@ void TraceExporter::on_timeout(Instant) {
     send();
 }
 
-// Collects nothing while a full batch waits, so that `waiting_` is bounded like the buffers.
+// Moves the workers' spans to waiting_. It does nothing while a full batch waits, which bounds waiting_.
 void TraceExporter::collect() {
     if (waiting_.size() >= kBatchSpansMax) return;
     for (Buffer& buffer : buffers_) {
@@ -86,7 +92,11 @@ void TraceExporter::send() {
     const auto count = static_cast<std::ptrdiff_t>(std::min(waiting_.size(), kBatchSpansMax - batch_.size()));
     std::move(waiting_.begin(), waiting_.begin() + count, std::back_inserter(batch_));
     waiting_.erase(waiting_.begin(), waiting_.begin() + count);
-    if (batch_.empty()) return end();
+    if (batch_.empty()) {
+        end();
+        return;
+    }
+
     call_ = http::fetch(loop_, {collector_},
                         {.method = "POST",
                          .path = "/v1/traces",
@@ -101,12 +111,21 @@ void TraceExporter::send() {
 }
 
 void TraceExporter::on_result(const http::FetchResult& result) {
-    const std::string failure = result.failure             ? result.failure->reason
-                                : result.head.status < 300 ? ""
-                                                           : "status " + std::to_string(result.head.status);
+    std::string failure;
+    if (result.failure) {
+        failure = result.failure->reason;
+    } else if (result.head.status >= 300) {
+        failure = "status " + std::to_string(result.head.status);
+    }
+
     // A batch whose collector has no address yet was not sent, so it waits for the next interval.
     const bool waits = settings_ && result.failure && result.failure->kind == http::FetchFailure::Kind::kDns;
-    if (!waits) (failure.empty() ? sent_ : dropped_) += std::exchange(batch_, {}).size();
+    if (!waits) {
+        std::uint64_t& counter = failure.empty() ? sent_ : dropped_;
+        counter += batch_.size();
+        batch_.clear();
+    }
+
     if (failure.empty() != failure_.empty()) log_transition(failure);
     failure_ = failure;
     if (!failure.empty()) {
@@ -114,6 +133,7 @@ void TraceExporter::on_result(const http::FetchResult& result) {
         end();
         return;
     }
+
     collect();
     if (on_closed_ || waiting_.size() >= kBatchSpansMax) send();
 }
@@ -143,7 +163,8 @@ void TraceExporter::end() {
     call_.cancel();
     collector_.reset();
     settings_.reset();
-    std::exchange(on_closed_, nullptr)();
+    const auto on_closed = std::exchange(on_closed_, nullptr);
+    on_closed();
 }
 
 }  // namespace outrider::proxy

@@ -20,12 +20,15 @@
 
 namespace outrider::proxy {
 
+// The inherited timer sends the batch of each second.
 class TraceExporter final : private Timer {
   public:
     // Holds one worker's spans. The worker's thread calls add().
     class Buffer {
       public:
         explicit Buffer(TraceExporter& exporter) : exporter_(exporter) {}
+
+        // Queues a serialized span, or drops it if the buffer is full.
         void add(std::string span);
 
       private:
@@ -41,11 +44,15 @@ class TraceExporter final : private Timer {
     Buffer& buffer(unsigned worker) { return buffers_[worker]; }
 
     // --- main thread only, from here on
-    // Without [trace] nothing is sent.
+
+    // Starts, redirects or stops the export. Without [trace], the waiting spans are dropped.
     void configure(const config::Settings& settings);
-    // Sends the remaining spans for at most `time`, then calls `done`. The loop must run one more iteration
-    // afterwards.
+
+    // Sends the remaining spans for at most `time`, then calls `done`. The loop must run one
+    // more iteration afterwards.
     void close(Duration time, std::function<void()> done);
+
+    // These return how many spans the collector has accepted, and how many were dropped, since the start.
     std::uint64_t sent() const { return sent_; }
     std::uint64_t dropped();
 

@@ -14,7 +14,8 @@ namespace {
 namespace otlp = opentelemetry::proto;
 using otlp::trace::v1::Span;
 
-// A collector rejects a whole batch if one string is not UTF-8.
+// Cuts the text to `max` bytes, and replaces invalid UTF-8. A collector rejects a whole batch for
+// one invalid string.
 std::string valid_text(std::string_view s, std::size_t max = kAccessFieldMax) {
     s = s.substr(0, max);
     if (std::all_of(s.begin(), s.end(), [](char c) { return static_cast<unsigned char>(c) < 0x80; }))
@@ -92,6 +93,7 @@ std::string request_span(const AccessEntry& entry, std::string_view host, const 
     span.set_kind(Span::SPAN_KIND_SERVER);
     span.set_name(valid_text(entry.method.empty() ? "HTTP" : entry.method));
     if (!entry.route.empty()) span.mutable_name()->append(" ").append(entry.route);
+
     add_text(span, "http.request.method", entry.method);
     add_text(span, "url.scheme", "http");
     add_text(span, "url.path", entry.path.substr(0, entry.path.find('?')), kAccessPathMax);
@@ -103,21 +105,26 @@ std::string request_span(const AccessEntry& entry, std::string_view host, const 
     add_text(span, "outrider.request_id", entry.request_id);
     add_text(span, "outrider.idempotency", entry.idempotency);
     add_number(span, "outrider.attempts", entry.attempts);
+
     std::string flags;
     entry.flags.for_each([&](filters::Flag flag) {
         if (!flags.empty()) flags += ',';
         flags += filters::flag_name(flag);
     });
     add_text(span, "outrider.flags", flags);
+
     // With any of these flags, a response with a good status did not reach the client whole.
     using filters::Flag;
     const bool truncated = entry.flags.has(Flag::kClientClosed) || entry.flags.has(Flag::kUpstreamClosed) ||
                            entry.flags.has(Flag::kUpstreamTimeout) ||
                            entry.flags.has(Flag::kUpstreamProtocolError);
-    add_outcome(span, entry.status, http::is_server_error(entry.status),
-                truncated           ? flags
-                : entry.status == 0 ? "no_answer"
-                                    : "");
+    std::string_view error;
+    if (truncated) {
+        error = flags;
+    } else if (entry.status == 0) {
+        error = "no_answer";
+    }
+    add_outcome(span, entry.status, http::is_server_error(entry.status), error);
     return span.SerializeAsString();
 }
 

@@ -1,4 +1,5 @@
-// Encodes a traced request and its attempts as OpenTelemetry (OTLP) spans. Pure.
+// Encodes a traced request and its attempts as OpenTelemetry (OTLP) spans. Workers call these functions, and
+// trace_exporter.h sends the results.
 //
 // Attribute names follow OpenTelemetry's HTTP conventions; all others begin with "outrider.". A span has no
 // query string, and no value in it is longer than in the access log.
@@ -14,7 +15,7 @@
 
 namespace outrider::proxy {
 
-// Describes a finished attempt.
+// Describes a finished attempt. The views need to be valid only during attempt_span().
 struct AttemptEntry {
     filters::SpanId span{};
     std::string_view method;
@@ -28,11 +29,13 @@ struct AttemptEntry {
     Duration duration{0};
 };
 
-// `host` is the authority that the client requested, with or without a port.
+// Returns the serialized server span of a request. `host` is the requested authority, with or without a port.
 std::string request_span(const AccessEntry& entry, std::string_view host, const filters::TraceIds& ids);
+
+// Returns the serialized client span of an attempt, whose parent is the request's span.
 std::string attempt_span(const AttemptEntry& entry, const filters::TraceIds& ids);
 
-// Builds the body of a request to a collector.
+// Wraps serialized spans into the body of an OTLP export request. `node` names the service and the instance.
 std::string export_request(const config::NodeSettings& node, std::vector<std::string> spans);
 
 }  // namespace outrider::proxy

@@ -14,9 +14,11 @@ void TrafficHour::sample(Instant now, const OutcomeCounts& counts) {
     for (std::int64_t skipped = std::max(last_ + 1, next - kPoints + 1); skipped < next; ++skipped)
         points_[static_cast<std::size_t>(skipped % kPoints)] = {};
     const OutcomeCounts grown = counts - counts_;
-    points_[static_cast<std::size_t>(next % kPoints)] = {static_cast<std::uint32_t>(grown.requests()),
-                                                         static_cast<std::uint32_t>(grown.failures()),
-                                                         grown.quantile_us(0.5), grown.quantile_us(0.99)};
+    points_[static_cast<std::size_t>(next % kPoints)] = {
+        .requests = static_cast<std::uint32_t>(grown.requests()),
+        .failures = static_cast<std::uint32_t>(grown.failures()),
+        .p50_us = grown.quantile_us(0.5),
+        .p99_us = grown.quantile_us(0.99)};
     counts_ = counts;
     last_ = next;
 }

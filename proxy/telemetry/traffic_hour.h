@@ -1,5 +1,5 @@
-// Keeps the last hour of one route as points of 5 s, computed from monotonic counters. Pure: the caller reads
-// the counters and passes the time.
+// Keeps the last hour of one route for the charts of the overview page, with one point for every 5 s. The
+// caller passes the route's running totals and the time.
 //
 // Invariants:
 //   * point n covers the 5 s before n * kStep on the monotonic clock, so the points of all routes align
@@ -27,18 +27,21 @@ class TrafficHour {
     static constexpr Duration kStep = std::chrono::seconds(5);
     static constexpr std::int64_t kPoints = 720;
 
-    // Counts from before `now` are in no point.
+    // `counts` are the totals at `now`. The requests that they include appear in no point.
     TrafficHour(Instant now, const OutcomeCounts& counts);
 
-    // Call it at each multiple of kStep.
+    // Adds a point with the growth of the totals since the last sample. Call it after each multiple of kStep.
     void sample(Instant now, const OutcomeCounts& counts);
 
-    // Before the first sample, first() is last() + 1.
+    // These return the numbers of the first and the latest point. Before the first sample, first() is
+    // last() + 1.
     std::int64_t first() const { return first_; }
     std::int64_t last() const { return last_; }
+
     // Returns zeros for a point outside the hour.
     TrafficPoint point(std::int64_t number) const;
 
+    // Returns the number of the latest point that is complete at `now`.
     static std::int64_t number(Instant now) { return now.time_since_epoch() / kStep; }
 
   private:

@@ -19,14 +19,14 @@ TrafficCounts TrafficMinute::counts() const {
     OutcomeCounts outcomes = now.outcomes - before_.outcomes;
     for (const auto& [number, totals] : changes_)
         outcomes.longest = std::max(outcomes.longest, totals.outcomes.longest);
-    return {std::move(outcomes),
-            growth(before_.retries, now.retries),
-            growth(before_.retries_refused, now.retries_refused),
-            growth(before_.unmarked, now.unmarked),
-            growth(before_.early_marks, now.early_marks),
-            growth(before_.handshakes, now.handshakes),
-            growth(before_.handshakes_failed, now.handshakes_failed),
-            growth(before_.shed, now.shed)};
+    return {.outcomes = std::move(outcomes),
+            .retries = growth(before_.retries, now.retries),
+            .retries_refused = growth(before_.retries_refused, now.retries_refused),
+            .unmarked = growth(before_.unmarked, now.unmarked),
+            .early_marks = growth(before_.early_marks, now.early_marks),
+            .handshakes = growth(before_.handshakes, now.handshakes),
+            .handshakes_failed = growth(before_.handshakes_failed, now.handshakes_failed),
+            .shed = growth(before_.shed, now.shed)};
 }
 
 }  // namespace outrider::proxy

@@ -1,6 +1,7 @@
-// Keeps the last minute of one route, computed from totals. Pure: the caller reads the counters.
+// Computes one route's counts for the last minute, for the overview page and its alerts. The caller passes
+// the route's running totals every 5 s.
 //
-// It stores only the samples that differ, so that thousands of quiet routes cost little.
+// A sample is stored only if it differs from the previous one, so thousands of idle routes cost little.
 #pragma once
 
 #include <cstdint>
@@ -15,12 +16,18 @@ struct TrafficCounts {
     OutcomeCounts outcomes{};
     std::uint64_t retries = 0;
     std::uint64_t retries_refused = 0;  // by the retry budget
-    std::uint64_t unmarked = 0;         // fenced successes without a mark
+
+    // These two count the fenced requests that succeeded without outrider.mark(), or called it
+    // too early (docs/recipes/exactly-once.md).
+    std::uint64_t unmarked = 0;
     std::uint64_t early_marks = 0;
-    // These two count for a listener's OutcomeTable::kNoRoute.
+
+    // These two count a listener's TLS handshakes. Only its entry OutcomeTable::kNoRoute has them.
     std::uint64_t handshakes = 0;
     std::uint64_t handshakes_failed = 0;
-    // The first listener also counts the connections for which the process had no file descriptor.
+
+    // Counts the connections that the process closed for lack of a file descriptor. Only the first listener's
+    // entry has this count.
     std::uint64_t shed = 0;
 
     friend bool operator==(const TrafficCounts&, const TrafficCounts&) = default;
@@ -30,9 +37,11 @@ class TrafficMinute {
   public:
     static constexpr std::int64_t kSamples = 12;
 
-    // `number` is TrafficHour::number(). The totals before the first sample are zero.
+    // Records the totals at the point `number`, which comes from TrafficHour::number(). The totals before the
+    // first sample count as zero.
     void sample(std::int64_t number, TrafficCounts totals);
-    // Returns what the last kSamples numbers have added.
+
+    // Returns how much the totals have grown over the last kSamples points.
     TrafficCounts counts() const;
 
   private:

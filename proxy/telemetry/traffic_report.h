@@ -1,4 +1,5 @@
-// Holds what the admin pages show of single requests and paths. Each worker reports its own share. Pure.
+// Holds what the admin pages show about paths and about requests in flight. Each worker fills a
+// WorkerTraffic, and the main thread merges them into one TrafficReport.
 #pragma once
 
 #include <cstddef>
@@ -30,26 +31,36 @@ enum class WaitsFor : std::uint8_t {
     kStore,
     kClient,
 };
+
+// Returns the words that /requests shows for the value, such as "response head".
 std::string_view waits_for_name(WaitsFor waits_for);
 
+// Describes one request in flight. Its strings are cut to kTextMax bytes, and a report lists at
+// most kListedMax requests.
 struct OpenRequest {
     static constexpr std::size_t kListedMax = 100;
-    static constexpr std::size_t kTextMax = 200;  // bytes of each text
+    static constexpr std::size_t kTextMax = 200;
 
     Duration age{};
     std::string route{};
     std::string method{};
+
     // The path excludes the query, which may hold secrets.
     std::string path{};
+
     std::string request_id{};
-    std::string endpoint{};  // last attempt's; may be empty
+
+    // This is the endpoint of the last attempt, and is empty before the first one.
+    std::string endpoint{};
+
     WaitsFor waits_for{};
-    // False for a request that goes on after its client has left or timed out.
+
+    // This is false for a request that continues after its client has left or timed out.
     bool has_client = true;
 };
 
-// Keeps at most `count` requests, the oldest first. Streams are old by nature, and would hide the requests
-// that hang. So streams get only the room that the other requests leave.
+// Cuts `requests` down to the `count` oldest, and sorts them oldest first. Streams are dropped before other
+// requests: they are old by nature, and would hide the requests that hang.
 void keep_oldest(std::vector<OpenRequest>& requests, std::size_t count);
 
 struct WorkerTraffic {
@@ -64,6 +75,7 @@ struct TrafficReport {
     std::vector<OpenRequest> oldest{};  // at most OpenRequest::kListedMax
 };
 
+// Sums the workers' counts, and keeps the oldest requests of all workers.
 TrafficReport merge_traffic(std::vector<WorkerTraffic> workers);
 
 }  // namespace outrider::proxy
