@@ -23,11 +23,14 @@ using namespace std::chrono_literals;
 
 constexpr Duration kAdminIdleTimeout = 60s;
 constexpr std::uint64_t kBodyMax = 64 * 1024;
+// This is room for the names of a reply's fields, and for its constant fields.
+constexpr std::size_t kFixedAdminFieldBytes = 256;
 
 }  // namespace
 
 // ---- connections ----
 
+// Reads one admin request, and sends its reply. The loop frees the object after its stream has closed.
 class Admin::AdminExchange final : public http::RequestHandler, private uv::DeferredDeletable {
   public:
     AdminExchange(Admin& admin, http::ServerStream& client, Pages pages)
@@ -43,16 +46,21 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
             client_.send_continue();
         }
     }
+
     void on_request_body(std::span<const std::string_view> pieces) override {
         if (client_.response_started()) return;
-        if (client_.request_bytes() > kBodyMax)
-            return send(admin_problem(413, "the body is too large for an admin request"));
+        if (client_.request_bytes() > kBodyMax) {
+            send(admin_problem(413, "the body is too large for an admin request"));
+            return;
+        }
         for (const std::string_view piece : pieces)
             body_ += piece;
     }
+
     void on_request_end(std::span<const http::Field>) override {
         if (!client_.response_started()) dispatch();
     }
+
     void on_bad_request(int status, const char* reason) override {
         if (client_.response_started()) {
             client_.abort();
@@ -60,19 +68,21 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
             send(admin_problem(status, reason));
         }
     }
+
     void on_aborted(http::AbortReason) override { replies_.cancel(); }
     void on_closed() override {
         replies_.cancel();
         admin_.server_.loop().defer_delete(*this);
     }
 
-    // Dropped fields count: a client that writes `Connection: Origin` has still sent an Origin.
+    // This search includes hop-by-hop fields, so a client cannot hide its Origin with `Connection: Origin`.
     bool has_field(std::string_view name) const {
         for (const http::FieldRef& field : client_.request().all()) {
             if (iequals(client_.request().name(field), name)) return true;
         }
         return false;
     }
+
     bool from_operator() const {
         if (has_field("Origin") || has_field("Via")) return false;
         const std::string_view ip = client_.peer_ip();
@@ -85,6 +95,7 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
         return (ip.starts_with("127.") || ip == "::1") && head.value_of("Outrider-Admin") == "1" &&
                std::ranges::none_of(head.all(), forwards);
     }
+
     bool has_own_host() const {
         if (pages_ != Pages::kAll) return true;
         for (const http::FieldRef& field : client_.request().all()) {
@@ -102,34 +113,36 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
                 "other name could be a web page's"));
             return;
         }
-        const AdminRequest admin_request{std::string(client_.request().method_text()),
-                                         std::string(client_.request().path()),
-                                         std::string(client_.request().query()),
-                                         std::string(client_.request().value_of(http::FieldId::kAccept)),
-                                         {},
-                                         std::move(body_),
-                                         from_operator()};
-        if (pages_ == Pages::kProbes && admin_request.path != "/ready" && admin_request.path != "/live")
-            return send(text_reply(404, "this port serves only /ready and /live\n"));
-        admin_.handle(admin_request, pages_ != Pages::kAll,
+
+        const http::RequestHead& head = client_.request();
+        const AdminRequest admin_request{.method = std::string(head.method_text()),
+                                         .path = std::string(head.path()),
+                                         .query = std::string(head.query()),
+                                         .accept = std::string(head.value_of(http::FieldId::kAccept)),
+                                         .body = std::move(body_),
+                                         .from_operator = from_operator()};
+        if (pages_ == Pages::kProbes && admin_request.path != "/ready" && admin_request.path != "/live") {
+            send(text_reply(404, "this port serves only /ready and /live\n"));
+            return;
+        }
+        admin_.handle(admin_request, /*status_only=*/pages_ != Pages::kAll,
                       replies_.wrap([this](const AdminReply& reply) { send(reply); }));
     }
 
     void send(const AdminReply& reply) {
-        client_.respond(reply.status, reply.body,
-                        reply.content_type.size() + reply.allow.size() + reply.content_policy.size() + 256,
-                        [&](http::HeadWriter& out) {
-                            out.field("Content-Type", reply.content_type);
-                            if (!reply.allow.empty()) out.field("Allow", reply.allow);
-                            out.field("Content-Security-Policy",
-                                      reply.content_policy.empty()
-                                          ? "default-src 'none'; style-src 'unsafe-inline'"
-                                          : std::string_view(reply.content_policy));
-                            // The commands `ready` and `drain` recognise outrider by the Server field.
-                            out.text(
-                                "Server: outrider\r\nCache-Control: no-store\r\n"
-                                "X-Content-Type-Options: nosniff\r\n");
-                        });
+        const std::size_t field_bytes = reply.content_type.size() + reply.allow.size() +
+                                        reply.content_policy.size() + kFixedAdminFieldBytes;
+        client_.respond(reply.status, reply.body, field_bytes, [&](http::HeadWriter& out) {
+            out.field("Content-Type", reply.content_type);
+            if (!reply.allow.empty()) out.field("Allow", reply.allow);
+            out.field("Content-Security-Policy", reply.content_policy.empty()
+                                                     ? "default-src 'none'; style-src 'unsafe-inline'"
+                                                     : std::string_view(reply.content_policy));
+            // The commands `ready` and `drain` recognise outrider by the Server field.
+            out.text(
+                "Server: outrider\r\nCache-Control: no-store\r\n"
+                "X-Content-Type-Options: nosniff\r\n");
+        });
     }
 
     Admin& admin_;
@@ -177,16 +190,20 @@ Result<void> Admin::listen(const config::AdminSettings& settings) {
         ports_.push_back(std::move(port));
         return {};
     };
+
     host_ = settings.listen.host;
     if (auto ok = open(settings.listen, Pages::kAll); !ok) return ok;
     if (settings.status_listen) {
         if (auto ok = open(*settings.status_listen, Pages::kStatus); !ok) return ok;
     }
-    // The file may give this port to [admin], which then responds to the probes.
+
+    // A failure is only a warning, because [admin] may already listen on this port, and then
+    // serves the probes.
     if (const std::uint16_t port = server_.pod().probe_port; port != 0) {
         if (auto ok = open({"::", port}, Pages::kProbes); !ok)
             log_warning("OUTRIDER_PROBE_PORT: {}; the pod's probes need this port", ok.error());
     }
+
     const std::optional<config::HostPort>& socket = server_.pod().socket;
     if (!socket) return {};
     if (*socket != settings.listen) {
@@ -219,7 +236,8 @@ std::vector<Alert> Admin::alerts() {
 }
 
 bool Admin::is_own_name(std::string_view authority) const {
-    if (authority.empty()) return true;  // HTTP/1.0 without Host: no browser
+    // Only HTTP/1.0 may omit Host, and no browser does so.
+    if (authority.empty()) return true;
     const bool bracketed = authority.front() == '[';
     const std::string host(bracketed ? authority.substr(1, authority.find(']') - 1)
                                      : authority.substr(0, authority.find(':')));
@@ -333,8 +351,8 @@ const std::vector<Admin::Route>& Admin::routes() {
 
 namespace {
 
-// In "/idempotency/{store}/{key}", a segment in braces matches any one non-empty segment. Returns those
-// segments of a path that matches.
+// Returns the segments of `path` that stand for the pattern's {names}, or nullopt if the path does not match.
+// In "/idempotency/{store}/{key}", each name matches one non-empty segment.
 std::optional<std::vector<std::string>> match_path(std::string_view pattern, std::string_view path) {
     std::vector<std::string> parameters;
     while (!pattern.empty() && !path.empty()) {
@@ -363,26 +381,37 @@ void Admin::handle(AdminRequest request, bool status_only, const Done& done) {
     const auto& all = routes();
     const auto route = std::find_if(
         all.begin(), all.end(), [&](const Route& r) { return match_path(r.path, request.path).has_value(); });
-    if (status_only && (route == all.end() || (route->options & kStatus) == 0))
-        return done(text_reply(404, "only /ready, /live, /metrics and /leader/GROUP are served here\n"));
+    if (status_only && (route == all.end() || (route->options & kStatus) == 0)) {
+        done(text_reply(404, "only /ready, /live, /metrics and /leader/GROUP are served here\n"));
+        return;
+    }
     if (route == all.end()) {
         AdminReply reply = help(request);
         reply.status = 404;
-        return done(std::move(reply));
+        done(std::move(reply));
+        return;
     }
+
     const std::string_view wanted = route->method;
     if (request.method != wanted && !(wanted == "GET" && request.method == "HEAD")) {
         AdminReply reply = admin_problem(405, "this path takes " + std::string(wanted));
         reply.allow = wanted == "GET" ? "GET, HEAD" : "POST";
-        return done(std::move(reply));
+        done(std::move(reply));
+        return;
     }
-    if (wanted == "POST" && !request.from_operator) return done(admin_problem(403, kOperatorsOnly));
+    if (wanted == "POST" && !request.from_operator) {
+        done(admin_problem(403, kOperatorsOnly));
+        return;
+    }
+
     request.parameters = *match_path(route->path, request.path);
     const Done respond = [request, done, html = (route->options & kHtml) != 0](AdminReply reply) {
         done(html ? as_html(request, std::move(reply)) : std::move(reply));
     };
-    if (const auto* handler = std::get_if<Route::Handler>(&route->handler))
-        return respond((this->**handler)(request));
+    if (const auto* handler = std::get_if<Route::Handler>(&route->handler)) {
+        respond((this->**handler)(request));
+        return;
+    }
     (this->*std::get<Route::AsyncHandler>(route->handler))(request, respond);
 }
 

@@ -1,12 +1,13 @@
-// Serves the admin HTTP endpoint: GET reads, POST changes. Runs on the main loop.
+// Serves the admin HTTP endpoint on the main loop. GET requests read, and POST requests change something.
+// Admin::routes() lists the pages; their handlers are in the admin_*.cc files.
 //
 // There are two listeners. `listen` serves everything, but accepts changes only from loopback peers.
 // `status_listen` serves /ready, /live, /metrics and /leader/GROUP. In a pod, OUTRIDER_PROBE_PORT serves
 // /ready and /live, so that kubelet's probes work with any file.
 //
-// The socket of OUTRIDER_SOCKET serves the same as `listen`, and admits the same local users. Beside a TCP
-// `listen` those are all users, so that a wrapper may run as another one. Beside another Unix socket, the
-// umask decides for both.
+// The Unix socket of OUTRIDER_SOCKET serves the same pages as `listen`, to the same local users. If `listen`
+// is a TCP port, all users may connect, so `outrider exec` can run as another user. If `listen` is another
+// Unix socket, the umask decides for both.
 //
 // No web page may drain a sidecar or read its configuration. So these requests are refused:
 //   * a change with an Origin field
@@ -37,9 +38,11 @@ class Server;
 struct AdminReply {
     int status = 200;
     std::string content_type = "application/json";
-    std::string body;
-    std::string allow;             // with 405
-    std::string content_policy{};  // empty: the script-free default
+    std::string body{};
+    std::string allow{};  // a 405's Allow field
+
+    // This is the Content-Security-Policy. If it is empty, a default applies that forbids scripts.
+    std::string content_policy{};
 };
 
 struct AdminRequest {
@@ -47,10 +50,13 @@ struct AdminRequest {
     std::string path;
     std::string query;
     std::string accept;
+
     // Holds the segments of the path that stand for the {names} of its row in Admin::routes().
     std::vector<std::string> parameters{};
+
     std::string body{};
-    // True if the request may change something.
+
+    // This is true if the request meets the rules at the top of this file, and so may change something.
     bool from_operator = false;
 };
 
@@ -60,7 +66,9 @@ inline constexpr const char* kOperatorsOnly =
 
 class Admin final : public AdminInterface {
   public:
+    // `server` must outlive this object. No port is open before listen().
     explicit Admin(Server& server);
+
     ~Admin() override;
 
     Result<void> listen(const config::AdminSettings& settings) override;
@@ -68,11 +76,16 @@ class Admin final : public AdminInterface {
     std::string address_text() const override;
     bool listens_on(const uv::SocketAddress& address) const override;
     std::vector<Alert> alerts() override;
-    // True for an IP address, localhost, or this node's configured name or address. A port is ignored.
+
+    // Returns true if no web page of a stranger can have this Host: an IP address, localhost, or this node's
+    // configured name or address. The port is ignored.
     bool is_own_name(std::string_view authority) const;
 
-    // Responds through `done`, at once or later.
     using Done = std::function<void(AdminReply)>;
+
+    // Finds the request's page, and passes its reply to `done`, at once or later. With `status_only`,
+    // only the pages of `status_listen` exist. An unknown path gets 404, a wrong method 405, and a
+    // forbidden change 403.
     void handle(AdminRequest request, bool status_only, const Done& done);
 
   private:
@@ -107,6 +120,7 @@ class Admin final : public AdminInterface {
     AdminReply fail_health(const AdminRequest& request);
     AdminReply restore_health(const AdminRequest& request);
     AdminReply shutdown(const AdminRequest& request);
+
     // These handlers may wait for a worker, a store or another member.
     void overview(const AdminRequest& request, const Done& done);
     void requests(const AdminRequest& request, const Done& done);

@@ -37,25 +37,41 @@ Json entries_json(const std::string& store, const KeyPage& page) {
 
 AdminReply ambiguous_reply(const std::string& store, const KeyPage& matches) {
     AdminReply reply = admin_problem(409, "several entries have this key; name one by its id");
-    Json problem = Json::parse(reply.body, nullptr, false);
+    Json problem = Json::parse(reply.body, nullptr, /*allow_exceptions=*/false);
     problem["keys"] = entries_json(store, matches);
     reply.body = json_reply(problem).body;
     return reply;
 }
 
 // Calls `action` with the one entry that the path names, or responds with the reason why there is none.
-void with_entry(Server& server, const AdminRequest& request, const Admin::Done& done,
+void with_entry(const Stores& stores, const AdminRequest& request, const Admin::Done& done,
                 const AdminReply& if_absent, std::function<void(const KeyView&)> action) {
     const std::string& name = request.parameters[0];
-    const std::shared_ptr<idempotency::Store> store = server.stores().find(name);
-    if (!store) return done(no_such_store(name));
+    const std::shared_ptr<idempotency::Store> store = stores.find(name);
+    if (!store) {
+        done(no_such_store(name));
+        return;
+    }
+
     const auto key = percent_decoded(request.parameters[1]);
     const auto route = percent_decoded(query_parameter(request.query, "route"));
-    if (!key || !route) return done(admin_problem(400, kBadEscape));
+    if (!key || !route) {
+        done(admin_problem(400, kBadEscape));
+        return;
+    }
     find_entries(store, *key, *route, [=](const Result<KeyPage>& matches) {
-        if (!matches) return done(admin_problem(503, matches.error().message));
-        if (matches->keys.empty()) return done(if_absent);
-        if (matches->keys.size() > 1) return done(ambiguous_reply(name, *matches));
+        if (!matches) {
+            done(admin_problem(503, matches.error().message));
+            return;
+        }
+        if (matches->keys.empty()) {
+            done(if_absent);
+            return;
+        }
+        if (matches->keys.size() > 1) {
+            done(ambiguous_reply(name, *matches));
+            return;
+        }
         action(matches->keys.front());
     });
 }
@@ -91,19 +107,23 @@ AdminReply resolved_reply(const std::string& store, const KeyView& entry, Resolu
     return admin_problem(500, "");
 }
 
-void resolve_entry(Server& server, const AdminRequest& request, Resolution resolution,
+void resolve_entry(const Stores& stores, const AdminRequest& request, Resolution resolution,
                    const Admin::Done& done) {
     const std::string& name = request.parameters[0];
-    const std::weak_ptr<idempotency::Store> weak = server.stores().find(name);
-    with_entry(server, request, done, no_such_key(), [=](const KeyView& entry) {
+    const std::weak_ptr<idempotency::Store> weak = stores.find(name);
+    with_entry(stores, request, done, no_such_key(), [=](const KeyView& entry) {
         const auto store = weak.lock();
-        if (!store) return done(no_such_store(name));
+        if (!store) {
+            done(no_such_store(name));
+            return;
+        }
         store->resolve(entry.id, resolution, [=](const Result<Resolved>& resolved) {
             if (!resolved) {
                 // The store may have applied a change that it could not confirm.
                 log_warning("store {}: an operator's attempt to resolve {} as {} was not confirmed: {}", name,
                             entry_text(entry), outcome_name(resolution), resolved.error());
-                return done(admin_problem(503, resolved.error().message));
+                done(admin_problem(503, resolved.error().message));
+                return;
             }
             if (*resolved == Resolved::kResolved) {
                 log_info("store {}: an operator resolved {} as {}{}", name, entry_text(entry),
@@ -119,7 +139,11 @@ void resolve_entry(Server& server, const AdminRequest& request, Resolution resol
 
 void Admin::stores(const AdminRequest&, const Done& done) {
     const std::vector<std::string> names = server_.stores().names();
-    if (names.empty()) return done(json_reply({{"stores", Json::array()}}));
+    if (names.empty()) {
+        done(json_reply({{"stores", Json::array()}}));
+        return;
+    }
+
     struct Gather {
         Json out;
         std::size_t missing;
@@ -129,7 +153,8 @@ void Admin::stores(const AdminRequest&, const Done& done) {
         server_.stores().find(names[i])->status(
             [gather, done, i, name = names[i], now = server_.loop().wall()](const auto& status) {
                 gather->out[i] = store_json(name, status, now);
-                if (--gather->missing == 0) done(json_reply({{"stores", gather->out}}));
+                --gather->missing;
+                if (gather->missing == 0) done(json_reply({{"stores", gather->out}}));
             });
     }
 }
@@ -137,23 +162,38 @@ void Admin::stores(const AdminRequest&, const Done& done) {
 void Admin::list_keys(const AdminRequest& request, const Done& done) {
     const std::string& name = request.parameters[0];
     const std::shared_ptr<idempotency::Store> store = server_.stores().find(name);
-    if (!store) return done(no_such_store(name));
+    if (!store) {
+        done(no_such_store(name));
+        return;
+    }
+
     const std::string state = query_parameter(request.query, "state");
     const auto phase = idempotency::parse_state(state);
-    if (!state.empty() && !phase) return done(admin_problem(400, "state must be unknown, in_flight or done"));
+    if (!state.empty() && !phase) {
+        done(admin_problem(400, "state must be unknown, in_flight or done"));
+        return;
+    }
     const auto cursor = percent_decoded(query_parameter(request.query, "cursor"));
-    if (!cursor) return done(admin_problem(400, kBadEscape));
-    search_keys(store, {.query = {phase, std::nullopt, *cursor}, .steps_max = kPageStepsMax},
-                [name, done](const Result<KeyPage>& page) {
-                    if (!page) return done(admin_problem(503, page.error().message));
-                    Json out = {{"keys", entries_json(name, *page)}};
-                    if (!page->cursor.empty()) out["cursor"] = page->cursor;
-                    done(json_reply(out));
-                });
+    if (!cursor) {
+        done(admin_problem(400, kBadEscape));
+        return;
+    }
+
+    const KeySearch search{.query = {.phase = phase, .key = std::nullopt, .cursor = *cursor},
+                           .steps_max = kPageStepsMax};
+    search_keys(store, search, [name, done](const Result<KeyPage>& page) {
+        if (!page) {
+            done(admin_problem(503, page.error().message));
+            return;
+        }
+        Json out = {{"keys", entries_json(name, *page)}};
+        if (!page->cursor.empty()) out["cursor"] = page->cursor;
+        done(json_reply(out));
+    });
 }
 
 void Admin::show_key(const AdminRequest& request, const Done& done) {
-    with_entry(server_, request, done, json_reply({{"state", "absent"}}, 404),
+    with_entry(server_.stores(), request, done, json_reply({{"state", "absent"}}, 404),
                [name = request.parameters[0], done](const KeyView& entry) {
                    done(json_reply(entry_json(name, entry)));
                });
@@ -162,18 +202,24 @@ void Admin::show_key(const AdminRequest& request, const Done& done) {
 void Admin::resolve_key(const AdminRequest& request, const Done& done) {
     const std::string outcome = query_parameter(request.query, "outcome");
     if (const std::string force = query_parameter(request.query, "force"); !force.empty()) {
-        if (outcome != "not-executed" || (force != "1" && force != "true"))
-            return done(admin_problem(400, "to free a key that is done, add ?outcome=not-executed&force"));
-        return resolve_entry(server_, request, Resolution::kForceNotExecuted, done);
+        if (outcome != "not-executed" || (force != "1" && force != "true")) {
+            done(admin_problem(400, "to free a key that is done, add ?outcome=not-executed&force"));
+            return;
+        }
+        resolve_entry(server_.stores(), request, Resolution::kForceNotExecuted, done);
+        return;
     }
     for (const Resolution resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
-        if (outcome == outcome_name(resolution)) return resolve_entry(server_, request, resolution, done);
+        if (outcome == outcome_name(resolution)) {
+            resolve_entry(server_.stores(), request, resolution, done);
+            return;
+        }
     }
     done(admin_problem(400, "add ?outcome=executed or ?outcome=not-executed"));
 }
 
 void Admin::forget_key(const AdminRequest& request, const Done& done) {
-    resolve_entry(server_, request, Resolution::kNotExecuted, done);
+    resolve_entry(server_.stores(), request, Resolution::kNotExecuted, done);
 }
 
 }  // namespace outrider::proxy

@@ -3,6 +3,7 @@
 #include <string>
 #include <vector>
 
+#include "base/contains.h"
 #include "base/http/message.h"
 #include "base/units.h"
 #include "config/text/syntax.h"
@@ -25,11 +26,12 @@ Json group_json(const Leadership::View& group) {
     return out;
 }
 
-// A mistyped parameter must not be ignored: a job would take the 200 for a grant.
+// Returns true if the query has no parameters but `names`. A mistyped ?for must not be ignored, because a job
+// would take the 200 as a promise that the lead lasts.
 bool has_only(std::string_view query, std::initializer_list<std::string_view> names) {
     bool known = true;
     http::for_each_parameter(query, [&](std::string_view each, std::optional<std::string_view>) {
-        known = each.empty() || std::ranges::count(names, each) != 0;
+        known = each.empty() || contains(names, each);
         return known;
     });
     return known;
@@ -58,7 +60,7 @@ Result<Leadership::View> find_group(const Leadership& leadership, const AdminReq
     return Error{unknown_group(leadership, name)};
 }
 
-// A mistyped value must not force a transfer.
+// Parses a boolean parameter strictly, so that a mistyped value cannot force a transfer.
 Result<bool> query_switch(const AdminRequest& request, const std::string& name) {
     const std::string value = query_parameter(request.query, name);
     if (value == "1" || value == "true") return true;
@@ -72,19 +74,20 @@ Result<leadership::TransferCommand> transfer_command(const AdminRequest& request
     const std::string to = query_parameter(request.query, "to");
     if (const auto name = config::parse_node_name(to); !to.empty() && !name)
         return name.error().with_context("?to");
-    const Result<bool> force = query_switch(request, "force"), waits = query_switch(request, "wait");
+    const Result<bool> force = query_switch(request, "force");
+    const Result<bool> waits = query_switch(request, "wait");
     if (!force) return force.error();
     if (!waits) return waits.error();
-    // The former leader would win again, because it is the most advanced member.
+    // Without a named successor, the former leader would win again, because it has the highest position.
     if (*force && to.empty()) return Error{"a forced transfer must name the successor, with --to or ?to="};
-    return leadership::TransferCommand{to, *force, *waits};
+    return leadership::TransferCommand{.to = to, .force = *force, .waits = *waits};
 }
 
-Json leaders_json(Server& server) {
+Json leaders_json(const Leadership& leadership) {
     Json all = Json::array();
-    for (const Leadership::View& group : server.leadership().view()) {
+    for (const Leadership::View& group : leadership.view()) {
         all.push_back(group_json(group));
-        for (const auto& [name, may_lead] : server.leadership().members(group.group))
+        for (const auto& [name, may_lead] : leadership.members(group.group))
             all.back()["members"].push_back({{"name", name}, {"may_lead", may_lead}});
     }
     return all;
@@ -92,9 +95,9 @@ Json leaders_json(Server& server) {
 
 }  // namespace
 
-Json leaders_summary_json(Server& server) {
+Json leaders_summary_json(const Leadership& leadership) {
     Json out = Json::array();
-    for (Json& one : leaders_json(server)) {
+    for (Json& one : leaders_json(leadership)) {
         const std::string name = one["group"];
         const std::string group = name.substr(0, name.find('/'));
         if (group == name) {
@@ -113,7 +116,7 @@ Json leaders_summary_json(Server& server) {
 }
 
 AdminReply Admin::leaders(const AdminRequest&) {
-    return json_reply({{"groups", leaders_json(server_)}});
+    return json_reply({{"groups", leaders_json(server_.leadership())}});
 }
 
 AdminReply Admin::leader(const AdminRequest& request) {
@@ -121,10 +124,12 @@ AdminReply Admin::leader(const AdminRequest& request) {
     if (!group) return admin_problem(404, group.error().message);
     if (!has_only(request.query, {"for"}))
         return admin_problem(400, "unknown parameter; this path takes only ?for");
+
     Json out = group_json(*group);
     // A hand-over may end the lease at any moment, so a job is told only the time that was granted.
     out["lease_left_seconds"] = seconds_of(group->granted);
     if (!http::query_value(request.query, "for")) return json_reply(out, group->admits ? 200 : 503);
+
     if (!request.from_operator) return admin_problem(403, kOperatorsOnly);
     const Result<Duration> time = parse_duration(query_parameter(request.query, "for"));
     // The lease is renewed when a third of it has passed, so half of it is always left.
@@ -140,8 +145,9 @@ AdminReply Admin::leader(const AdminRequest& request) {
 AdminReply Admin::wrapper_report(const AdminRequest& request) {
     const std::string& name = request.parameters[0];
     const auto& groups = server_.snapshot().settings.leadership;
-    if (std::ranges::count(groups, name, &config::LeadershipSettings::name) == 0)
+    if (!contains(groups, name, &config::LeadershipSettings::name))
         return admin_problem(404, unknown_group(server_.leadership(), name));
+
     const std::optional<leadership::WrapperReport> report = leadership::decode_report(request.body);
     if (!report) return admin_problem(400, "the body is not a report of `outrider exec`");
     const auto order = server_.leadership().on_wrapper_report(name, *report);
@@ -156,24 +162,33 @@ AdminReply Admin::wrapper_report(const AdminRequest& request) {
 
 void Admin::transfer_lead(const AdminRequest& request, const Done& done) {
     const auto group = find_group(server_.leadership(), request);
-    if (!group) return done(admin_problem(404, group.error().message));
+    if (!group) {
+        done(admin_problem(404, group.error().message));
+        return;
+    }
     const auto command = transfer_command(request);
-    if (!command) return done(admin_problem(400, command.error().message));
+    if (!command) {
+        done(admin_problem(400, command.error().message));
+        return;
+    }
+
     const bool cold = std::ranges::any_of(server_.snapshot().settings.leadership, [&](const auto& one) {
         return one.name == group->group && one.standby == config::Standby::kCold;
     });
-    server_.leadership().transfer(group->group, *command,
-                                  [done, cold](const leadership::TransferResult& result) {
-                                      if (!result.failure.empty())
-                                          return done(admin_problem(409, result.failure));
-                                      Json out{{"transfer", true}};
-                                      if (cold) out["standby"] = "cold";
-                                      if (!result.leader.empty()) {
-                                          out["leader"] = result.leader;
-                                          out["token"] = result.token;
-                                      }
-                                      done(json_reply(out));
-                                  });
+    const auto respond = [done, cold](const leadership::TransferResult& result) {
+        if (!result.failure.empty()) {
+            done(admin_problem(409, result.failure));
+            return;
+        }
+        Json out{{"transfer", true}};
+        if (cold) out["standby"] = "cold";
+        if (!result.leader.empty()) {
+            out["leader"] = result.leader;
+            out["token"] = result.token;
+        }
+        done(json_reply(out));
+    };
+    server_.leadership().transfer(group->group, *command, respond);
 }
 
 }  // namespace outrider::proxy

@@ -5,6 +5,7 @@
 #include <tuple>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/log.h"
 #include "base/units.h"
 #include "config/text/syntax.h"
@@ -49,8 +50,9 @@ Json marks_json(const swim::Marks& marks, Instant now) {
     Json out = Json::array();
     for (const swim::Mark& mark : marks.all()) {
         // An `allow` is of interest only while an `avoid` overrules it.
-        if (mark.avoid ? now >= mark.until : std::count(avoided.begin(), avoided.end(), mark.endpoint) == 0)
-            continue;
+        const bool is_shown = mark.avoid ? now < mark.until : contains(avoided, mark.endpoint);
+        if (!is_shown) continue;
+
         Json versions = Json::object();
         for (const swim::Mark::Version& version : mark.versions)
             versions[fmt::format("{:016x}", version.author)] = version.count;
@@ -67,35 +69,35 @@ Json clusters_avoiding(const Snapshot& snapshot, const std::string& endpoint) {
     Json out = Json::array();
     for (const ClusterEntry& cluster : snapshot.clusters) {
         for (const EndpointStatus& status : cluster.health->statuses()) {
-            if (status.id == endpoint && status.state == std::string_view("avoided"))
-                out.push_back(cluster.settings->name);
+            if (status.id == endpoint && status.avoided) out.push_back(cluster.settings->name);
         }
     }
     return out;
 }
 
 // Without `avoid_for`, the mark allows the endpoint.
-AdminReply set_mark(Server& server, const AdminRequest& request, std::optional<Duration> avoid_for) {
-    Gossip* const gossip = server.gossip();
+AdminReply set_mark(Gossip* gossip, const Snapshot& snapshot, const AdminRequest& request,
+                    std::optional<Duration> avoid_for) {
     if (gossip == nullptr) return admin_problem(409, "this sidecar has no [gossip]");
     const auto given =
         config::parse_host_port(percent_decoded(query_parameter(request.query, "endpoint")).value_or(""));
     const auto address = uv::SocketAddress::parse(given ? given->host : "", given ? given->port : 0);
     if (!address)
         return admin_problem(400, "the endpoint must be an IP address with a port, as /clusters shows it");
+
     if (!gossip->mark(address->text(), avoid_for))
         return admin_problem(507, "there are too many marks; each is kept for an hour after its end");
     log_info("gossip: an operator {} {}", avoid_for ? "avoids" : "allows", address->text());
     return json_reply({{"endpoint", address->text()},
                        {"mark", avoid_for ? "avoid" : "allow"},
-                       {"avoided_in", clusters_avoiding(server.snapshot(), address->text())}});
+                       {"avoided_in", clusters_avoiding(snapshot, address->text())}});
 }
 
 }  // namespace
 
-Json members_summary_json(Server& server, std::size_t listed_max) {
-    if (server.gossip() == nullptr) return nullptr;
-    std::vector<const swim::Member*> members = sorted_members(*server.gossip());
+Json members_summary_json(const Gossip* gossip, std::size_t listed_max) {
+    if (gossip == nullptr) return nullptr;
+    std::vector<const swim::Member*> members = sorted_members(*gossip);
     const auto ready = std::stable_partition(members.begin(), members.end(), std::not_fn(is_ready_member));
     Json out{{"count", members.size()}, {"ready", members.end() - ready}};
     members.resize(std::min(members.size(), listed_max));
@@ -108,11 +110,11 @@ AdminReply Admin::avoid_endpoint(const AdminRequest& request) {
     const Result<Duration> time = parse_duration(text.empty() ? "1h" : text);
     if (!time || *time <= Duration(0) || *time > swim::kAvoidMax)
         return admin_problem(400, "`for` must be a duration above 0 and up to 30d, for example 1h");
-    return set_mark(server_, request, *time);
+    return set_mark(server_.gossip(), server_.snapshot(), request, *time);
 }
 
 AdminReply Admin::allow_endpoint(const AdminRequest& request) {
-    return set_mark(server_, request, std::nullopt);
+    return set_mark(server_.gossip(), server_.snapshot(), request, /*avoid_for=*/std::nullopt);
 }
 
 AdminReply Admin::members(const AdminRequest&) {

@@ -30,7 +30,7 @@ AdminReply Admin::ready(const AdminRequest& request) {
     const Scope scope = query_parameter(request.query, "sidecar").empty() ? Scope::kAll : Scope::kSidecar;
     if (scope == Scope::kAll && !server_.draining()) {
         server_.watch_application();
-        server_.look_for_application();
+        server_.check_application();
     }
     const std::string reason = server_.not_ready_reason(scope);
     return reason.empty() ? text_reply(200, "ready\n") : text_reply(503, "not ready: " + reason + "\n");
@@ -41,14 +41,15 @@ AdminReply Admin::live(const AdminRequest&) {
 }
 
 AdminReply Admin::metrics(const AdminRequest& request) {
-    server_.look_for_application();
+    server_.check_application();
     const Exposition wanted = negotiate(request.accept);
-    return {200, std::string(wanted.content_type), server_.metrics().render(wanted.format), {}};
+    return {.content_type = std::string(wanted.content_type),
+            .body = server_.metrics().render(wanted.format)};
 }
 
 namespace {
 
-// Converts the tree as it is; to_toml() writes no dates and no times.
+// Converts parsed TOML to JSON. Dates and times need no care, because to_toml() writes none.
 Json to_json(const config::Value& value) {
     switch (value.kind) {
         case config::Value::Kind::kString:
@@ -81,8 +82,9 @@ Json to_json(const config::Value& value) {
 AdminReply Admin::config(const AdminRequest& request) {
     std::string toml = config::to_toml(server_.snapshot().settings);
     if (query_parameter(request.query, "format") == "toml")
-        return {200, "application/toml", std::move(toml), {}};
-    if (wants_html(request)) return as_html(request, {200, "application/toml", std::move(toml), {}});
+        return {.content_type = "application/toml", .body = std::move(toml)};
+    if (wants_html(request))
+        return as_html(request, {.content_type = "application/toml", .body = std::move(toml)});
     config::Diagnostics none("");
     return json_reply(to_json(config::parse_document(toml, none)));
 }
@@ -112,11 +114,12 @@ AdminReply Admin::listeners(const AdminRequest&) {
 
 namespace {
 
-template <typename Get>
-std::uint64_t total(const std::vector<PolicyMetrics>& workers, Get get) {
+// Sums one counter or gauge over all workers.
+template <typename Metric>
+std::uint64_t total(const std::vector<PolicyMetrics>& workers, Metric* PolicyMetrics::* metric) {
     std::uint64_t sum = 0;
-    for (const PolicyMetrics& c : workers)
-        sum += static_cast<std::uint64_t>(get(c)->value());
+    for (const PolicyMetrics& worker : workers)
+        sum += static_cast<std::uint64_t>((worker.*metric)->value());
     return sum;
 }
 
@@ -152,7 +155,11 @@ Json batch_json(const RouteEntry& route) {
             outcomes[i] += cell.outcomes[i]->value();
     }
     Json out = {{"calls", calls}, {"requests", requests}, {"waiting", waiting}, {"sizes", sizes_json(route)}};
-    out["shared"] = std::exchange(outcomes[static_cast<std::size_t>(policy::BatchOutcome::kShared)], 0);
+
+    // All outcomes but kShared are reasons why a request was sent alone.
+    std::uint64_t& shared = outcomes[static_cast<std::size_t>(policy::BatchOutcome::kShared)];
+    out["shared"] = shared;
+    shared = 0;
     out["alone"] = std::accumulate(outcomes.begin(), outcomes.end(), std::uint64_t{0});
     const auto commonest = std::ranges::max_element(outcomes) - outcomes.begin();
     if (out["alone"] != 0) out["alone_reason"] = policy::kBatchOutcomes[commonest].reason;
@@ -165,31 +172,28 @@ void add_policies(Json& entry, const RouteEntry& route) {
     const config::RouteSettings& s = *route.settings;
     const auto& workers = route.policy_metrics;
     if (s.retry) {
-        entry["retry"] = {
-            {"attempts", s.retry->attempts},
-            {"retries", total(workers, [](const PolicyMetrics& c) { return c.retries; })},
-            {"budget_exhausted", total(workers, [](const PolicyMetrics& c) { return c.budget_exhausted; })}};
+        entry["retry"] = {{"attempts", s.retry->attempts},
+                          {"retries", total(workers, &PolicyMetrics::retries)},
+                          {"budget_exhausted", total(workers, &PolicyMetrics::budget_exhausted)}};
     }
     if (route.rate_limiter) {
         const auto count = route.rate_limiter->count();
-        entry["rate_limit"] = {
-            {"rate", s.rate_limit->rate},
-            {"burst", s.rate_limit->burst},
-            {"limited", total(workers, [](const PolicyMetrics& c) { return c.rate_limited; })},
-            {"keys", count.keys},
-            {"overflowed", count.overflowed}};
+        entry["rate_limit"] = {{"rate", s.rate_limit->rate},
+                               {"burst", s.rate_limit->burst},
+                               {"limited", total(workers, &PolicyMetrics::rate_limited)},
+                               {"keys", count.keys},
+                               {"overflowed", count.overflowed}};
     }
     if (s.concurrency) {
-        entry["concurrency"] = {
-            {"limit", total(workers, [](const PolicyMetrics& c) { return c.concurrency_limit; })},
-            {"in_flight", total(workers, [](const PolicyMetrics& c) { return c.concurrency_in_flight; })},
-            {"shed", total(workers, [](const PolicyMetrics& c) { return c.shed; })}};
+        entry["concurrency"] = {{"limit", total(workers, &PolicyMetrics::concurrency_limit)},
+                                {"in_flight", total(workers, &PolicyMetrics::concurrency_in_flight)},
+                                {"shed", total(workers, &PolicyMetrics::shed)}};
     }
     if (s.batch) entry["batch"] = batch_json(route);
     if (s.fault) {
         entry["fault"] = {{"percent", s.fault->percent},
-                          {"delays", total(workers, [](const PolicyMetrics& c) { return c.fault_delays; })},
-                          {"aborts", total(workers, [](const PolicyMetrics& c) { return c.fault_aborts; })}};
+                          {"delays", total(workers, &PolicyMetrics::fault_delays)},
+                          {"aborts", total(workers, &PolicyMetrics::fault_aborts)}};
     }
 }
 
@@ -223,6 +227,7 @@ Json routes_json(const Snapshot& snapshot) {
             for (const auto& h : s.match.headers)
                 names.push_back(h.name);
             if (!names.empty()) match["headers"] = names;
+
             Json entry = {{"name", s.name}, {"listener", s.listener}, {"match", match}};
             if (s.respond) entry["respond"] = s.respond->status;
             if (s.redirect) entry["redirect"] = s.redirect->status;
@@ -286,11 +291,12 @@ void add_status(Json& endpoint, const EndpointStatus& status) {
 
 }  // namespace
 
-Json clusters_json(const Server& server, const std::vector<ClusterReport>& reports) {
+Json clusters_json(const Snapshot& snapshot, const Discovery& discovery,
+                   const std::vector<ClusterReport>& reports) {
     Json out = Json::array();
     for (const ClusterReport& report : reports) {
         Json endpoints = Json::array();
-        const std::vector<EndpointStatus> statuses = statuses_of(server.snapshot(), report.name);
+        const std::vector<EndpointStatus> statuses = statuses_of(snapshot, report.name);
         for (const EndpointReport& e : report.endpoints) {
             endpoints.push_back({{"endpoint", e.id},
                                  {"in_flight", e.in_flight},
@@ -313,15 +319,14 @@ Json clusters_json(const Server& server, const std::vector<ClusterReport>& repor
                 if (status.id == e.id) add_status(endpoints.back(), status);
             }
         }
+
         Json cluster = {{"name", report.name}, {"endpoints", endpoints}};
-        cluster["usable"] =
-            report.panic
-                ? statuses.size()
-                : static_cast<std::size_t>(std::count_if(statuses.begin(), statuses.end(),
-                                                         [](const EndpointStatus& v) { return v.usable; }));
+        const auto usable =
+            static_cast<std::size_t>(std::ranges::count_if(statuses, &EndpointStatus::usable));
+        cluster["usable"] = report.panic ? statuses.size() : usable;
         cluster["pending"] = report.pending;
         cluster["panic"] = report.panic;
-        if (const std::string failure = server.discovery().failure(report.name); !failure.empty())
+        if (const std::string failure = discovery.failure(report.name); !failure.empty())
             cluster["discovery_failure"] = failure;
         out.push_back(std::move(cluster));
     }
@@ -335,19 +340,20 @@ void Admin::overview(const AdminRequest& request, const Done& done) {
     const std::string text = query_parameter(request.query, "after");
     std::from_chars(text.data(), text.data() + text.size(), after);
     const bool brief = !query_parameter(request.query, "brief").empty();
-    overview_->collect({after, !brief}, [page, done](const Json& overview) {
-        done(page ? Overview::page(overview)
-                  : AdminReply{200,
-                               "application/json",
-                               overview.dump(-1, ' ', false, Json::error_handler_t::replace) + "\n",
-                               {},
-                               {}});
+    overview_->collect({.after = after, .of_routes = !brief}, [page, done](const Json& overview) {
+        if (page) {
+            done(Overview::page(overview));
+        } else {
+            done({.body =
+                      overview.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace) + "\n"});
+        }
     });
 }
 
 void Admin::clusters(const AdminRequest&, const Done& done) {
     server_.collect_reports([this, done](const WorkerReport& report) {
-        done(json_reply({{"clusters", clusters_json(server_, report.clusters)}}));
+        done(json_reply(
+            {{"clusters", clusters_json(server_.snapshot(), server_.discovery(), report.clusters)}}));
     });
 }
 
@@ -356,11 +362,11 @@ AdminReply Admin::route_list(const AdminRequest&) {
 }
 
 AdminReply Admin::certificates(const AdminRequest&) {
-    return json_reply(Json::parse(server_.certificates().json(), nullptr, false));
+    return json_reply(Json::parse(server_.certificates().json(), nullptr, /*allow_exceptions=*/false));
 }
 
 AdminReply Admin::server_info(const AdminRequest&) {
-    server_.look_for_application();
+    server_.check_application();
     return json_reply(server_json(server_));
 }
 
@@ -369,7 +375,8 @@ AdminReply Admin::server_info(const AdminRequest&) {
 void Admin::reload(const AdminRequest& request, const Done& done) {
     const bool dry_run = !query_parameter(request.query, "dry_run").empty();
     const bool allow_keys = query_parameter(request.query, "allow") == "keys";
-    server_.reload({dry_run, allow_keys}, [this, dry_run, done](const ReloadResult& result) {
+    const ReloadRequest wanted{.dry_run = dry_run, .allow_keys = allow_keys};
+    server_.reload(wanted, [this, dry_run, done](const ReloadResult& result) {
         const AdminReply reply = json_reply({{"ok", result.ok},
                                              {"dry_run", dry_run},
                                              {"generation", result.generation},

@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "base/contains.h"
 #include "base/units.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
@@ -14,19 +15,18 @@ namespace outrider::proxy {
 
 namespace {
 
-AdminReply pause_reply(const Server& server, const Pauses::Pause* pause) {
+AdminReply pause_reply(const Snapshot& snapshot, const Pauses::Pause* pause) {
     if (pause == nullptr)
         return admin_problem(404, "the sidecar does not know this pause; it may have restarted");
     const auto awaits_check = [&](const config::ClusterSettings& cluster) {
         return cluster.health && cluster.health->kind != config::HealthKind::kTcp &&
-               std::ranges::count(pause->clusters, cluster.name) != 0;
+               contains(pause->clusters, cluster.name);
     };
-    return json_reply(
-        {{"id", pause->id},
-         {"state", std::string(policy::to_string(pause->course.state()))},
-         {"clusters", pause->clusters},
-         {"downloads", pause->downloads},
-         {"health_check", std::ranges::any_of(server.snapshot().settings.clusters, awaits_check)}});
+    return json_reply({{"id", pause->id},
+                       {"state", std::string(policy::to_string(pause->progress.state()))},
+                       {"clusters", pause->clusters},
+                       {"downloads", pause->downloads},
+                       {"health_check", std::ranges::any_of(snapshot.settings.clusters, awaits_check)}});
 }
 
 std::vector<std::string> distinct_names(const std::string& list) {
@@ -44,30 +44,31 @@ AdminReply Admin::begin_pause(const AdminRequest& request) {
     const Result<Duration> timeout = parse_duration(text.empty() ? "60s" : text);
     if (!timeout || *timeout <= Duration(0) || *timeout > std::chrono::hours(1))
         return admin_problem(400, "the timeout must be a duration above 0 and up to 1h, for example 60s");
+
     Pauses& pauses = server_.pauses();
     const auto chosen = pauses.choose_clusters(distinct_names(query_parameter(request.query, "cluster")));
     if (!chosen) return admin_problem(400, chosen.error().message);
     if (server_.draining()) return admin_problem(409, "the sidecar is draining");
     if (const Pauses::Pause* const other = pauses.current()) {
         const auto left =
-            std::chrono::ceil<std::chrono::seconds>(other->course.deadline() - uv::read_clock());
+            std::chrono::ceil<std::chrono::seconds>(other->progress.deadline() - uv::read_clock());
         return admin_problem(409, "another pause is in progress, since " + rfc3339(other->since) +
                                       " and for at most " + std::to_string(left.count()) +
                                       " s more; if the application is down, start it without a pause");
     }
-    // A paused cluster gets no probe, so this result speaks for it until the pause ends.
-    server_.look_for_application();
-    return pause_reply(server_, &pauses.begin(*chosen, *timeout));
+    // A paused cluster is not probed, so readiness uses this last result until the pause ends.
+    server_.check_application();
+    return pause_reply(server_.snapshot(), &pauses.begin(*chosen, *timeout));
 }
 
 AdminReply Admin::renew_pause(const AdminRequest& request) {
-    return pause_reply(server_,
+    return pause_reply(server_.snapshot(),
                        server_.pauses().on_client_event(request.parameters[0], policy::PauseEvent::kRenewed));
 }
 
 AdminReply Admin::release_pause(const AdminRequest& request) {
-    return pause_reply(
-        server_, server_.pauses().on_client_event(request.parameters[0], policy::PauseEvent::kReleased));
+    return pause_reply(server_.snapshot(), server_.pauses().on_client_event(request.parameters[0],
+                                                                            policy::PauseEvent::kReleased));
 }
 
 }  // namespace outrider::proxy

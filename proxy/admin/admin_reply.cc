@@ -5,6 +5,7 @@
 #include <optional>
 #include <vector>
 
+#include "base/contains.h"
 #include "base/http/message.h"
 #include "base/page/page.h"
 #include "proxy/failure/problem.h"
@@ -12,15 +13,19 @@
 namespace outrider::proxy {
 
 AdminReply json_reply(const Json& json, int status) {
-    return {status, "application/json", json.dump(2, ' ', false, Json::error_handler_t::replace) + "\n", {}};
+    const std::string text = json.dump(2, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace);
+    return {.status = status, .content_type = "application/json", .body = text + "\n"};
 }
 
 AdminReply admin_problem(int status, std::string_view detail) {
-    return {status, "application/problem+json", problem_json({{}, status, detail, {}, {}, {}}), {}};
+    ProblemDocument problem;
+    problem.status = status;
+    problem.detail = detail;
+    return {.status = status, .content_type = "application/problem+json", .body = problem_json(problem)};
 }
 
 AdminReply text_reply(int status, std::string body) {
-    return {status, "text/plain; charset=utf-8", std::move(body), {}};
+    return {.status = status, .content_type = "text/plain; charset=utf-8", .body = std::move(body)};
 }
 
 std::string query_parameter(std::string_view query, std::string_view name) {
@@ -48,7 +53,7 @@ void append_html_rows(std::string& out, const Json& objects) {
     std::vector<std::string> columns;
     for (const Json& object : objects) {
         for (const auto& [key, value] : object.items()) {
-            if (std::find(columns.begin(), columns.end(), key) == columns.end()) columns.push_back(key);
+            if (!contains(columns, key)) columns.push_back(key);
         }
     }
     out += "<table><tr>";
@@ -135,13 +140,16 @@ AdminReply as_html(const AdminRequest& request, AdminReply reply) {
     if (!wants_html(request)) return reply;
     std::string body;
     if (reply.content_type == "application/json") {
-        append_html_value(body, Json::parse(reply.body, nullptr, false));
+        append_html_value(body, Json::parse(reply.body, nullptr, /*allow_exceptions=*/false));
     } else {
         body = "<pre>";
         body += page::escaped(reply.body);
         body += "</pre>";
     }
-    return {reply.status, "text/html; charset=utf-8", html_page(request.path.substr(1), body), reply.allow};
+    return {.status = reply.status,
+            .content_type = "text/html; charset=utf-8",
+            .body = html_page(request.path.substr(1), body),
+            .allow = reply.allow};
 }
 
 std::string rfc3339(WallTime time) {

@@ -1,4 +1,5 @@
-// Builds admin replies: JSON, problem details, and the same JSON as HTML tables for browsers.
+// Declares what the admin pages share: the JSON sections that the overview also shows, and helpers that build
+// replies. A browser gets the same JSON as HTML tables.
 #pragma once
 
 #include <string>
@@ -12,6 +13,10 @@
 
 namespace outrider::proxy {
 
+class Discovery;
+class Gossip;
+class Leadership;
+class Rollouts;
 class Server;
 struct ClusterReport;
 struct Snapshot;
@@ -19,34 +24,57 @@ struct TrafficReport;
 
 using Json = nlohmann::ordered_json;
 
-// These build the contents of /clusters, /routes and /server_info.
-Json clusters_json(const Server& server, const std::vector<ClusterReport>& reports);
+// Builds the list of /clusters. `reports` comes from Server::collect_reports().
+Json clusters_json(const Snapshot& snapshot, const Discovery& discovery,
+                   const std::vector<ClusterReport>& reports);
+
+// Builds the list of /routes, in the order of the snapshot's listeners and their routes.
 Json routes_json(const Snapshot& snapshot);
+
 // Builds the contents of /requests, with at most `listed_max` requests.
 Json requests_json(const TrafficReport& traffic, std::size_t listed_max);
+
 // Lists the last minute's overdue, failing, slowest and busiest paths.
 Json paths_json(const TrafficReport& traffic);
-// Returns null unless a route is observed.
-Json repeats_json(const Snapshot& snapshot);
-Json server_json(Server& server);
-// Builds the contents of /rollout, or null without rollouts.
-Json rollout_json(Server& server);
-// Lists the groups as /leader does, but counts a group's partitions by their leaders.
-Json leaders_summary_json(Server& server);
-// Counts the members of gossip, and lists the first `listed_max`: those that are not ready come first.
-Json members_summary_json(Server& server, std::size_t listed_max);
 
+// Builds the overview's section on repeated requests. Returns a JSON null unless a route is observed.
+Json repeats_json(const Snapshot& snapshot);
+
+// Builds the contents of /server_info.
+Json server_json(Server& server);
+
+// Builds the contents of /rollout. Returns a JSON null if `rollouts` is null.
+Json rollout_json(const Rollouts* rollouts);
+
+// Lists the groups as /leader does, but counts a group's partitions by their leaders.
+Json leaders_summary_json(const Leadership& leadership);
+
+// Counts the members of gossip, and lists up to `listed_max` of them, the unready ones first. Returns a JSON
+// null if `gossip` is null.
+Json members_summary_json(const Gossip* gossip, std::size_t listed_max);
+
+// Builds a reply with indented JSON. Invalid UTF-8 in a string is replaced.
 AdminReply json_reply(const Json& json, int status = 200);
+
+// Builds an error reply of the type application/problem+json (RFC 9457).
 AdminReply admin_problem(int status, std::string_view detail);
+
 AdminReply text_reply(int status, std::string body);
 
-// Returns the parameter's undecoded value: "1" if it has no value, empty if it is absent.
+// Returns the value of the first parameter with this name, without percent-decoding. Returns "1" for a
+// parameter without a value, and an empty string for a missing one.
 std::string query_parameter(std::string_view query, std::string_view name);
 
+// Returns true if the request's Accept field names text/html.
 bool wants_html(const AdminRequest& request);
-// Renders the reply's JSON as tables if the request accepts HTML.
+
+// Turns the reply into an HTML page if the request accepts HTML, and otherwise returns it unchanged.
 AdminReply as_html(const AdminRequest& request, AdminReply reply);
+
+// Appends `json` to `out` as nested tables and lists, with all texts escaped.
 void append_html_value(std::string& out, const Json& json);
+
+// Wraps `body`, which must be safe HTML, into a page with the navigation. `title` is escaped.
 std::string html_page(std::string_view title, std::string_view body);
 
 // Formats as RFC 3339, in whole seconds and UTC.

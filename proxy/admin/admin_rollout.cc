@@ -6,8 +6,7 @@
 
 namespace outrider::proxy {
 
-Json rollout_json(Server& server) {
-    const Rollouts* const rollouts = server.rollouts();
+Json rollout_json(const Rollouts* rollouts) {
     if (rollouts == nullptr) return nullptr;
     const rollout::Participant& participant = rollouts->participant();
     const rollout::View& view = participant.presence().view();
@@ -29,7 +28,7 @@ Json rollout_json(Server& server) {
 }
 
 AdminReply Admin::rollout_page(const AdminRequest&) {
-    const Json out = rollout_json(server_);
+    const Json out = rollout_json(server_.rollouts());
     return out.is_null() ? admin_problem(404, "rollouts need [control] and node.service") : json_reply(out);
 }
 

@@ -1,4 +1,5 @@
-// Lists the current problems for people on call: each alert says when it began and what to do.
+// Finds the sidecar's current problems, which the overview shows to people on call. Each alert says when it
+// began and what to do. docs/reference/alerts.md lists all alerts.
 #pragma once
 
 #include <map>
@@ -11,18 +12,19 @@
 
 namespace outrider::proxy {
 
-// Returns "1 request" or "2 requests".
+// Returns the number with the noun in singular or plural, as in "1 request" or "2 requests".
 std::string count_of(std::uint64_t n, const std::string& noun);
 
-// Remembers when each alert began. Pure.
+// Remembers when each alert began. An alert that is missing from one update begins anew.
 class AlertHistory {
   public:
     explicit AlertHistory(WallTime now) : well_since_(now) {}
 
-    // Drops alerts younger than their grace, and sets `since` on the others. Sorts failing alerts first, then
-    // the oldest.
+    // Takes all current alerts, and returns those that are older than their grace, with `since` set. Failing
+    // alerts come first, and then older ones before newer ones.
     std::vector<Alert> update(std::vector<Alert> alerts, WallTime now);
-    // Returns the time of the last alert. Meaningful only while update() returns no alerts.
+
+    // Returns when update() last returned an alert, or the time of construction if it never has.
     WallTime well_since() const { return well_since_; }
 
   private:
@@ -30,7 +32,8 @@ class AlertHistory {
     WallTime well_since_;
 };
 
-// Returns this sidecar's current problems. They include `traffic`, the result of traffic_alerts().
+// Returns this sidecar's current problems, unsorted. `traffic` is the result of traffic_alerts(), and is
+// included. The function reads the configuration file, to see whether it has changed.
 std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& traffic,
                                const std::vector<StoreReport>& stores, WallTime now);
 

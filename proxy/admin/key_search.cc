@@ -15,7 +15,8 @@ using idempotency::KeyView;
 constexpr std::size_t kMatchesMax = 100;
 
 struct RunningSearch {
-    // A store may fail its outstanding calls while it is destroyed.
+    // The pointer is weak, because a store that is being destroyed may still fail this
+    // search's outstanding call.
     std::weak_ptr<idempotency::Store> store;
     KeySearch search;
     std::function<void(Result<KeyPage>)> done;
@@ -26,24 +27,34 @@ struct RunningSearch {
 
 void take_step(const std::shared_ptr<RunningSearch>& running) {
     const auto store = running->store.lock();
-    if (!store) return running->done(Error{"the store is closed"});
+    if (!store) {
+        running->done(Error{"the store is closed"});
+        return;
+    }
     store->list(running->search.query, [running](Result<KeyPage> page) {
-        if (!page) return running->done(std::move(page));
+        if (!page) {
+            running->done(std::move(page));
+            return;
+        }
         KeySearch& search = running->search;
         for (KeyView& entry : page->keys) {
             if (!search.route.empty() && entry.label.route != search.route) continue;
             if (running->seen.insert(entry.id).second) running->found.push_back(std::move(entry));
         }
+
+        ++running->steps;
         if (page->cursor.empty() || running->found.size() >= search.keys_max ||
-            ++running->steps >= search.steps_max)
-            return running->done(KeyPage{std::move(running->found), std::move(page->cursor)});
+            running->steps >= search.steps_max) {
+            running->done(KeyPage{std::move(running->found), std::move(page->cursor)});
+            return;
+        }
         search.query.cursor = std::move(page->cursor);
         take_step(running);
     });
 }
 
 std::string ascii_quoted(const std::string& text) {
-    return Json(text).dump(-1, ' ', true, Json::error_handler_t::replace);
+    return Json(text).dump(-1, ' ', /*ensure_ascii=*/true, Json::error_handler_t::replace);
 }
 
 }  // namespace
@@ -55,15 +66,25 @@ void search_keys(const std::shared_ptr<idempotency::Store>& store, KeySearch sea
 
 void find_entries(const std::shared_ptr<idempotency::Store>& store, const std::string& name,
                   const std::string& route, std::function<void(Result<KeyPage>)> done) {
-    const auto by_key = std::make_shared<RunningSearch>(
-        RunningSearch{store, {{std::nullopt, name, {}}, route, kMatchesMax}, std::move(done)});
+    const KeySearch search{
+        .query = {.phase = std::nullopt, .key = name, .cursor = ""}, .route = route, .keys_max = kMatchesMax};
+    const auto by_key = std::make_shared<RunningSearch>(RunningSearch{store, search, std::move(done)});
     const auto id = idempotency::parse_digest(name);
-    if (!id) return take_step(by_key);
+    if (!id) {
+        take_step(by_key);
+        return;
+    }
     store->inspect(*id, [by_key, id](Result<KeyView> entry) {
-        if (!entry) return by_key->done(entry.error());
-        if (entry->phase == KeyPhase::kAbsent) return take_step(by_key);
+        if (!entry) {
+            by_key->done(entry.error());
+            return;
+        }
+        if (entry->phase == KeyPhase::kAbsent) {
+            take_step(by_key);
+            return;
+        }
         entry->id = *id;
-        by_key->done(KeyPage{{std::move(*entry)}, {}});
+        by_key->done(KeyPage{.keys = {std::move(*entry)}, .cursor = ""});
     });
 }
 

@@ -116,18 +116,19 @@ constexpr std::size_t kMembersListedMax = 20;
 // A file of roots may be a bundle of hundreds.
 constexpr std::size_t kRootsListedMax = 3;
 
-Json expiry_json(Server& server) {
+Json expiry_json(const uv::IdentityFiles& certificates, WallTime now) {
     Json out = Json::array();
-    const auto context = server.certificates().identity()->context();
-    if (!context || !server.snapshot().settings.tls) return out;
+    const auto context = certificates.identity()->context();
+    if (!context) return out;
+
     const auto list = [&](const char* role, const tls::Certificate& certificate) {
         const std::vector<std::string>& uris = certificate.names.uris;
-        // Programs that renew certificates do so long before the last tenth.
+        // A certificate is normally renewed long before the last tenth of its lifetime.
         const std::int64_t end = certificate.not_after.unix_seconds();
         const std::int64_t tenth = (end - certificate.not_before.unix_seconds()) / 10;
         out.push_back({{"role", role},
                        {"name", uris.empty() ? certificate.subject : uris.front()},
-                       {"expires_soon", server.loop().wall().unix_seconds() >= end - tenth},
+                       {"expires_soon", now.unix_seconds() >= end - tenth},
                        {"not_after", rfc3339(certificate.not_after)}});
     };
     for (const tls::Certificate& certificate : context->chain())
@@ -153,6 +154,7 @@ void Overview::sample_routes(Instant now) {
     const auto& table = snapshot.outcomes->routes();
     for (const auto& [key, outcomes] : table)
         outcomes->end_interval();
+
     std::map<std::string, OutcomeCounts> charted;
     std::vector<RouteMinute> active;
     const auto sample = [&](const OutcomeTable::Key& key, TrafficCounts totals) {
@@ -161,8 +163,12 @@ void Overview::sample_routes(Instant now) {
         TrafficMinute& minute = minutes_[key];
         minute.sample(TrafficHour::number(now), std::move(totals));
         if (TrafficCounts counts = minute.counts(); counts != TrafficCounts{})
-            active.push_back({key.first, page_name(snapshot, key), unrouted, std::move(counts)});
+            active.push_back({.listener = key.first,
+                              .name = page_name(snapshot, key),
+                              .unrouted = unrouted,
+                              .counts = std::move(counts)});
     };
+
     for (const ListenerEntry& listener : snapshot.listeners) {
         TrafficCounts unrouted = counts_of(listener);
         if (&listener == &snapshot.listeners.front()) unrouted.shed = uv::Acceptor::shed_total();
@@ -172,10 +178,12 @@ void Overview::sample_routes(Instant now) {
     }
     traffic_alerts_ = traffic_alerts(std::move(active));
     std::erase_if(minutes_, [&](const auto& minute) { return !table.contains(minute.first); });
+
     OutcomeCounts& all = charted[""];
     for (const auto& [key, outcomes] : table)
         all += outcomes->read();
     minute_.sample(TrafficHour::number(now), {all});
+
     std::erase_if(hours_, [&](const auto& hour) { return !charted.contains(hour.first); });
     // Workers serve before the first sample, so the first charts count from zero.
     const bool first = hours_.empty();
@@ -189,18 +197,23 @@ void Overview::sample() {
     const Instant now = server_.loop().now();
     const Snapshot& snapshot = server_.snapshot();
     sample_routes(now);
+
     const std::int64_t number = TrafficHour::number(now);
-    if (std::exchange(generation_, snapshot.generation) != snapshot.generation)
-        reloads_.push_back({number, snapshot.generation});
+    if (generation_ != snapshot.generation) {
+        generation_ = snapshot.generation;
+        reloads_.push_back({.point = number, .generation = generation_});
+    }
     std::erase_if(reloads_,
                   [&](const Reload& reload) { return reload.point <= number - TrafficHour::kPoints; });
+
     stores_.poll(server_.stores(), now);
     server_.collect_traffic([this](TrafficReport traffic) {
         traffic_ = std::move(traffic);
         // Record when each alert begins, even while no page is open.
         alerts();
     });
-    // A timer may fire within the millisecond before its time.
+    // The extra 10 ms keep the next sample out of this step, because a timer may fire up to
+    // a millisecond early.
     server_.loop().after(TrafficHour::kStep - now.time_since_epoch() % TrafficHour::kStep + 10ms,
                          [this] { sample(); });
 }
@@ -209,9 +222,10 @@ std::vector<Alert> Overview::alerts() {
     const WallTime now = server_.loop().wall();
     std::vector<Alert> found = find_alerts(server_, traffic_alerts_, stores_.reports(), now);
     if (std::optional<Alert> overdue = overdue_alert(traffic_.paths)) found.push_back(std::move(*overdue));
-    if (std::optional<Alert> nodes =
-            quorum_probe_ ? quorum_probe_->alert(server_.loop().now()) : std::nullopt)
-        found.push_back(std::move(*nodes));
+    if (quorum_probe_) {
+        if (std::optional<Alert> nodes = quorum_probe_->alert(server_.loop().now()))
+            found.push_back(std::move(*nodes));
+    }
     return history_.update(std::move(found), now);
 }
 
@@ -224,8 +238,11 @@ void Overview::collect(Points points, const std::function<void(Json)>& done) {
         server_.collect_reports(
             [this, points, done](const WorkerReport& report) { done(overview_json(report, points)); });
     };
-    server_.look_for_application();
-    if (server_.quorum() == nullptr) return respond();
+    server_.check_application();
+    if (server_.quorum() == nullptr) {
+        respond();
+        return;
+    }
     if (!quorum_probe_) quorum_probe_.emplace(*server_.quorum());
     quorum_probe_->refresh(respond);
 }
@@ -261,6 +278,7 @@ Json Overview::hour_json(Points points) const {
     const std::int64_t oldest = last - TrafficHour::kPoints + 1;
     const std::int64_t from = after > 0 ? std::max(std::min(after, last) + 1, oldest) : oldest;
     const Duration age = server_.loop().now().time_since_epoch() - last * TrafficHour::kStep;
+
     Json reloads = Json::array();
     for (const Reload& reload : reloads_)
         reloads.push_back({{"point", reload.point}, {"generation", reload.generation}});
@@ -287,15 +305,17 @@ Json Overview::overview_json(const WorkerReport& report, Points points) {
     out["routes"] = all_routes_json();
     out["paths"] = paths_json(traffic_);
     out["in_flight"] = requests_json(traffic_, kRequestsListedMax);
-    out["clusters"] = clusters_json(server_, report.clusters);
+    out["clusters"] = clusters_json(server_.snapshot(), server_.discovery(), report.clusters);
     out["stores"] = Json::array();
     for (const StoreReport& store : stores_.reports())
         out["stores"].push_back(store_json(store.name, store.status, server_.loop().wall()));
     out["duplicates"] = repeats_json(server_.snapshot());
-    out["rollout"] = rollout_json(server_);
-    out["leaders"] = leaders_summary_json(server_);
-    out["members"] = members_summary_json(server_, kMembersListedMax);
-    out["certificates"] = expiry_json(server_);
+    out["rollout"] = rollout_json(server_.rollouts());
+    out["leaders"] = leaders_summary_json(server_.leadership());
+    out["members"] = members_summary_json(server_.gossip(), kMembersListedMax);
+    out["certificates"] = server_.snapshot().settings.tls
+                              ? expiry_json(server_.certificates(), server_.loop().wall())
+                              : Json::array();
     out["hour"] = hour_json(points);
     return out;
 }

@@ -3,7 +3,7 @@
 // Runs on the main thread. Every 5 s it samples counters that the workers keep anyway. So the page shows
 // history as soon as it is opened, at no cost to requests.
 //
-// Memory: 12 KB a route (TrafficHour) for the first kRoutesMax routes, and about 4 KB for each busy route.
+// The history takes 12 KB (a TrafficHour) for each charted route, and about 4 KB more for each busy route.
 #pragma once
 
 #include <functional>
@@ -27,20 +27,28 @@ extern const char* const kOverviewScript;  // overview_page.js
 
 class Overview {
   public:
+    // Only this many routes get a chart of their own.
     static constexpr std::size_t kRoutesMax = 50;
 
+    // Starts sampling. The object must live until the server's loop has stopped.
     explicit Overview(Server& server);
 
-    // Selects the points of the hour. With many routes they are most of an overview.
+    // Selects the points of the hour's charts. With many routes, they make up most of the JSON.
     struct Points {
-        std::int64_t after = 0;  // those with a higher number; 0: all
-        bool of_routes = true;   // false: only the routes' sum
+        // Only the points with a higher number are included. 0 selects all points.
+        std::int64_t after = 0;
+
+        // If this is false, only the sum over all routes is included.
+        bool of_routes = true;
     };
+
+    // Builds the JSON of /overview. `done` runs later on the main thread, when all workers have reported.
     void collect(Points points, const std::function<void(Json)>& done);
 
     // Returns the present alerts, worst first.
     std::vector<Alert> alerts();
-    // The loop must run one more turn afterwards.
+
+    // Closes the connections to the quorum. The loop must run one more turn afterwards.
     void close() { quorum_probe_.reset(); }
 
     // Builds the HTML page. It embeds `overview` twice: as data for its script, and as tables for a browser
@@ -55,19 +63,22 @@ class Overview {
     Json overview_json(const WorkerReport& report, Points points);
 
     Server& server_;
+
     // The key is the route's name on the page, or "" for all requests.
     std::map<std::string, TrafficHour> hours_;
+
     std::map<OutcomeTable::Key, TrafficMinute> minutes_;
     TrafficMinute minute_;                     // of all requests
     std::vector<Alert> traffic_alerts_;        // as of the last sample
     TrafficReport traffic_;                    // renewed by samples and pages
-    std::optional<QuorumProbe> quorum_probe_;  // from the first look on
+    std::optional<QuorumProbe> quorum_probe_;  // created by the first collect()
     struct Reload {
         std::int64_t point;
         std::uint64_t generation;
     };
+
     std::vector<Reload> reloads_;   // of the last hour
-    std::uint64_t generation_ = 1;  // of the last sample, or of the start
+    std::uint64_t generation_ = 1;  // as of the last sample
     StoreMonitor stores_;
     AlertHistory history_;
 };

@@ -1,4 +1,5 @@
-// Builds the overview for a browser: the initial data for overview_page.js, and tables.
+// Builds the overview's HTML page. It holds the initial data for overview_page.js, and tables for a
+// browser without scripts.
 #include <initializer_list>
 #include <string>
 
@@ -20,7 +21,7 @@ constexpr const char* kFooter = R"(<footer>
 // Serialises JSON for a script element, escaping '<' so that no value can end the element.
 std::string script_data(const Json& json) {
     std::string out;
-    for (const char c : json.dump(-1, ' ', false, Json::error_handler_t::replace)) {
+    for (const char c : json.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace)) {
         if (c == '<') {
             out += "\\u003c";
         } else {
@@ -53,6 +54,7 @@ std::string tables(const Json& overview) {
             alerts.push_back(pick(alert, {"what", "since", "details", "action"}));
         append_html_value(out, alerts);
     }
+
     Json routes = Json::array();
     for (const Json& route : overview["routes"]) {
         routes.push_back({{"route", route["name"]}});
@@ -60,6 +62,7 @@ std::string tables(const Json& overview) {
     }
     out += "<h2>Routes, last minute</h2>";
     append_html_value(out, routes);
+
     for (const Json& cluster : overview["clusters"]) {
         out += "<h2>Cluster ";
         out += page::escaped(cluster["name"].get<std::string>());
@@ -70,6 +73,7 @@ std::string tables(const Json& overview) {
                                                 "failures", "wait_behind_others_ms", "pooled_because"}));
         append_html_value(out, endpoints);
     }
+
     for (const auto& [key, title] : {std::pair{"paths", "Paths, last minute"},
                                      {"in_flight", "Requests in flight"},
                                      {"duplicates", "Duplicates"},
@@ -93,8 +97,9 @@ AdminReply Overview::page(const Json& overview) {
     page::Document document = page::make_document(
         "outrider: " + overview["server"]["node"]["name"].get<std::string>(), body, kOverviewScript,
         std::to_string(uv::random_seed()) + std::to_string(uv::random_seed()));
-    return {
-        200, "text/html; charset=utf-8", std::move(document.html), {}, std::move(document.content_policy)};
+    return {.content_type = "text/html; charset=utf-8",
+            .body = std::move(document.html),
+            .content_policy = std::move(document.content_policy)};
 }
 
 }  // namespace outrider::proxy

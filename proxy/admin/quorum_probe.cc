@@ -11,7 +11,8 @@ constexpr Duration kQuorumProbeTimeout = std::chrono::seconds(1);
 // An open page asks each second. It gets the last findings while the next probes run.
 constexpr Duration kQuorumProbeInterval = std::chrono::seconds(1);
 constexpr Duration kFindingsFreshFor = std::chrono::seconds(3);
-// The alert keeps its time of beginning for a client that asks a few times a minute.
+// The findings last this long, so that the alert keeps its `since` for a client that asks a few
+// times a minute.
 constexpr Duration kFindingsKeptFor = std::chrono::seconds(60);
 constexpr std::size_t kFindingsMax = 10;
 constexpr std::size_t kNodeNameMax = 64;
@@ -26,7 +27,10 @@ void QuorumProbe::refresh(std::function<void()> then) {
                          [this, i](const auto& reply) { on_status(i, reply); });
         }
     }
-    if (age < kFindingsFreshFor) return then();
+    if (age < kFindingsFreshFor) {
+        then();
+        return;
+    }
     waiting_.push_back(std::move(then));
 }
 
@@ -35,13 +39,16 @@ void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3
     // A node that refuses this call is alive.
     if (reply.outcome == client::Outcome::kUnavailable) new_findings_.insert(address + " does not respond");
     if (reply.ok() && reply.body.leader() == 0) new_findings_.insert(address + " knows no leader");
-    // One endpoint may be a name for all nodes.
+    // One endpoint may be a DNS name for all nodes, so each node also reports the voters that
+    // it cannot reach.
     for (const std::string& voter : reply.body.outridersilentvoters()) {
         if (new_findings_.size() < kFindingsMax)
             new_findings_.insert("a node has no connection to the voter " +
                                  printable_text(voter, kNodeNameMax));
     }
-    if (--pending_ != 0) return;
+
+    --pending_;
+    if (pending_ != 0) return;
     probed_at_ = client_.loop().now();
     findings_ = std::exchange(new_findings_, {});
     for (const std::function<void()>& then : std::exchange(waiting_, {}))
@@ -51,12 +58,13 @@ void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3
 std::optional<Alert> QuorumProbe::alert(Instant now) const {
     if (findings_.empty() || now - *probed_at_ > kFindingsKeptFor) return {};
     return Alert{
-        "quorum nodes",
-        false,
-        "A node of the quorum is down or cut off",
-        "Run `outrider ctl status`, and start the node or correct control.endpoints. The quorum stops "
-        "when it loses its majority.",
-        {findings_.begin(), findings_.end()}};
+        .id = "quorum nodes",
+        .failing = false,
+        .what = "A node of the quorum is down or cut off",
+        .action =
+            "Run `outrider ctl status`, and start the node or correct control.endpoints. The quorum stops "
+            "when it loses its majority.",
+        .details = {findings_.begin(), findings_.end()}};
 }
 
 }  // namespace outrider::proxy

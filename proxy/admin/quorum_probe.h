@@ -1,7 +1,7 @@
-// Finds dead nodes of the quorum while an operator looks at the page. The other nodes hide a dead one from
-// the sidecar's own calls. Runs on the main thread.
+// Finds dead nodes of the quorum while an operator looks at the overview. The sidecar's normal calls cannot,
+// because they fail over to another node. It runs on the main thread.
 //
-// It asks only on demand, so an idle sidecar costs the quorum nothing. It has a client of its own, so that a
+// It probes only on demand, so an idle sidecar costs the quorum nothing. It has its own client, so that a
 // probe's timeout cannot break a connection that carries a lease or a vote.
 #pragma once
 
@@ -22,6 +22,8 @@ class QuorumProbe {
 
     // Calls `then` once alert() is up to date: at once, or within a second. Destruction cancels the call.
     void refresh(std::function<void()> then);
+
+    // Returns nullopt if the last probes found no problem, or are more than a minute old.
     std::optional<Alert> alert(Instant now) const;
 
   private:

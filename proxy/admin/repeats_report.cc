@@ -1,8 +1,10 @@
-// Builds the overview's part on repeats: the totals, the paths with the most, and the lines that stop them.
+// Builds the overview's section on repeated requests; proxy/telemetry/repeats.h defines the terms. It
+// shows the totals and the paths with the most repeats. For each path it suggests *lines* of TOML that
+// would stop them.
 //
-// The lines are a copy of the path's route with a narrower match and with [route.idempotency]. They hide what
-// /config hides. They never guess what identifies a person, because a wrong guess could make two people one.
-// They cover one whole path, and are withheld where they could swallow a request that was intended.
+// The lines are a copy of the path's route, with a match for that one path and with [route.idempotency]. They
+// hide the same secrets as /config. They never guess what identifies a person, because a wrong guess could
+// merge the requests of two people. No lines are shown if they could suppress an intended request.
 #include <algorithm>
 #include <cstdint>
 #include <string>
@@ -14,6 +16,7 @@
 
 #include "base/bytes.h"
 #include "base/cgi_name.h"
+#include "base/contains.h"
 #include "base/path_pattern.h"
 #include "base/units.h"
 #include "config/load.h"
@@ -32,53 +35,55 @@ constexpr std::size_t kRepeatedPathsMax = 10;
 
 // A browser abandons the first copy of a double click, whose response then stays unknown. So the sentence
 // never claims that a copy has failed.
-std::string repeats_sentence(const PathRepeats& p) {
-    if (p.under_new_key == p.copies())
-        return fmt::format("{} {}: {} of {} requests had the same content under a new key", p.method, p.path,
-                           with_commas(p.under_new_key), with_commas(p.requests));
-    if (p.content_mode || p.stopped != 0)
-        return fmt::format("{} {}: {} of {} requests were copies; {} stopped, {} passed", p.method, p.path,
-                           with_commas(p.stopped + p.repeats), with_commas(p.requests),
-                           with_commas(p.stopped), with_commas(p.repeats));
-    std::string result = fmt::format("of {} succeeded", with_commas(p.both_succeeded));
-    if (p.both_succeeded == p.repeats) result = "succeeded";
-    if (p.both_succeeded == 0) result = "reached the application";
-    std::string keyed = with_commas(p.repeats_with_key);
-    if (p.repeats_with_key == p.repeats) keyed = "all";
-    if (p.repeats_with_key == 0) keyed = "none";
-    return fmt::format("{} {}: {} of {} requests were repeats, and both copies {}; {} had a key", p.method,
-                       p.path, with_commas(p.repeats), with_commas(p.requests), result, keyed);
+std::string repeats_sentence(const PathRepeats& row) {
+    if (row.under_new_key == row.copies())
+        return fmt::format("{} {}: {} of {} requests had the same content under a new key", row.method,
+                           row.path, with_commas(row.under_new_key), with_commas(row.requests));
+    if (row.content_mode || row.stopped != 0)
+        return fmt::format("{} {}: {} of {} requests were copies; {} stopped, {} passed", row.method,
+                           row.path, with_commas(row.stopped + row.repeats), with_commas(row.requests),
+                           with_commas(row.stopped), with_commas(row.repeats));
+    std::string result = fmt::format("of {} succeeded", with_commas(row.both_succeeded));
+    if (row.both_succeeded == row.repeats) result = "succeeded";
+    if (row.both_succeeded == 0) result = "reached the application";
+    std::string keyed = with_commas(row.repeats_with_key);
+    if (row.repeats_with_key == row.repeats) keyed = "all";
+    if (row.repeats_with_key == 0) keyed = "none";
+    return fmt::format("{} {}: {} of {} requests were repeats, and both copies {}; {} had a key", row.method,
+                       row.path, with_commas(row.repeats), with_commas(row.requests), result, keyed);
 }
 
-std::string cookie_names(const PathRepeats& p) {
-    return fmt::format("{}{}", fmt::join(p.cookies, ", "),
-                       p.cookies.size() == PathRepeats::kNamesMax ? ", and perhaps others" : "");
+std::string cookie_names(const PathRepeats& row) {
+    return fmt::format("{}{}", fmt::join(row.cookies, ", "),
+                       row.cookies.size() == PathRepeats::kNamesMax ? ", and perhaps others" : "");
 }
 
-// Content mode covers no other requests.
-bool is_plain_post(const PathRepeats& p) {
-    return p.method == "POST" && !p.grpc;
+// Content mode applies only to POST requests that are not gRPC calls.
+bool is_plain_post(const PathRepeats& row) {
+    return row.method == "POST" && !row.grpc;
 }
 
 // Says why copies passed content mode, or would pass it.
-std::string repeats_details(const config::RouteSettings& route, const PathRepeats& p) {
+std::string repeats_details(const config::RouteSettings& route, const PathRepeats& row) {
     std::vector<std::string> reasons;
     const auto add = [&](PassReason reason, std::string_view text) {
-        if (p.passed(reason) != 0)
-            reasons.push_back(fmt::format("{} {}", with_commas(p.passed(reason)), text));
+        if (row.passed(reason) != 0)
+            reasons.push_back(fmt::format("{} {}", with_commas(row.passed(reason)), text));
     };
     std::vector<std::string> fields;
-    for (const auto& [name, count] : p.differing_fields)
-        fields.push_back(p.differing_fields.size() == 1 ? name
-                                                        : fmt::format("{} ({})", name, with_commas(count)));
+    for (const auto& [name, count] : row.differing_fields)
+        fields.push_back(row.differing_fields.size() == 1 ? name
+                                                          : fmt::format("{} ({})", name, with_commas(count)));
+
     std::string lacks = "had no cookie or credential";
     if (route.idempotency && !route.idempotency->cookies.empty()) {
         lacks = fmt::format("had no cookie {}", fmt::join(route.idempotency->cookies, " or "));
         if (std::ranges::any_of(route.idempotency->scope, config::can_name_person))
             lacks += ", or lacked a value of scope";
-    } else if (p.content_mode) {
+    } else if (row.content_mode) {
         lacks = "lacked a value of scope";
     }
+
     add(PassReason::kNoPerson, lacks);
     add(PassReason::kFieldDiffers, fields.empty() ? "lacked a field of the first request"
                                                   : fmt::format("differed in {}", fmt::join(fields, ", ")));
@@ -87,27 +92,28 @@ std::string repeats_details(const config::RouteSettings& route, const PathRepeat
     add(PassReason::kCookieChanged, "followed a response that changed the person's cookie");
     add(PassReason::kFirstFailed, "followed an error response");
     add(PassReason::kOtherWrite, "followed another write of that person");
-    if (p.content_mode) add(PassReason::kNone, "followed a write elsewhere, or an attempt that broke off");
+    if (row.content_mode) add(PassReason::kNone, "followed a write elsewhere, or an attempt that broke off");
+
     std::vector<std::string> sentences;
-    if (!reasons.empty() && is_plain_post(p))
+    if (!reasons.empty() && is_plain_post(row))
+        sentences.push_back(fmt::format(
+            "{}: {}.", row.content_mode ? "Why copies passed" : "Content mode would let these pass",
+            fmt::join(reasons, "; ")));
+    if (row.under_new_key != 0 && row.under_new_key != row.copies())
         sentences.push_back(
-            fmt::format("{}: {}.", p.content_mode ? "Why copies passed" : "Content mode would let these pass",
-                        fmt::join(reasons, "; ")));
-    if (p.under_new_key != 0 && p.under_new_key != p.copies())
-        sentences.push_back(
-            fmt::format("Another {} had the same content under a new key.", with_commas(p.under_new_key)));
+            fmt::format("Another {} had the same content under a new key.", with_commas(row.under_new_key)));
     return fmt::format("{}", fmt::join(sentences, " "));
 }
 
 template <typename Named>
 std::string unused_name(std::string name, const std::vector<Named>& taken) {
-    while (std::ranges::count(taken, name, &Named::name) != 0)
+    while (contains(taken, name, &Named::name))
         name += '2';
     return name;
 }
 
-// Returns the pattern for the requests of `folded` that the route matches, or an empty string. The route's
-// own segments stay as they are, because /v10 looks like an id.
+// Returns a match.path for the folded path, or an empty string if the route would not match it. A segment
+// that the route spells out is restored, because folding takes a word such as "v10" for an id.
 std::string whole_path(const config::MatchSettings& match, std::string_view folded) {
     if (std::ssize(folded) > kFoldedBytesMax) return {};
     std::string_view own = match.path.empty() ? match.path_prefix : match.path;
@@ -122,19 +128,22 @@ std::string whole_path(const config::MatchSettings& match, std::string_view fold
     return path_matches(match.path, match.path_prefix, path) ? path : std::string();
 }
 
-// An id also matches a word, so /orders/{id} would take the requests for /orders/search.
-bool covers_other_paths(std::string_view pattern, const PathRepeats& p, const std::vector<PathRepeats>& all) {
+// Returns true if the pattern may also match unrelated paths. For example,
+// /orders/{id} matches /orders/search.
+bool covers_other_paths(std::string_view pattern, const PathRepeats& row,
+                        const std::vector<PathRepeats>& all) {
     const auto segments = static_cast<std::size_t>(std::count(pattern.begin(), pattern.end() - 1, '/'));
-    if (p.id_may_be_word && without_last_slash(pattern).ends_with(kFoldedId)) return true;
+    if (row.id_may_be_word && without_last_slash(pattern).ends_with(kFoldedId)) return true;
     if (segments != 0 && count_ids(pattern) == segments) return true;
     return std::ranges::any_of(all, [&](const PathRepeats& other) {
-        return other.route == p.route && other.method == p.method && other.path != p.path &&
+        return other.route == row.route && other.method == row.method && other.path != row.path &&
                path_matches(pattern, "", other.path);
     });
 }
 
-// Gives the route a store, and returns that store's table if it is new. Only a route to the same service
-// lends its store, because any other would have to name its namespace too.
+// Gives the route a store. Returns the store's TOML table if the store is new, and otherwise an empty
+// string. It reuses only the store of a route to the same service; a route to another service would then
+// need a namespace too.
 std::string choose_store(config::RouteSettings& route, const config::Settings& settings) {
     if (route.idempotency) return {};
     config::IdempotencySettings& keys = route.idempotency.emplace();
@@ -155,19 +164,18 @@ std::string choose_store(config::RouteSettings& route, const config::Settings& s
                            : "url = \"${KEYS_URL}\"  # a Redis or PostgreSQL, for all members");
 }
 
-bool content_mode_helps(const config::RouteSettings& route, const PathRepeats& p) {
+bool content_mode_helps(const config::RouteSettings& route, const PathRepeats& row) {
     const auto& keys = route.idempotency;
-    if (keys &&
-        (keys->content() || !keys->key_has_syntax() || std::ranges::count(keys->methods, "POST") == 0))
+    if (keys && (keys->content() || !keys->key_has_syntax() || !contains(keys->methods, "POST")))
         return false;
-    return p.passed(PassReason::kNone) != 0 && is_plain_post(p) && !(keys && keys->require);
+    return row.passed(PassReason::kNone) != 0 && is_plain_post(row) && !(keys && keys->require);
 }
 
-// Returns the advice that goes with content mode.
+// Switches the route to content mode, and returns the advice that goes with it.
 std::string use_content_mode(config::RouteSettings& route) {
     config::IdempotencySettings& keys = *route.idempotency;
     keys.mode = config::KeyMode::kContent;
-    // The lines leave this value out, so that the mode's own short window applies.
+    // to_toml() omits this default value, so content mode's own short window will apply.
     keys.window = config::kKeyWindow;
     std::string advice =
         fmt::format(" Do that only if two equal POST requests to {} always mean one.", route.match.path);
@@ -184,30 +192,30 @@ struct Remedy {
 };
 
 // Returns the advice for a path whose copies no new route would stop. It is empty if nothing is left to do.
-std::string advice_without_lines(const config::RouteSettings& route, const PathRepeats& p) {
-    if (p.under_new_key > p.repeats)
+std::string advice_without_lines(const config::RouteSettings& route, const PathRepeats& row) {
+    if (row.under_new_key > row.repeats)
         return "If these are retries, the client must send the same key again. No setting can stop them.";
-    if (p.passed(PassReason::kFieldDiffers) != 0 && is_plain_post(p))
+    if (row.passed(PassReason::kFieldDiffers) != 0 && is_plain_post(row))
         return "If such a field only counts or times an attempt, content mode can skip it: see "
                "ignore_headers. "
                "Otherwise these are different requests.";
-    if (p.content_mode && p.passed(PassReason::kNoPerson) != 0 && !p.cookies.empty())
-        return fmt::format("The copies had these cookies: {}.", cookie_names(p));
-    if (route.idempotency && p.repeats_with_key != 0)
+    if (row.content_mode && row.passed(PassReason::kNoPerson) != 0 && !row.cookies.empty())
+        return fmt::format("The copies had these cookies: {}.", cookie_names(row));
+    if (route.idempotency && row.repeats_with_key != 0)
         return "Either the first copy failed, or this route's `key`, `cookies` or `scope` miss these "
                "requests.";
-    const std::uint64_t intended = p.passed(PassReason::kFirstFailed) + p.passed(PassReason::kOtherWrite);
-    if (p.repeats == intended || (p.content_mode && is_plain_post(p))) return {};
+    const std::uint64_t intended = row.passed(PassReason::kFirstFailed) + row.passed(PassReason::kOtherWrite);
+    if (row.repeats == intended || (row.content_mode && is_plain_post(row))) return {};
     return "Only an Idempotency-Key from the client can stop these.";
 }
 
-// Turns `route`, a copy of `present` with a narrower match, into the lines.
+// Adds idempotency to `route`, which is a copy of `present` with a narrower match, and writes it as TOML.
 Remedy lines_for(const config::Settings& settings, const config::RouteSettings& present,
-                 config::RouteSettings route, const PathRepeats& p) {
+                 config::RouteSettings route, const PathRepeats& row) {
     const std::string store = choose_store(route, settings);
     std::string advice = fmt::format("To stop them, put these lines directly above route {}.", present.name);
-    if (content_mode_helps(present, p)) advice += use_content_mode(route);
-    const std::string suffix = cgi_name(p.method + route.match.path);
+    if (content_mode_helps(present, row)) advice += use_content_mode(route);
+    const std::string suffix = cgi_name(row.method + route.match.path);
     route.name = unused_name(fmt::format("{:.20}-{:.40}", present.name, suffix), settings.routes);
 
     config::RouteSettings defaults;
@@ -217,6 +225,7 @@ Remedy lines_for(const config::Settings& settings, const config::RouteSettings& 
         route.timeout = defaults.timeout;
         advice += " Keys need a timeout, so the new route has one.";
     }
+
     std::string lines = config::to_toml(route, defaults).append(store);
     // In a store of several services, each route must name its namespace, even the empty one.
     const auto is_foreign = [&](const config::RouteSettings& other) {
@@ -227,24 +236,24 @@ Remedy lines_for(const config::Settings& settings, const config::RouteSettings& 
         lines.insert(lines.find("\nstore = "), "\nnamespace = \"\"");
     if (lines.find("***") != std::string::npos) advice += " Replace each *** with the present route's value.";
     if (const std::size_t at = lines.find("\ncookies = [\"SESSION_COOKIE\"]"); at != std::string::npos) {
-        lines.insert(at, p.cookies.empty()
+        lines.insert(at, row.cookies.empty()
                              ? "\n# The repeats had no cookies."
-                             : fmt::format("\n# The repeats had these cookies: {}", cookie_names(p)));
+                             : fmt::format("\n# The repeats had these cookies: {}", cookie_names(row)));
     }
     return {.advice = advice, .lines = lines};
 }
 
 Remedy remedy_for(const config::Settings& settings, const config::RouteSettings& present,
-                  const PathRepeats& p, const std::vector<PathRepeats>& all) {
-    if (p.many_operations && !p.content_mode)
+                  const PathRepeats& row, const std::vector<PathRepeats>& all) {
+    if (row.many_operations && !row.content_mode)
         return {
             "This looks like GraphQL or JSON-RPC, where reads and writes share one path. Only keys from the "
             "client can stop these safely."};
-    if (p.is_polled() && !p.content_mode)
+    if (row.is_polled() && !row.content_mode)
         return {"Equal requests are the rule at this path, as in polling. They are probably intended."};
-    const bool by_content = content_mode_helps(present, p);
-    if (!by_content && (present.idempotency || p.repeats_with_key == 0))
-        return {advice_without_lines(present, p)};
+    const bool by_content = content_mode_helps(present, row);
+    if (!by_content && (present.idempotency || row.repeats_with_key == 0))
+        return {advice_without_lines(present, row)};
     if (present.idempotency && present.idempotency->window > config::kKeyWindow)
         return {
             "mode = \"content\" would stop these, but would cut the window of this route's keys to 24 "
@@ -253,11 +262,12 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
         return {
             "A route for this path alone cannot have this route's rewrite.prefix. Give this route keys, and "
             "let the client send them."};
+
     config::RouteSettings route = present;
-    route.match.methods = {p.method};
-    route.match.path = whole_path(present.match, p.path);
+    route.match.methods = {row.method};
+    route.match.path = whole_path(present.match, row.path);
     route.match.path_prefix.clear();
-    if (route.match.path.empty() || (by_content && covers_other_paths(route.match.path, p, all)))
+    if (route.match.path.empty() || (by_content && covers_other_paths(route.match.path, row, all)))
         return {
             "A route for this path would also take other requests. Write a route for the exact path by "
             "hand."};
@@ -266,7 +276,7 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
             config::shadows(above->match, route.match))
             return {fmt::format("Route {} now gets these requests.", above->name)};
     }
-    return lines_for(settings, present, std::move(route), p);
+    return lines_for(settings, present, std::move(route), row);
 }
 
 Json repeated_paths_json(const Snapshot& snapshot) {
@@ -277,25 +287,26 @@ Json repeated_paths_json(const Snapshot& snapshot) {
     std::vector<PathRepeats> all = snapshot.repeats->paths();
     // Polls have the most repeats, and must not push the other paths off the list.
     std::stable_partition(all.begin(), all.end(),
-                          [](const PathRepeats& p) { return p.content_mode || !p.is_polled(); });
-    for (const PathRepeats& p : all) {
-        if (p.copies() == 0) continue;
-        const auto route = std::ranges::find(routes, p.route, &config::RouteSettings::name);
+                          [](const PathRepeats& row) { return row.content_mode || !row.is_polled(); });
+    for (const PathRepeats& row : all) {
+        if (row.copies() == 0) continue;
+        const auto route = std::ranges::find(routes, row.route, &config::RouteSettings::name);
         if (route == routes.end() || !route->is_observed()) continue;
-        if (p.content_mode != (route->idempotency && route->idempotency->content())) continue;
-        std::size_t& listed = p.content_mode ? protected_paths : other_paths;
+        if (row.content_mode != (route->idempotency && route->idempotency->content())) continue;
+        std::size_t& listed = row.content_mode ? protected_paths : other_paths;
         ++listed;
         if (listed > kRepeatedPathsMax) continue;
-        const Remedy remedy = remedy_for(snapshot.settings, *route, p, all);
-        out.push_back({{"summary", repeats_sentence(p)},
-                       {"route", p.route},
-                       {"method", p.method},
-                       {"path", p.path},
-                       {"requests", p.requests},
-                       {"repeats", p.repeats},
-                       {"stopped", p.stopped},
-                       {"under_new_key", p.under_new_key},
-                       {"details", repeats_details(*route, p)},
+
+        const Remedy remedy = remedy_for(snapshot.settings, *route, row, all);
+        out.push_back({{"summary", repeats_sentence(row)},
+                       {"route", row.route},
+                       {"method", row.method},
+                       {"path", row.path},
+                       {"requests", row.requests},
+                       {"repeats", row.repeats},
+                       {"stopped", row.stopped},
+                       {"under_new_key", row.under_new_key},
+                       {"details", repeats_details(*route, row)},
                        {"advice", remedy.advice},
                        {"lines", remedy.lines}});
     }
@@ -311,6 +322,7 @@ Json repeats_json(const Snapshot& snapshot) {
     std::uint64_t repeats = 0;
     for (const ListenerEntry& listener : snapshot.listeners) {
         for (const RouteEntry& route : listener.routes) {
+            // In each pair of counters, element 1 counts the repeats and element 0 the other requests.
             for (const auto& [keyless, keyed] : route.observed) {
                 requests += keyless[0]->value() + keyless[1]->value() + keyed[0]->value() + keyed[1]->value();
                 with_key += keyed[0]->value() + keyed[1]->value();

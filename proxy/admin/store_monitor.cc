@@ -19,9 +19,9 @@ namespace outrider::proxy {
 struct StoreMonitor::Polled {
     static constexpr std::size_t kLoggedMax = 20;
     static constexpr std::size_t kReportedMax = 10;
-    // The count stays the same if one key is resolved while another becomes unknown. So the keys are listed
-    // again: a few in every poll, and many less often. A listing reads 4,096 sets of a Redis Cluster, and an
-    // unknown key may stay for a day. So the delay also grows with the time since the count changed.
+    // The count of unknown keys stays the same if one key is resolved while another becomes unknown. So the
+    // keys are listed again periodically. A listing is costly: it reads 4,096 sets of a Redis Cluster.
+    // Therefore the delay grows with the number of keys, and with the time since that number changed.
     static constexpr Duration kListDelayPerKey = std::chrono::milliseconds(300);
     static constexpr std::uint64_t kListDelayKeysMax = 100;
     static constexpr Duration kListDelayMax = kListDelayPerKey * kListDelayKeysMax;
@@ -56,6 +56,7 @@ bool StoreMonitor::Polled::on_status(idempotency::StoreStatus status, Instant no
     has_status = true;
     if (report.status.unknown == 0U) on_unknown_keys({});
     if (!has_count || report.status.unknown == 0U || now < list_at || listing) return false;
+
     listing = true;
     const Duration delay_min = kListDelayPerKey * std::min(*report.status.unknown, kListDelayKeysMax);
     list_at = now + std::clamp<Duration>((now - count_changed_at) / 4, delay_min, kListDelayMax);
@@ -68,7 +69,9 @@ void StoreMonitor::Polled::on_unknown_keys(std::vector<idempotency::KeyView> key
     std::size_t added = 0;
     for (const idempotency::KeyView& key : keys) {
         ids.insert(key.id);
-        if (listed.contains(key.id) || ++added > kLoggedMax) continue;
+        if (listed.contains(key.id)) continue;
+        ++added;
+        if (added > kLoggedMax) continue;
         log_warning("store {}: the outcome of {} is unknown: {}", report.name, entry_text(key),
                     cause_text(key.why));
     }
@@ -95,22 +98,28 @@ void StoreMonitor::poll(const Stores& stores, Instant now) {
     for (const std::string& name : stores.names()) {
         const std::shared_ptr<idempotency::Store> store = stores.find(name);
         std::shared_ptr<Polled>& polled = stores_[name];
-        if (!polled) polled = std::make_shared<Polled>(Polled{{name}, store});
+        if (!polled) polled = std::make_shared<Polled>(Polled{.report = {.name = name}, .store = store});
         if (polled->asked_at) {
             if (now - *polled->asked_at >= Polled::kSilenceMax) polled->on_silence();
             continue;
         }
+
         polled->asked_at = now;
         const auto on_page = [polled, now](Result<idempotency::KeyPage> page) {
             polled->listing = false;
-            if (page) return polled->on_unknown_keys(std::move(page->keys));
+            if (page) {
+                polled->on_unknown_keys(std::move(page->keys));
+                return;
+            }
             polled->list_at = now;
         };
         store->status([polled, now, on_page](idempotency::StoreStatus status) {
             const auto open = polled->store.lock();
             polled->asked_at.reset();
             if (!open || !polled->on_status(std::move(status), now)) return;
-            search_keys(open, {{idempotency::KeyPhase::kUnknown, {}, {}}}, on_page);
+            const idempotency::KeyQuery query{
+                .phase = idempotency::KeyPhase::kUnknown, .key = std::nullopt, .cursor = ""};
+            search_keys(open, {.query = query}, on_page);
         });
     }
 }

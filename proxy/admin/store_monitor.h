@@ -1,7 +1,7 @@
 // Polls the stores of idempotency keys for the gauges, the alerts and the log. Runs on the main thread.
 //
-// Only its store knows that a key has become unknown, because the key's sidecar may be dead. So the monitor
-// asks the store, and every sidecar of a shared store reports the same keys.
+// A key is *unknown* if its request may or may not have taken effect. Only the store can tell, because the
+// sidecar that claimed the key may be dead. So all sidecars that share a store report the same unknown keys.
 //
 // Invariants
 //   * A store has at most one request for its status and one listing outstanding.
@@ -24,7 +24,7 @@ namespace outrider::proxy {
 
 class Stores;
 
-// What the last poll of one store has found.
+// Holds what the last poll of one store has found.
 struct StoreReport {
     std::string name;
     idempotency::StoreStatus status{};
@@ -33,20 +33,28 @@ struct StoreReport {
 
 class StoreMonitor {
   public:
+    // Asks each store for its status, and returns at once. Call it periodically.
     void poll(const Stores& stores, Instant now);
-    // Leaves out the stores whose first poll has not ended, and those that are closed.
+
+    // Returns the latest report of each store. It omits closed stores, and those whose first poll
+    // has not ended.
     std::vector<StoreReport> reports() const;
+
+    // Adds the stores' gauges to a scrape.
     void collect(Samples& samples) const;
 
   private:
     struct Polled;
-    // A store's callback shares the state, because stores outlive the monitor.
+
+    // The callbacks share the ownership of this state, because a store may call back after the
+    // monitor is destroyed.
     std::map<std::string, std::shared_ptr<Polled>> stores_;
 };
 
-// Rounds down to one unit, as in "5 hours".
+// Formats a duration with one unit, rounded down, as in "5 hours".
 std::string rough_duration(Duration duration);
-// Returns "at this rate the store is full in 5 hours; it needs 19 GB for its window".
+
+// Returns a text such as "at this rate the store is full in 5 hours; it needs 19 GB for its window".
 std::string forecast_text(const idempotency::Shortage& shortage);
 
 // Builds one store's element of /idempotency.

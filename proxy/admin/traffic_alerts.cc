@@ -10,10 +10,10 @@ namespace outrider::proxy {
 
 namespace {
 
-// These two are those of OutriderErrorRate and OutriderRetries in docs/reference/metrics.md.
+// These thresholds match the rules OutriderErrorRate and OutriderRetries in docs/reference/metrics.md.
 constexpr std::uint64_t kFailedPercent = 1;
 constexpr std::uint64_t kRetriedPercent = 5;
-// Any stranger can have a request or two refused.
+// Any client can provoke one or two refusals, so they raise no alert.
 constexpr std::uint64_t kRefusalsMin = 3;
 // Retries and clients that leave are normal in small numbers.
 constexpr std::uint64_t kSymptomsMin = 10;
@@ -69,42 +69,52 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
     if (failures < kRefusalsMin && sum_of(causes_of(counts, refused)) == failures) return;
     const Causes causes = causes_of(counts, failed);
     const bool unmatched = causes.size() == 1 && causes.front().first.error == Failure::kNoRoute;
-    out.push_back({"traffic failures " + route.name, true,
-                   fmt::format("{}: {} of {} {} in the last minute", subject_of(route), failures,
-                               count_of(requests, "request"), unmatched ? "matched no route" : "failed"),
-                   action_for(causes.empty() ? Ending{} : causes.front().first), cause_lines(causes)});
+    out.push_back(
+        {.id = "traffic failures " + route.name,
+         .failing = true,
+         .what = fmt::format("{}: {} of {} {} in the last minute", subject_of(route), failures,
+                             count_of(requests, "request"), unmatched ? "matched no route" : "failed"),
+         .action = action_for(causes.empty() ? Ending{} : causes.front().first),
+         .details = cause_lines(causes)});
 }
 
-// One such request is its client's doing. Half of all requests point to the service or its settings.
+// A single rejected or abandoned request is its client's fault. If half of all requests end so, the service
+// or its settings are the likely cause.
 void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::uint64_t requests) {
     const Causes causes = causes_of(route.counts.outcomes, [](const Ending& ending) {
         if (outcome_of(ending) != RequestOutcome::kRejection) return false;
-        // A sidecar that gets 421 goes elsewhere.
+        // A sidecar that gets 421 sends its request to another sidecar, so no client notices.
         if (ending.error) return ending.error != Failure::kStreamEnded && ending.status != 421;
         return ending.client == Ending::Client::kGaveUp || ending.client == Ending::Client::kTooSlow;
     });
     const std::uint64_t unserved = sum_of(causes);
     if (unserved < kSymptomsMin || unserved * 2 < requests) return;
-    out.push_back({"traffic unserved " + route.name, false,
-                   fmt::format("{}: {} of {} were refused or abandoned in the last minute", subject_of(route),
-                               unserved, count_of(requests, "request")),
-                   causes.front().first.client == Ending::Client::kGaveUp
+    out.push_back(
+        {.id = "traffic unserved " + route.name,
+         .failing = false,
+         .what = fmt::format("{}: {} of {} were refused or abandoned in the last minute", subject_of(route),
+                             unserved, count_of(requests, "request")),
+         .action = causes.front().first.client == Ending::Client::kGaveUp
                        ? "Look whether the application hangs, or is slower than its clients' timeouts."
                        : "Look at the clients: the access log has their addresses.",
-                   cause_lines(causes)});
+         .details = cause_lines(causes)});
 }
 
-// One such response is enough: the server has done the work, and clients that retry will double it.
+// One batch response that cannot be split is enough: the server has done the work, and retries
+// will repeat it.
 void check_batches(std::vector<Alert>& out, const RouteMinute& route) {
     const Causes causes = causes_of(
         route.counts.outcomes, [](const Ending& ending) { return ending.error == Failure::kBatchResponse; });
     if (causes.empty()) return;
     out.push_back(
-        {"traffic batch " + route.name, true,
-         fmt::format("{}: {} got 502 in the last minute, because the response to a batch could not be split",
-                     subject_of(route), count_of(sum_of(causes), "request")),
-         "The server may have stored the items. Compare route.batch.format with its responses: lines "
-         "and influx need a 2xx without a body. Give other requests a route without batch."});
+        {.id = "traffic batch " + route.name,
+         .failing = true,
+         .what = fmt::format(
+             "{}: {} got 502 in the last minute, because the response to a batch could not be split",
+             subject_of(route), count_of(sum_of(causes), "request")),
+         .action =
+             "The server may have stored the items. Compare route.batch.format with its responses: lines "
+             "and influx need a 2xx without a body. Give other requests a route without batch."});
 }
 
 void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
@@ -112,49 +122,62 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
     const std::string subject = subject_of(route);
     const std::uint64_t requests = counts.outcomes.requests();
     if (counts.retries_refused != 0) {
-        out.push_back({"traffic budget " + route.name, true, subject + ": the retry budget is spent",
-                       "Fix the failing endpoints. Raising route.retry.budget would add to their load."});
+        out.push_back(
+            {.id = "traffic budget " + route.name,
+             .failing = true,
+             .what = subject + ": the retry budget is spent",
+             .action = "Fix the failing endpoints. Raising route.retry.budget would add to their load."});
     } else if (counts.retries >= kSymptomsMin && counts.retries * 100 >= requests * kRetriedPercent) {
         out.push_back(
-            {"traffic retries " + route.name, false,
-             fmt::format("{}: {} retries for {} in the last minute", subject, counts.retries,
-                         count_of(requests, "request")),
-             "Retries hide the failures of an endpoint. The cluster's table shows which one fails."});
+            {.id = "traffic retries " + route.name,
+             .failing = false,
+             .what = fmt::format("{}: {} retries for {} in the last minute", subject, counts.retries,
+                                 count_of(requests, "request")),
+             .action =
+                 "Retries hide the failures of an endpoint. The cluster's table shows which one fails."});
     }
     if (counts.unmarked != 0) {
-        out.push_back({"unmarked " + route.name, false,
-                       subject + ": " + count_of(counts.unmarked, "request") +
-                           " succeeded without outrider.mark() in the last minute",
-                       "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
+        out.push_back(
+            {.id = "unmarked " + route.name,
+             .failing = false,
+             .what = subject + ": " + count_of(counts.unmarked, "request") +
+                     " succeeded without outrider.mark() in the last minute",
+             .action = "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
                        "Until then a retry may be booked twice (docs/recipes/exactly-once.md)."});
     }
     if (counts.early_marks != 0) {
-        out.push_back({"early mark " + route.name, false,
-                       subject + ": " + count_of(counts.early_marks, "request") +
-                           " called outrider.mark() too early in the last minute",
-                       "Mark last, in the transaction that books, and never under autocommit. Until then "
-                       "each failure leaves its key unknown (docs/recipes/exactly-once.md)."});
+        out.push_back({.id = "early mark " + route.name,
+                       .failing = false,
+                       .what = subject + ": " + count_of(counts.early_marks, "request") +
+                               " called outrider.mark() too early in the last minute",
+                       .action =
+                           "Mark last, in the transaction that books, and never under autocommit. Until then "
+                           "each failure leaves its key unknown (docs/recipes/exactly-once.md)."});
     }
 }
 
-// These clients send no request that could be counted.
+// Covers the clients that fail before they can send a request.
 void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
     const TrafficCounts& counts = route.counts;
     if (counts.shed != 0) {
-        out.push_back(
-            {"traffic shed", true,
-             "This sidecar closed " + count_of(counts.shed, "connection") + " unserved in the last minute",
-             "No file descriptor was free. Raise the process's limit of open files, or lower "
-             "runtime.max_connections."});
+        out.push_back({.id = "traffic shed",
+                       .failing = true,
+                       .what = "This sidecar closed " + count_of(counts.shed, "connection") +
+                               " unserved in the last minute",
+                       .action =
+                           "No file descriptor was free. Raise the process's limit of open files, or lower "
+                           "runtime.max_connections."});
     }
     // Scanners fail a few handshakes.
     if (counts.handshakes_failed < kRefusalsMin || counts.handshakes_failed * 2 < counts.handshakes) return;
     out.push_back(
-        {"traffic handshakes " + route.listener, true,
-         fmt::format("{}: {} of {} TLS handshakes failed in the last minute", subject_of(route),
-                     counts.handshakes_failed, counts.handshakes),
-         "Compare listener.tls, tls.certificate and tls.ca with what the clients use. The log has the "
-         "reasons."});
+        {.id = "traffic handshakes " + route.listener,
+         .failing = true,
+         .what = fmt::format("{}: {} of {} TLS handshakes failed in the last minute", subject_of(route),
+                             counts.handshakes_failed, counts.handshakes),
+         .action =
+             "Compare listener.tls, tls.certificate and tls.ca with what the clients use. The log has the "
+             "reasons."});
 }
 
 }  // namespace
@@ -172,6 +195,7 @@ std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
                                       path.route, count_of(overdue_at(path), "request"),
                                       seconds_of(path.minute.longest_wait)));
     }
+
     if (overdue < kSymptomsMin) return std::nullopt;
     const std::string others = paths.size() > 1 ? " and " + count_of(paths.size() - 1, "other path") : "";
     return Alert{.id = "traffic overdue",
@@ -191,6 +215,7 @@ std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
     std::stable_sort(routes.begin(), routes.end(), [](const RouteMinute& a, const RouteMinute& b) {
         return a.counts.outcomes.failures() > b.counts.outcomes.failures();
     });
+
     std::vector<Alert> out;
     for (const RouteMinute& route : routes) {
         const std::uint64_t requests =
@@ -201,11 +226,13 @@ std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
         check_policies(out, route);
         check_connections(out, route);
     }
+
     if (out.size() <= kTrafficAlertsMax) return out;
     const auto rest = out.begin() + kTrafficAlertsMax - 1;
-    Alert more{"traffic more", std::any_of(rest, out.end(), [](const Alert& alert) { return alert.failing; }),
-               fmt::format("{} more alerts about routes", out.end() - rest),
-               "Look at the table of routes. So many alerts usually have one cause."};
+    Alert more{.id = "traffic more",
+               .failing = std::any_of(rest, out.end(), [](const Alert& alert) { return alert.failing; }),
+               .what = fmt::format("{} more alerts about routes", out.end() - rest),
+               .action = "Look at the table of routes. So many alerts usually have one cause."};
     out.erase(rest, out.end());
     out.push_back(std::move(more));
     return out;

@@ -1,7 +1,8 @@
-// Derives the alerts that follow from the requests of the last minute. Pure.
+// Derives alerts from the requests of the last minute, which Overview has counted. The functions
+// keep no state.
 //
-// An id begins with "traffic " if chance can raise the alert at one sidecar alone. The judge of a rollout
-// skips those alerts, because it weighs the same requests itself.
+// If chance alone can raise an alert at a single sidecar, its id begins with "traffic ". A rollout's trial
+// ignores those alerts, because it evaluates the same requests itself.
 #pragma once
 
 #include <optional>
@@ -14,20 +15,22 @@
 
 namespace outrider::proxy {
 
+// Holds one route's counts for the last minute.
 struct RouteMinute {
     std::string listener;
-    std::string name;       // on the page
+    std::string name;       // as the page shows it
     bool unrouted = false;  // stands for OutcomeTable::kNoRoute
     TrafficCounts counts{};
 };
 
-// Further alerts become one, so that an outage of a thousand routes stays readable.
+// The last alert summarises all further ones, so that an outage of a thousand routes stays readable.
 inline constexpr std::size_t kTrafficAlertsMax = 20;
 
+// Returns at most kTrafficAlertsMax alerts. Those of the routes with the most failures come first.
 std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes);
 
-// Warns when ten requests are overdue (path_table.h), and names their paths. The requests of all paths count
-// together, because an application that hangs as a whole spreads them over many.
+// Returns an alert that names the paths if at least ten requests are overdue (path_table.h), and otherwise
+// nullopt. All paths count together, because an application that hangs as a whole affects many paths.
 std::optional<Alert> overdue_alert(std::vector<PathReport> paths);
 
 }  // namespace outrider::proxy

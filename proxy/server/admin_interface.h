@@ -1,4 +1,5 @@
-// Declares what the server needs from its admin interface. proxy/admin implements it, and cli joins the two.
+// Declares what the server needs from the admin endpoint. proxy/admin implements it, and depends on the
+// server. So the server cannot name that class, and cli/ passes it to Server::start().
 #pragma once
 
 #include <string>
@@ -15,10 +16,18 @@ class AdminInterface {
   public:
     virtual ~AdminInterface() = default;
 
+    // Opens the admin ports. It fails if an address is invalid or cannot be bound.
     virtual Result<void> listen(const config::AdminSettings& settings) = 0;
+
+    // Closes the ports and their connections.
     virtual void close() = 0;
+
+    // Returns the address to which admin.listen is bound. listen() must have succeeded.
     virtual std::string address_text() const = 0;
-    virtual bool listens_on(const uv::SocketAddress& address) const = 0;  // before close()
+
+    // Returns true if an admin port has this address. Do not call it after close().
+    virtual bool listens_on(const uv::SocketAddress& address) const = 0;
+
     // Returns the present alerts, worst first.
     virtual std::vector<Alert> alerts() = 0;
 };

@@ -31,15 +31,18 @@ void DescriptorBudget::set_aside(std::uint64_t more) {
     set_aside_ = open_descriptors() + more;
 }
 
-// Most connections are idle and need one file each; a quarter has an upstream connection as well. The admin
-// interface keeps its reserve. A refusal with 503 beats a connection that is closed unserved.
+// Each client connection needs one descriptor, and we assume that a quarter of them also have an
+// upstream connection. Clients above the result get 503, which is better than a connection that closes
+// without a response.
 std::int64_t DescriptorBudget::connections_max(std::uint32_t wanted) {
     const std::uint64_t others = set_aside_ + (open_files_.all - open_files_.shared);
     const std::uint64_t needed = others + std::uint64_t{wanted} * 5 / 4;
     if (needed <= open_files_.all || open_files_.all == 0) return wanted;
     const std::uint64_t fits =
         open_files_.all <= others ? 1 : std::max<std::uint64_t>(1, (open_files_.all - others) * 4 / 5);
-    if (std::exchange(warned_max_, wanted) == wanted) return static_cast<std::int64_t>(fits);
+    if (warned_max_ == wanted) return static_cast<std::int64_t>(fits);
+
+    warned_max_ = wanted;
     // The default adapts to the limit: only a number that the user chose deserves a warning.
     if (wanted == config::RuntimeSettings{}.max_connections) {
         log_info("the limit of {} open files allows {} client connections", open_files_.all, fits);
@@ -59,7 +62,7 @@ std::int64_t DescriptorBudget::sockets_max() const {
     return static_cast<std::int64_t>(std::min<std::uint64_t>(left, INT32_MAX));
 }
 
-// Idle upstream connections of single clients may take half of the open files that the clients leave over.
+// These connections may take half of the descriptors that the client connections leave over.
 std::size_t DescriptorBudget::reserved_idle_max(std::int64_t clients_max, unsigned workers) const {
     if (open_files_.all == 0) return SIZE_MAX;
     const std::uint64_t taken = set_aside_ + static_cast<std::uint64_t>(clients_max);

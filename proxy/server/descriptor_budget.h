@@ -10,17 +10,23 @@ namespace outrider::proxy {
 
 class DescriptorBudget {
   public:
-    // Raises the process's soft limit.
+    // Raises the process's soft limit of open files (RLIMIT_NOFILE).
     DescriptorBudget();
 
-    // Sets aside the descriptors that are open now, and `more`. Call this before the first connection.
+    // Excludes the descriptors that are open now, and `more` further ones, from the budget. Call it before
+    // the first connection.
     void set_aside(std::uint64_t more);
+
     // Returns how many of `wanted` client connections the limit allows, and logs a shortfall once.
     std::int64_t connections_max(std::uint32_t wanted);
+
     // Returns how many sockets clients and upstreams may have together (Budget::Shared::sockets_max).
     std::int64_t sockets_max() const;
-    // Returns how many idle upstream connections of single clients each worker may keep.
+
+    // Returns how many idle upstream connections each worker may keep reserved for individual clients.
+    // `clients_max` is the result of connections_max().
     std::size_t reserved_idle_max(std::int64_t clients_max, unsigned workers) const;
+
     const uv::OpenFiles& open_files() const { return open_files_; }
 
   private:

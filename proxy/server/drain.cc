@@ -28,17 +28,22 @@ void Drain::start(Scope scope, const config::DrainSettings& settings, uv::Socket
     scope_ = scope;
     timeout_ = settings.timeout;
     ends_streams_ = origin == uv::SocketOrigin::kInherited;
+
     const Duration for_callers = origin == uv::SocketOrigin::kInherited ? Duration(0) : settings.delay;
     const bool leads = std::ranges::any_of(leadership.view(), &Leadership::View::leads);
     const Duration delay_min = leads ? kLeaderDelayMin : Duration(0);
     const Duration planned_delay = std::max(for_callers, delay_min);
     const Duration successor_wait = std::max(planned_delay, kSuccessorWaitMin);
+
     leadership_ = &leadership;
-    loop_.schedule(*this, successor_wait);
+    loop_.schedule(successor_deadline_, successor_wait);
     const Duration lead_max = successor_wait + kLeaderDelayMin;
     leadership.drain(lead_max, [this, began = loop_.now(), planned_delay, delay_min, leads] {
         handed_over_ = true;
         if (phase_ != Phase::kHandOver) return;
+        loop_.cancel(successor_deadline_);
+
+        // The hand-over's time is taken from the delay first, and then from the timeout.
         const Duration spent =
             leads ? std::chrono::floor<std::chrono::milliseconds>(loop_.now() - began) : Duration(0);
         const Duration delay = std::max(planned_delay - spent, delay_min);
@@ -47,41 +52,47 @@ void Drain::start(Scope scope, const config::DrainSettings& settings, uv::Socket
         phase_ = Phase::kDelay;
         log_info("draining: not ready any more, {}listeners close in {}",
                  scope_ == Scope::kInbound ? "inbound " : "", to_string(delay));
-        loop_.schedule(*this, delay);
+        loop_.schedule(delay_timer_, delay);
     });
 }
 
 void Drain::widen(Scope scope) {
-    if (scope != Scope::kAll || std::exchange(scope_, scope) == Scope::kAll) return;
+    if (scope != Scope::kAll || scope_ == Scope::kAll) return;
+    scope_ = Scope::kAll;
     if (phase_ != Phase::kOutgoingOnly) return;
     phase_ = Phase::kDelay;
-    loop_.schedule(*this, Duration(0));
+    loop_.schedule(delay_timer_, Duration(0));
 }
 
 void Drain::abort() {
     scope_ = Scope::kAll;
     phase_ = Phase::kDone;
-    loop_.cancel(*this);
+    loop_.cancel(successor_deadline_);
+    loop_.cancel(delay_timer_);
+    loop_.cancel(load_poll_timer_);
 }
 
-void Drain::on_timeout(Instant now) {
-    if (phase_ == Phase::kHandOver) {
-        if (!leadership_->awaits_successor()) return;
-        log_warning(
-            "draining: no other member can take over, so this sidecar leads until its listeners close");
-        phase_ = Phase::kDelay;
-    }
-    if (phase_ == Phase::kDelay && scope_ == Scope::kInbound) {
+void Drain::on_successor_deadline(Instant now) {
+    if (!leadership_->awaits_successor()) return;
+    log_warning("draining: no other member can take over, so this sidecar leads until its listeners close");
+    on_delay_over(now);
+}
+
+void Drain::on_delay_over(Instant now) {
+    if (scope_ == Scope::kInbound) {
         phase_ = Phase::kOutgoingOnly;
         log_info("draining: outgoing calls are served until SIGTERM");
-        return hooks_.close_inbound();
+        hooks_.close_inbound();
+        return;
     }
-    if (phase_ == Phase::kDelay) {
-        phase_ = Phase::kClosing;
-        closed_at_ = now;
-        hooks_.close_listeners();
-        return loop_.schedule(*this, kLoadPollInterval);
-    }
+
+    phase_ = Phase::kClosing;
+    closed_at_ = now;
+    hooks_.close_listeners();
+    loop_.schedule(load_poll_timer_, kLoadPollInterval);
+}
+
+void Drain::poll_load(Instant now) {
     const Load load = hooks_.load();
     if (handed_over_ && !load.accepting && load.connections == 0 && load.exchanges == 0) {
         log_info("drained");
@@ -90,8 +101,10 @@ void Drain::on_timeout(Instant now) {
                     load.connections, load.exchanges);
     } else {
         if (ends_streams_ && now - closed_at_ >= kStreamGrace) hooks_.end_streams();
-        return loop_.schedule(*this, kLoadPollInterval);
+        loop_.schedule(load_poll_timer_, kLoadPollInterval);
+        return;
     }
+
     phase_ = Phase::kDone;
     hooks_.on_done();
 }

@@ -1,4 +1,4 @@
-// Times the graceful end of a sidecar. Main thread only.
+// Runs the three steps of a graceful shutdown, on the main thread. Server supplies the actions as hooks.
 //
 //   1. Each leadership is handed over (docs/explanations/leadership.md).
 //   2. The sidecar serves until drain.delay is over, so that its callers notice that it is not ready.
@@ -9,8 +9,8 @@
 // An inbound drain serves the application's outgoing calls until the application has ended. So it closes only
 // the inbound listeners after step 2, and step 3 waits for widen().
 //
-// The holder of a Lease that finds no successor leads until the listeners have closed, and releases in
-// step 3.
+// If the holder of a Kubernetes Lease finds no successor, it leads until the listeners have closed. It then
+// releases the Lease in step 3.
 //
 // With an inherited socket, new clients wait in its queue until this process has ended. So step 2 is skipped,
 // and event streams and tunnels get only one second in step 3.
@@ -20,7 +20,7 @@
 #include <functional>
 #include <utility>
 
-#include "base/timer_wheel.h"
+#include "base/member_timer.h"
 #include "base/uv/acceptor.h"
 #include "base/uv/loop.h"
 #include "config/settings/settings.h"
@@ -29,39 +29,57 @@ namespace outrider::proxy {
 
 class Leadership;
 
-class Drain final : private Timer {
+class Drain final {
   public:
     enum class Scope : std::uint8_t { kInbound, kAll };
+
+    // Describes the work that step 3 still waits for.
     struct Load {
         bool accepting = false;  // a listener is still open
         std::int64_t connections = 0;
-        std::int64_t exchanges = 0;  // with detached requests
+
+        // This count includes the requests that continue without their client.
+        std::int64_t exchanges = 0;
     };
+
     struct Hooks {
+        // Stops the traffic from outside the pod. Only an inbound drain calls it.
         std::function<void()> close_inbound;
+
         std::function<void()> close_listeners;
-        // Runs repeatedly, because a request in flight may become a stream later.
+
+        // Ends the event streams and tunnels. It runs repeatedly, because a request in flight may become
+        // a stream later.
         std::function<void()> end_streams;
+
         std::function<Load()> load;
+
         // Runs when no load is left, or when drain.timeout is over.
         std::function<void()> on_done;
     };
 
     Drain(uv::Loop& loop, Hooks hooks) : loop_(loop), hooks_(std::move(hooks)) {}
 
-    // Requires !started().
+    // Begins step 1, and may be called only once. `origin` is kInherited if any listener uses an inherited
+    // socket. `leadership` must live until the drain has ended.
     void start(Scope scope, const config::DrainSettings& settings, uv::SocketOrigin origin,
                Leadership& leadership);
-    // With kAll, turns an inbound drain into a whole one. No step is repeated.
+
+    // Turns an inbound drain into a full one if `scope` is kAll, and otherwise does nothing. No
+    // step is repeated.
     void widen(Scope scope);
+
     // Skips the remaining steps: no hook runs any more. The drain counts as started afterwards.
     void abort();
+
     bool started() const { return phase_ != Phase::kServing; }
     bool ends_process() const { return started() && scope_ == Scope::kAll; }
 
   private:
     enum class Phase : std::uint8_t { kServing, kHandOver, kDelay, kOutgoingOnly, kClosing, kDone };
-    void on_timeout(Instant now) override;
+    void on_successor_deadline(Instant now);
+    void on_delay_over(Instant now);
+    void poll_load(Instant now);
 
     uv::Loop& loop_;
     const Hooks hooks_;
@@ -72,6 +90,9 @@ class Drain final : private Timer {
     bool ends_streams_ = false;
     Duration timeout_{};
     Instant closed_at_{};
+    MemberTimer<&Drain::on_successor_deadline> successor_deadline_{*this};  // step 1
+    MemberTimer<&Drain::on_delay_over> delay_timer_{*this};                 // step 2
+    MemberTimer<&Drain::poll_load> load_poll_timer_{*this};                 // step 3
 };
 
 }  // namespace outrider::proxy

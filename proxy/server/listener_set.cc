@@ -55,7 +55,8 @@ bool ListenerSet::has(const config::ListenerSettings& settings) const {
     return std::ranges::any_of(listeners_, [&](const Listener& l) { return is_same_listener(l, settings); });
 }
 
-// An address that this process uses under another name is not in use by a stranger.
+// Returns true if this process itself uses the address, perhaps for a listener of another name. That
+// is no conflict.
 bool ListenerSet::owns(const uv::SocketAddress& address) const {
     return std::ranges::any_of(listeners_, [&](const Listener& l) { return overlap(l.address, address); }) ||
            std::ranges::any_of(removed_, [&](const Removed& r) {
@@ -63,7 +64,8 @@ bool ListenerSet::owns(const uv::SocketAddress& address) const {
            });
 }
 
-// A wildcard that has its port to itself takes the family that clients can use.
+// Returns the address to bind. A wildcard address switches to the IP family that clients can use, unless
+// another listener shares its port.
 Result<uv::SocketAddress> ListenerSet::address_of(const config::ListenerSettings& settings,
                                                   const Wanted& wanted) const {
     const std::uint16_t port = settings.listen.port;
@@ -79,7 +81,8 @@ Result<uv::SocketAddress> ListenerSet::address_of(const config::ListenerSettings
     return uv::fit_to_machine(*address);
 }
 
-// 0.0.0.0 and [::] may find the same dual-stack socket. Each listener would then get the other's clients.
+// Fails if two listeners match one inherited socket, as 0.0.0.0 and [::] do with a dual-stack socket. Each
+// listener would get the other's clients.
 Result<void> ListenerSet::check_inherited(const Wanted& wanted) const {
     std::map<const uv::InheritedSocket*, std::string> users;
     for (const config::ListenerSettings& settings : wanted) {
@@ -114,19 +117,24 @@ Result<ListenerSet::Listener> ListenerSet::open_one(const config::ListenerSettin
     const bool ours = owns(*address) || std::ranges::any_of(opened, [&](const Listener& other) {
                           return overlap(other.address, *address);
                       });
-    Listener listener{settings.name, settings.listen, *address, {}};
+    Listener listener{
+        .name = settings.name, .configured = settings.listen, .address = *address, .sockets = {}};
     const uv::InheritedSocket* const inherited = inherited_.find(*address);
     if (inherited != nullptr) listener.origin = uv::SocketOrigin::kInherited;
+
+    const auto open_socket = [&](bool is_first) {
+        if (inherited != nullptr) return uv::share_socket(inherited->fd);
+        // SO_REUSEPORT does not work for a Unix socket, so all workers share the first one.
+        if (address->is_unix() && !is_first) return uv::share_socket(listener.sockets.front().fd());
+        return uv::open_listening_socket(listener.address, /*reuse_port=*/true,
+                                         /*check_in_use=*/is_first && !ours);
+    };
     for (std::size_t i = 0; i < workers_.size(); ++i) {
-        // The first socket checks that the port is free, and resolves port 0 for all the others.
-        // A Unix socket is one for all workers.
-        const auto fd = inherited != nullptr ? uv::share_socket(inherited->fd)
-                        : address->is_unix() && i != 0
-                            ? uv::share_socket(listener.sockets.front().fd())
-                            : uv::open_listening_socket(listener.address, true, i == 0 && !ours);
+        const auto fd = open_socket(i == 0);
         if (!fd)
             return Error{fd.error().message + inherited_port_hint(inherited_, *address), fd.error().code};
         listener.sockets.emplace_back(*fd);
+        // The first socket resolves port 0 for all the others.
         if (i == 0) listener.address = uv::local_address(*fd);
     }
     return listener;
@@ -177,6 +185,7 @@ void ListenerSet::update_ports(FunctionRef<bool(const std::string&, bool)> must_
         const bool accepted = listener.sockets.empty();
         if (!accepted || listener.origin == uv::SocketOrigin::kInherited || listener.address.is_unix())
             continue;
+
         const bool is_closed = listener.reservation.has_value();
         if (must_be_closed(listener.name, is_closed) == is_closed) continue;
         if (!is_closed) {
@@ -190,8 +199,13 @@ void ListenerSet::update_ports(FunctionRef<bool(const std::string&, bool)> must_
 
 void ListenerSet::close_port(Listener& listener) {
     const Result<int> reservation = uv::reserve_port(listener.address);
-    // A port that might be lost for good stays open, and its clients get 503.
-    if (!reservation) return log_debug("listener {} stays open: {}", listener.name, reservation.error());
+    // Without a reservation, another process could take the port. So the port stays open, and its
+    // clients get 503.
+    if (!reservation) {
+        log_debug("listener {} stays open: {}", listener.name, reservation.error());
+        return;
+    }
+
     listener.reservation.emplace(*reservation);
     for (const auto& worker : workers_)
         worker->close_port(listener.name);
@@ -207,6 +221,7 @@ Result<void> ListenerSet::reopen_port(Listener& listener) {
         if (!fd) return fd.error();
         sockets.emplace_back(*fd);
     }
+
     for (std::size_t i = 0; i < sockets.size(); ++i)
         workers_[i]->listen(listener.name, sockets[i].release());
     listener.reservation.reset();

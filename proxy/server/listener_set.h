@@ -1,9 +1,11 @@
-// Owns the addresses on which the sidecar listens, from one configuration to the next. Main thread only.
+// Opens and closes the listening sockets as the configuration changes, and hands them to the workers. It runs
+// on the main thread.
 //
 // A change takes four steps: check(), open(), apply() and accept(). Only the first two can fail, and neither
 // changes the set. A listener is identified by its name together with its configured address.
 //
-// A listener whose address has an inherited socket uses copies of that socket, one for each worker.
+// If the service manager has passed a socket for a listener's address (socket activation), each worker gets a
+// duplicate of that inherited socket.
 #pragma once
 
 #include <memory>
@@ -23,7 +25,7 @@ namespace outrider::proxy {
 
 class Worker;
 
-// A listening socket that closes unless a worker takes it.
+// Owns a socket's descriptor, and closes it unless release() was called.
 class OpenSocket {
   public:
     explicit OpenSocket(int fd) : fd_(fd) {}
@@ -46,7 +48,9 @@ class ListenerSet {
         uv::SocketAddress address;        // with port 0 resolved
         std::vector<OpenSocket> sockets;  // one per worker, until accept()
         uv::SocketOrigin origin = uv::SocketOrigin::kOwn;
-        std::optional<OpenSocket> reservation{};  // while its port is closed
+
+        // While the port is closed, this bound socket keeps other processes from taking it.
+        std::optional<OpenSocket> reservation{};
     };
 
     // All arguments must outlive this object.
@@ -54,25 +58,36 @@ class ListenerSet {
                 const uv::InheritedSockets& inherited, const Pod& pod)
         : loop_(loop), workers_(workers), inherited_(inherited), pod_(pod) {}
 
-    // Tests whether the new listeners could be opened. No client can connect to them meanwhile.
+    // Fails if a new listener of `wanted` could not be opened, and names that listener. No client can connect
+    // during the test.
     Result<void> check(const Wanted& wanted) const;
-    // Opens all new listeners, or none. Their connections wait in the kernel until accept().
+
+    // Opens the new listeners of `wanted`, and returns them. After an error, none stays open. Their
+    // connections wait in the kernel until accept().
     Result<std::vector<Listener>> open(const Wanted& wanted) const;
+
     // Adds what open() returned, and makes the workers close the listeners that are no longer wanted.
     void apply(const Wanted& wanted, std::vector<Listener> opened);
-    // Gives the workers the sockets that they lack. They must have the snapshot that names these listeners.
+
+    // Hands the new sockets to the workers. Publish the snapshot with these listeners first.
     void accept();
+
     // Closes the sockets that accept() has not given away.
     void close_unaccepted();
-    // Closes and reopens ports as `must_be_closed` says. A closed port stays reserved, and its connections
-    // end in order. What fails is tried again by the next call. An inherited socket is not ours to close, and
-    // a Unix socket would lose its file's permissions. Both stay open.
+
+    // Asks `must_be_closed` about each listener, and closes or reopens its port. A closed port stays
+    // reserved, and its connections drain. The next call retries whatever has failed.
+    //
+    // Inherited sockets stay open, because the service manager owns them. Unix sockets stay open too, because
+    // their files would lose their permissions.
     void update_ports(FunctionRef<bool(const std::string& listener, bool is_closed)> must_be_closed);
-    // Says why the last update_ports() could not reopen a port. Empty if it could.
+
+    // Returns why the last update_ports() could not reopen a port, or an empty string if nothing failed.
     const std::string& reopen_problem() const { return reopen_problem_; }
 
     // Returns each listener's name and the address that it is bound to.
     std::vector<std::pair<std::string, uv::SocketAddress>> bound() const;
+
     bool uses_inherited_socket() const;
 
   private:
@@ -91,11 +106,13 @@ class ListenerSet {
     const uv::InheritedSockets& inherited_;
     const Pod& pod_;
     std::vector<Listener> listeners_;
+
     // The workers finish the last handshakes of a removed listener, so its address stays in use for a moment.
     struct Removed {
         uv::SocketAddress address;
         Instant owned_until;
     };
+
     std::vector<Removed> removed_;
     std::string reopen_problem_;
 };

@@ -7,6 +7,7 @@
 #include <fmt/ranges.h>
 
 #include "base/check.h"
+#include "base/contains.h"
 #include "base/log.h"
 #include "base/units.h"
 #include "proxy/discovery/discovery.h"
@@ -23,7 +24,7 @@ constexpr Duration kPauseTick = std::chrono::milliseconds(20);
 constexpr std::size_t kRecentPausesMax = 16;
 
 bool is_configured(const Snapshot& snapshot, const std::string& cluster) {
-    return std::ranges::count(snapshot.settings.clusters, cluster, &config::ClusterSettings::name) != 0;
+    return contains(snapshot.settings.clusters, cluster, &config::ClusterSettings::name);
 }
 }  // namespace
 
@@ -35,13 +36,14 @@ Pauses::Pauses(uv::Loop& loop, const std::vector<std::unique_ptr<Worker>>& worke
       discovery_(discovery),
       snapshot_(std::move(snapshot)) {}
 
-// The application may call other services through this sidecar. If those calls were held, the application
-// could neither finish its requests nor start.
+// Remote clusters are not paused by default, because the application may call them through this sidecar. If
+// those calls were held, the application could neither finish its requests nor start.
 Result<std::vector<std::string>> Pauses::choose_clusters(std::vector<std::string> names) const {
     for (const std::string& name : names) {
         if (!is_configured(snapshot_(), name)) return Error{"no cluster is named " + name};
     }
     if (!names.empty()) return names;
+
     const std::set<std::string>& routed = snapshot_().reachable_names;
     const auto endpoints = discovery_.endpoints();
     for (const std::string& name : routed) {
@@ -59,13 +61,16 @@ const Pauses::Pause& Pauses::begin(std::vector<std::string> clusters, Duration t
     log_info("pause: holding the requests of cluster {} for at most {}",
              fmt::format("{}", fmt::join(clusters, ", ")), outrider::to_string(timeout));
     for (const std::string& cluster : clusters) {
-        health_.set_paused(cluster, true);
+        health_.set_paused(cluster, /*paused=*/true);
         for (const auto& worker : workers_)
             worker->pause(cluster);
     }
+
     if (recent_.size() == kRecentPausesMax) recent_.pop_front();
-    recent_.push_back({fmt::format("{:016x}", uv::random_seed()), policy::Pause(loop_.now(), timeout),
-                       std::move(clusters), loop_.wall()});
+    recent_.push_back({.id = fmt::format("{:016x}", uv::random_seed()),
+                       .progress = policy::Pause(loop_.now(), timeout),
+                       .clusters = std::move(clusters),
+                       .since = loop_.wall()});
     workers_asked_ = 0;
     loop_.schedule(*this, Duration(0));
     return recent_.back();
@@ -79,19 +84,19 @@ const Pauses::Pause* Pauses::on_client_event(const std::string& id, PauseEvent e
 }
 
 const Pauses::Pause* Pauses::current() const {
-    return recent_.empty() || recent_.back().course.over() ? nullptr : &recent_.back();
+    return recent_.empty() || recent_.back().progress.over() ? nullptr : &recent_.back();
 }
 
 void Pauses::end_within(Duration time) {
     if (current() == nullptr) return;
-    recent_.back().course.end_by(loop_.now() + time);
+    recent_.back().progress.end_by(loop_.now() + time);
     step(PauseEvent::kTick);
 }
 
 void Pauses::close() {
     if (current() == nullptr) return;
     for (const std::string& cluster : recent_.back().clusters)
-        resume(cluster, true);
+        resume(cluster, /*refuse_held=*/true);
     loop_.cancel(*this);
     recent_.pop_back();
 }
@@ -99,9 +104,9 @@ void Pauses::close() {
 void Pauses::on_timeout(Instant) {
     loop_.schedule(*this, kPauseTick);
     step(PauseEvent::kTick);
-    const PauseState state = recent_.back().course.state();
-    // A download that ends during the command leaves an idle connection, which could keep the application
-    // alive.
+    const PauseState state = recent_.back().progress.state();
+    // A download that ends during the command leaves an idle connection. The workers must close it, or it
+    // could keep the application from exiting.
     const bool downloading = state == PauseState::kPaused && downloads_ != 0;
     if ((state == PauseState::kWaiting || downloading) && workers_asked_ == 0) ask_workers();
     if (state == PauseState::kResuming) resume_responding_clusters();
@@ -109,55 +114,66 @@ void Pauses::on_timeout(Instant) {
 
 void Pauses::step(PauseEvent event) {
     Pause& newest = recent_.back();
-    const PauseState before = newest.course.state();
-    if (newest.course.step(loop_.now(), event) == before) return;
-    if (before == PauseState::kPaused && !newest.course.over() && event != PauseEvent::kReleased)
+    const PauseState before = newest.progress.state();
+    if (newest.progress.step(loop_.now(), event) == before) return;
+    if (before == PauseState::kPaused && !newest.progress.over() && event != PauseEvent::kReleased)
         log_warning("pause: `outrider pause` is gone, and its command may still run");
     log_state();
-    if (!newest.course.over()) return;
+    if (!newest.progress.over()) return;
     loop_.cancel(*this);
     for (const std::string& cluster : newest.clusters)
-        resume(cluster, newest.course.refuses_held());
+        resume(cluster, newest.progress.refuses_held());
 }
 
 void Pauses::log_state() const {
-    switch (recent_.back().course.state()) {
+    switch (recent_.back().progress.state()) {
         case PauseState::kWaiting:
             return;
         case PauseState::kPaused:
-            return log_info("pause: the command may run; open downloads: {}", recent_.back().downloads);
+            log_info("pause: the command may run; open downloads: {}", recent_.back().downloads);
+            return;
         case PauseState::kResuming:
-            return log_info("pause: waiting for the application to respond");
+            log_info("pause: waiting for the application to respond");
+            return;
         case PauseState::kResumed:
-            return log_info("pause: the application responds; resumed");
+            log_info("pause: the application responds; resumed");
+            return;
         case PauseState::kCanceled:
-            return log_info("pause: canceled before the command ran; resumed");
+            log_info("pause: canceled before the command ran; resumed");
+            return;
         case PauseState::kBusy:
-            return log_warning("pause: requests in flight did not end in time; resumed without the command");
+            log_warning("pause: requests in flight did not end in time; resumed without the command");
+            return;
         case PauseState::kCommandTimeout:
-            return log_warning("pause: the command did not end in time; held requests get 503; resumed");
+            log_warning("pause: the command did not end in time; held requests get 503; resumed");
+            return;
         case PauseState::kNoResponse:
-            return log_warning(
-                "pause: the application did not respond in time; held requests get 503; resumed");
+            log_warning("pause: the application did not respond in time; held requests get 503; resumed");
+            return;
     }
 }
 
-// A cluster that holds all requests starts no attempt, so its count of 0 stays true.
+// Asks each worker how many calls the pause must still wait for. A cluster that holds all requests starts no
+// attempt, so a count of 0 cannot become stale.
 void Pauses::ask_workers() {
     workers_asked_ = workers_.size();
-    awaited_ = downloads_ = 0;
-    const policy::PauseStage stage = recent_.back().course.stage(loop_.now());
+    awaited_ = 0;
+    downloads_ = 0;
+
+    const policy::PauseStage stage = recent_.back().progress.stage(loop_.now());
     const auto add = [this, stage, id = recent_.back().id](std::size_t awaited, std::size_t downloads) {
         if (current() == nullptr || current()->id != id) return;
         awaited_ += awaited;
         downloads_ += downloads;
-        if (--workers_asked_ != 0 || awaited_ != 0 || current()->course.state() != PauseState::kWaiting)
+        --workers_asked_;
+        if (workers_asked_ != 0 || awaited_ != 0 || current()->progress.state() != PauseState::kWaiting)
             return;
         recent_.back().downloads = downloads_;
         step(stage.holds_all ? PauseEvent::kEmptied : PauseEvent::kUnsafeEnded);
     };
+
     for (const auto& worker : workers_) {
-        worker->empty_paused(stage, [this, add](std::size_t awaited, std::size_t downloads) {
+        worker->apply_pause_stage(stage, [this, add](std::size_t awaited, std::size_t downloads) {
             loop_.post([add, awaited, downloads] { add(awaited, downloads); });
         });
     }
@@ -168,7 +184,7 @@ void Pauses::resume_responding_clusters() {
     for (const std::string& cluster : std::exchange(clusters, {})) {
         // The command may have reloaded the sidecar, and removed the cluster.
         if (!is_configured(snapshot_(), cluster) || health_.poll_restart(cluster)) {
-            resume(cluster, false);
+            resume(cluster, /*refuse_held=*/false);
         } else {
             clusters.push_back(cluster);
         }
@@ -177,7 +193,7 @@ void Pauses::resume_responding_clusters() {
 }
 
 void Pauses::resume(const std::string& cluster, bool refuse_held) {
-    health_.set_paused(cluster, false);
+    health_.set_paused(cluster, /*paused=*/false);
     for (const auto& worker : workers_)
         worker->resume(cluster, refuse_held);
 }

@@ -1,7 +1,8 @@
-// Carries out `outrider pause` in the sidecar, as policy::Pause decides. Main thread only.
+// Carries out `outrider pause`, which holds requests while a command restarts the application. policy::Pause
+// makes the decisions, and this class drives the workers and the health checker, on the main thread.
 //
-// The workers hold the requests of the paused clusters, whose health checks rest. So readiness and leadership
-// stay as they were. After the command, each cluster resumes as soon as one of its endpoints responds.
+// The health checks of a paused cluster stop, so readiness and leadership stay as they were. After the
+// command, each cluster resumes as soon as one of its endpoints responds.
 //
 // Invariant: at most one pause is in progress.
 #pragma once
@@ -25,31 +26,42 @@ class HealthChecker;
 class Worker;
 struct Snapshot;
 
+// The inherited timer is a tick, which runs while a pause is in progress.
 class Pauses final : private Timer {
   public:
     struct Pause {
         std::string id;
-        policy::Pause course;
+        policy::Pause progress;
+
         // Lists the clusters that have not responded yet.
         std::vector<std::string> clusters;
+
         WallTime since;
         std::size_t downloads = 0;  // open when the command began
     };
 
-    // `snapshot` returns the configuration in use.
+    // `snapshot` returns the configuration in use. The other arguments must outlive this object.
     Pauses(uv::Loop& loop, const std::vector<std::unique_ptr<Worker>>& workers, HealthChecker& health,
            const Discovery& discovery, std::function<const Snapshot&()> snapshot);
 
-    // Checks the names. Without names it returns the application's clusters, or asks for names.
+    // Returns the clusters to pause. If `names` is empty, it chooses the reachable clusters on this machine,
+    // or the only reachable one. It fails for an unknown name, or if it finds no cluster.
     Result<std::vector<std::string>> choose_clusters(std::vector<std::string> names) const;
-    // Requires that current() is null. Each returned pause is valid until the next begin().
+
+    // Begins to hold the clusters' requests, for at most `timeout`. current() must be null. Each Pause that
+    // this class returns is valid until the next begin() or close().
     const Pause& begin(std::vector<std::string> clusters, Duration timeout);
-    // Takes kRenewed or kReleased. Returns null unless the id is that of a recent pause.
+
+    // Passes kRenewed or kReleased from `outrider pause` to the pause with this id, unless that pause is
+    // over. Returns the pause, or null if no recent one has the id.
     const Pause* on_client_event(const std::string& id, policy::PauseEvent event);
+
     // Returns null unless a pause is in progress.
     const Pause* current() const;
+
     // Brings the timeout of the current pause forward to at most `time` from now.
     void end_within(Duration time);
+
     // Refuses the held requests, so that their keys are released. Call it before the workers stop.
     void close();
 
@@ -66,10 +78,14 @@ class Pauses final : private Timer {
     HealthChecker& health_;
     const Discovery& discovery_;
     const std::function<const Snapshot&()> snapshot_;
+
     // Holds the newest pause last. A client may ask for its result after the next pause has begun.
     std::deque<Pause> recent_;
-    std::size_t workers_asked_ = 0;  // their counts are outstanding
-    std::size_t awaited_ = 0;        // sums of those counts
+
+    // These three belong to ask_workers(): the number of replies that are outstanding, and the sums of the
+    // replies so far.
+    std::size_t workers_asked_ = 0;
+    std::size_t awaited_ = 0;
     std::size_t downloads_ = 0;
 };
 

@@ -1,4 +1,5 @@
-// Picks the loop that serves a new connection.
+// Chooses the worker that serves a new connection. SO_REUSEPORT alone places connections by hash: with 64
+// long-lived connections, one of 4 workers gets 1.25 times its share.
 #pragma once
 
 #include <cstddef>
@@ -7,9 +8,8 @@
 
 namespace outrider::policy {
 
-// SO_REUSEPORT places by hash: with 64 long-lived connections, one of 4 loops gets 1.25 times its share. So
-// the accepting loop `self` keeps a connection only if no loop has fewer; otherwise the least loaded loop
-// gets it. `open[i]` counts the connections that loop i has or was assigned.
+// Returns the index of the worker with the fewest connections. The accepting worker, `self`, wins a tie.
+// `open[i]` counts the connections that worker i has or was assigned.
 inline std::size_t place_connection(std::span<const std::int64_t> open, std::size_t self) {
     std::size_t best = self;
     for (std::size_t i = 0; i < open.size(); ++i) {
@@ -18,8 +18,9 @@ inline std::size_t place_connection(std::span<const std::int64_t> open, std::siz
     return best;
 }
 
-// Only the requests of one loop can share a call, so 64 clients on 8 loops would make calls of 4 items. A
-// listener that batches therefore keeps this many connections on the first loop, and spreads only the others.
+// Only requests on the same worker can share a batch, so 64 clients on 8 workers would make batches of
+// 4. A listener with batching therefore keeps this many connections on the first worker, and spreads
+// only the others.
 inline constexpr std::int64_t kGatheredConnections = 256;
 
 }  // namespace outrider::policy

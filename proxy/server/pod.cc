@@ -6,6 +6,7 @@
 #include <fmt/ranges.h>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "config/text/syntax.h"
 
 namespace outrider::proxy {
@@ -28,8 +29,8 @@ std::string port_problem(const Pod& pod, const config::Settings& settings) {
 
 bool has_guard(const config::Settings& settings, const std::string& group) {
     if (std::ranges::none_of(settings.listeners, is_inbound))
-        return std::ranges::count(settings.leadership, group, &config::LeadershipSettings::name) != 0;
-    return std::ranges::count(settings.routes, group, &config::RouteSettings::leader_guard) != 0;
+        return contains(settings.leadership, group, &config::LeadershipSettings::name);
+    return contains(settings.routes, group, &config::RouteSettings::leader_guard);
 }
 
 bool has_shared_keys(const config::Settings& settings) {

@@ -1,6 +1,8 @@
-// Relates a configuration to the pod, or the machine, in which the sidecar runs. Pure.
+// Compares a configuration with what the sidecar's pod expects, and classifies listeners by who can reach
+// them. Nothing here does I/O.
 //
-// deploy/kubernetes/sidecar/sidecar.yaml sets the variables that Pod reads. Elsewhere they are usually unset.
+// Pod comes from environment variables, which deploy/kubernetes/sidecar/sidecar.yaml and `outrider inject`
+// set. Outside Kubernetes they are usually unset.
 #pragma once
 
 #include <cstdint>
@@ -18,34 +20,53 @@ namespace outrider::proxy {
 
 struct Pod {
     bool in_kubernetes = false;
-    bool ipv6 = false;                         // POD_IP is an IPv6 address
-    std::uint16_t port = 0;                    // OUTRIDER_PORT, where Services lead
-    std::optional<config::HostPort> socket{};  // OUTRIDER_SOCKET
-    // `outrider inject` may not see the file, so it sets these for the options that the file must fulfil.
-    std::string guard{};           // OUTRIDER_GUARD, a group
-    bool shared_keys = false;      // KEYS_URL is set
-    std::uint16_t probe_port = 0;  // OUTRIDER_PROBE_PORT
-    // A GET of this path shows that the application speaks HTTP (OUTRIDER_CHECK_PATH). Empty: no check.
+    bool ipv6 = false;  // POD_IP is an IPv6 address
+
+    // Services send their traffic to this port (OUTRIDER_PORT). It is 0 if unset.
+    std::uint16_t port = 0;
+
+    // The admin endpoint also listens on this Unix socket (OUTRIDER_SOCKET).
+    std::optional<config::HostPort> socket{};
+
+    // These two are requirements that `outrider inject` passes on, because it may not see the configuration
+    // file. The file must guard a route with this group (OUTRIDER_GUARD), and use a shared store (KEYS_URL).
+    std::string guard{};
+    bool shared_keys = false;
+
+    // Kubelet sends its probes to this port (OUTRIDER_PROBE_PORT). It is 0 if unset.
+    std::uint16_t probe_port = 0;
+
+    // A GET of this path tests whether the application speaks HTTP (OUTRIDER_CHECK_PATH). An empty path turns
+    // the test off.
     std::string check_path{};
 };
+
+// Reads the variables. It fails only for an invalid OUTRIDER_SOCKET, and ignores other invalid values.
 Result<Pod> read_pod(const config::EnvLookup& env);
-// Returns the admin socket that OUTRIDER_SOCKET names, with or without "unix:". Empty counts as unset.
+
+// Returns the socket that OUTRIDER_SOCKET names, with or without "unix:". Returns nullopt if the variable is
+// unset or empty, and an error if the path is invalid.
 Result<std::optional<config::HostPort>> admin_socket(const config::EnvLookup& env);
 
-// True if clients outside the pod can reach the listener.
+// Returns true if clients outside the pod can reach the listener.
 bool is_inbound(const config::ListenerSettings& listener);
-// True if a route of the listener leads elsewhere than to the application, which may then be its client.
+
+// Returns true if a route of the listener leads to a remote cluster. The application may then use the
+// listener for its outgoing calls.
 bool has_outgoing_route(const std::vector<config::ReachableCluster>& reachable,
                         const config::ListenerSettings& listener);
-// Lists the clusters behind a listener whose port follows the application's port. The list is empty unless
-// each route leads only to local clusters with hold = "0s", and has no leader_guard.
+
+// A listener closes its port while the application is down, if all its routes lead to local clusters
+// with hold = "0s" and have no leader_guard. Returns those clusters, or an empty set if the listener
+// always stays open.
 std::set<const config::ClusterSettings*> clusters_that_close(
     const config::Settings& settings, const std::vector<config::ReachableCluster>& reachable,
     const std::string& listener);
 
-// Explains what the pod expects and the file lacks: the port of its Services, its guard or its shared store.
-// Empty if nothing is missing. A file without inbound listeners needs no port and no guarded route.
+// Returns a message if the file lacks what the pod expects: the Services' port, the guard or a shared store.
+// Otherwise it returns an empty string. A file without inbound listeners needs no port and no guarded route.
 std::string pod_problem(const Pod& pod, const config::Settings& settings);
+
 // Returns a warning for each store whose keys the other replicas of a workload do not see.
 std::vector<std::string> store_warnings(const Pod& pod, const config::Settings& settings);
 

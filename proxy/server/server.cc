@@ -7,6 +7,7 @@
 
 #include <malloc.h>
 
+#include "base/contains.h"
 #include "base/log.h"
 #include "base/process_limits.h"
 #include "config/resources.h"
@@ -25,16 +26,20 @@ constexpr Duration kMemoryTrimInterval = 10s;
 // The trace collector gets this long for the last spans at shutdown.
 constexpr Duration kSpanFlushTimeout = 2s;
 constexpr Duration kStorePollInterval = 5ms;
-constexpr std::int64_t kBurst = 100;  // connections closed since the peak
+// Memory is trimmed only after this many connections have closed since the peak.
+constexpr std::int64_t kTrimAfterConnections = 100;
 
 client::ClientOptions quorum_options(const config::Settings& settings,
                                      std::shared_ptr<const tls::Identity> identity) {
     client::ClientOptions out;
-    out.tls = {settings.control->tls, std::move(identity), tls::Offer::kHttp1, settings.control->server_name};
+    out.tls = {.mode = settings.control->tls,
+               .identity = std::move(identity),
+               .offer = tls::Offer::kHttp1,
+               .server_name = settings.control->server_name};
     out.token_field = client::token_field(settings.control->secrets);
     for (const config::HostPort& endpoint : settings.control->endpoints)
         out.endpoints.push_back(config::to_string(endpoint));
-    // A stalled node must not cost a leader its lease.
+    // A call to a stalled node of the quorum must time out early enough to renew the lease at another node.
     for (const config::LeadershipSettings& group : settings.leadership) {
         out.attempt_timeout = std::min(out.attempt_timeout, group.lease / 6);
         // No member leads while the quorum is away, so its return must be noticed soon.
@@ -49,7 +54,7 @@ std::vector<const config::ClusterSettings*> application_of(const Snapshot& snaps
     const config::Settings& settings = snapshot.settings;
     std::vector<const config::ClusterSettings*> out;
     // A cold standby runs no program, so its wrapper stands for the whole application.
-    if (std::ranges::count(settings.leadership, config::Standby::kCold, &config::LeadershipSettings::standby))
+    if (contains(settings.leadership, config::Standby::kCold, &config::LeadershipSettings::standby))
         return out;
     for (const config::ClusterSettings& cluster : settings.clusters) {
         if (snapshot.reachable_names.contains(cluster.name) && is_local(cluster)) out.push_back(&cluster);
@@ -84,23 +89,27 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
         }
     }
     if (!loaded.settings) return problems;
+
     const config::Settings& settings = *loaded.settings;
     if (auto level = set_log_level(settings.log.level); !level) return {level.error().message};
     const Result<Pod> pod = read_pod(config::process_environment());
     if (!pod) return {pod.error().message};
     pod_ = *pod;
     started_at_ = loop_.now();
+
     if (auto ok = inherited_.take(); !ok) return {ok.error().message};
     for (const uv::InheritedSocket& one : inherited_.all())
         log_info("inherited a socket on {}", one.address.text());
     certificates_.follow(settings.tls);
     if (auto ok = check_roots(settings.clusters); !ok) return {ok.error().message};
+
     const unsigned workers = config::worker_count(settings.runtime, processor_count());
     if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error().message};
     make_workers(workers);
     auto opened = listeners_.open(settings.listeners);
     if (!opened) return {opened.error().message};
     listeners_.apply(settings.listeners, std::move(*opened));
+
     make_upstream_parts();
     if (auto ok = discovery_->check(settings.clusters); !ok) return {ok.error().message};
     stores_ = std::make_unique<Stores>(loop_, *metrics_);
@@ -108,6 +117,7 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
     if (auto ok = open_leadership(settings); !ok) return {ok.error().message};
     if (auto ok = open_rollouts(settings); !ok) return {ok.error().message};
     if (auto ok = open_gossip(settings); !ok) return {ok.error().message};
+
     admin_ = make_admin();
     if (auto ok = open_admin(settings.admin); !ok) return {ok.error().message};
     register_metrics();
@@ -115,15 +125,17 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
     started_with_ = settings;
     // Each socket gets an acceptor, which keeps one more descriptor.
     descriptors_.set_aside(workers * settings.listeners.size());
+
     for (auto& worker : workers_)
         worker->start();
     activate(make_snapshot(loaded));
+
     // The handlers come first, because an unhandled SIGTERM would lose the accepted requests.
     signals_ = std::make_unique<uv::Signals>(loop_, std::initializer_list<int>{SIGTERM, SIGINT, SIGHUP},
                                              [this](int s) { on_signal(s); });
     rotation_.emplace(loop_, [this] { on_signal(SIGUSR1); });
-    // Until the service's version is known, connections wait in the kernel: the routes of the own file may be
-    // stale.
+    // Until the service's version is known, connections wait in the kernel: the routes of the own file
+    // may be stale.
     if (!rollouts_) begin_accepting();
     announce_start();
     return {};
@@ -151,7 +163,7 @@ void Server::make_upstream_parts() {
                 worker->health_changed(cluster);
             discovery_->health_changed(cluster);
             check_leaders_health();
-            if (std::ranges::count(application_, cluster, &config::ClusterSettings::name) == 0) return;
+            if (!contains(application_, cluster, &config::ClusterSettings::name)) return;
             if (!closing_listeners_.empty()) probe_application_ports();
             observe_readiness();
         },
@@ -208,11 +220,13 @@ void Server::warn_of_unused_sockets() const {
     }
 }
 
-// Without a file the user did not choose the admin port, so a second sidecar on this machine takes another.
+// Without a file, the user has not chosen the admin port. So if that port is taken, the sidecar uses
+// any free one.
 Result<void> Server::open_admin(const config::AdminSettings& settings) {
     Result<void> first = admin_->listen(settings);
     if (first || !fixed_text_ || settings != config::AdminSettings{}) return first;
-    if (auto ok = admin_->listen({{settings.listen.host, 0}, std::nullopt}); !ok) return ok;
+    const config::HostPort any_port{.host = settings.listen.host, .port = 0};
+    if (auto ok = admin_->listen({.listen = any_port, .status_listen = std::nullopt}); !ok) return ok;
     log_warning("{}; commands such as `outrider top` reach this sidecar only with --admin {}", first.error(),
                 admin_->address_text());
     return {};
@@ -239,8 +253,8 @@ std::vector<config::ClusterSettings> Server::clusters_in_use(const config::Setti
     std::unordered_set<std::string> known;
     for (const config::ClusterSettings& cluster : out)
         known.insert(cluster.name);
-    for (std::size_t i = old_snapshots_.size(); i-- != 0;) {  // the newest settings win
-        const std::shared_ptr<const Snapshot> snapshot = old_snapshots_[i].lock();
+    for (std::size_t i = old_snapshots_.size(); i > 0; --i) {  // the newest settings win
+        const std::shared_ptr<const Snapshot> snapshot = old_snapshots_[i - 1].lock();
         if (!snapshot) continue;
         for (const config::ClusterSettings& cluster : snapshot->settings.clusters) {
             if (known.insert(cluster.name).second) out.push_back(cluster);
@@ -262,14 +276,21 @@ void Server::release_unused_clusters() {
 std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded) {
     if (snapshot_) old_snapshots_.push_back(snapshot_);
     health_->configure(clusters_in_use(*loaded.settings));
-    auto built = build_snapshot(
-        std::move(*loaded.settings), ++generation_,
-        {*metrics_, worker_count(), [this](const std::string& name) { return health_->health(name); },
-         [this](const std::string& name) { return stores_->find(name); },
-         [this](const std::string& group) { return leadership_->leader_states(group); }, seed_,
-         snapshot_.get(), certificates_.identity(), suspended_});
+    const SnapshotParts parts{
+        .registry = *metrics_,
+        .workers = worker_count(),
+        .health = [this](const std::string& name) { return health_->health(name); },
+        .store = [this](const std::string& name) { return stores_->find(name); },
+        .leader_states = [this](const std::string& group) { return leadership_->leader_states(group); },
+        .seed = seed_,
+        .previous = snapshot_.get(),
+        .identity = certificates_.identity(),
+        .suspended = suspended_};
+    ++generation_;
+    auto built = build_snapshot(std::move(*loaded.settings), generation_, parts);
+
     const Snapshot* const snapshot = built.get();
-    // Any worker may release the last reference.
+    // Any worker may release the last reference, so the deleter posts the clean-up to the main thread.
     return {snapshot, [this, built = std::move(built)](const Snapshot*) mutable {
                 built.reset();
                 loop_.post([this] { release_unused_clusters(); });
@@ -288,12 +309,14 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
         log_error("{}", problem);
     for (const std::string& warning : store_warnings(pod_, snapshot_->settings))
         log_warning("{}", warning);
+
     const std::int64_t clients_max =
         descriptors_.connections_max(snapshot_->settings.runtime.max_connections);
     placement_->max.store(clients_max, std::memory_order_relaxed);
     placement_->budget.sockets_max.store(descriptors_.sockets_max(), std::memory_order_relaxed);
     placement_->reserved_idle_max.store(descriptors_.reserved_idle_max(clients_max, worker_count()),
                                         std::memory_order_relaxed);
+
     certificates_.follow(snapshot_->settings.tls);
     traces_->configure(snapshot_->settings);
     leadership_->configure(snapshot_->settings);
@@ -302,6 +325,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
         return leader_states.empty() ? nullptr : leader_states.front();
     });
     mark_cold_clusters();
+
     discovery_->configure(clusters_in_use(snapshot_->settings));
     auto endpoints = discovery_->endpoints();
     for (auto& [name, set] : endpoints)
@@ -309,19 +333,22 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     for (auto& worker : workers_)
         worker->publish(snapshot_, endpoints);
     check_leaders_health();
-    // What is known of a cluster that got no requests until now is stale.
+    // A cluster that only this snapshot makes reachable has not been probed recently.
     if (polls_application_ || !closing_listeners_.empty()) probe_application_ports();
 }
 
 Result<void> Server::open_gossip(const config::Settings& settings) {
     if (!settings.gossip) return {};
-    Gossip::Hooks hooks{
-        [this] { return advertised_address(snapshot_->settings, listeners_.bound()); },
-        [this] { return ready_for_callers(); },
-        [this](const std::string& sha256) { return rollouts_ ? rollouts_->text_of(sha256) : std::nullopt; },
-        [this](const swim::Effects::Offer& offer) {
-            if (rollouts_) rollouts_->on_offer(offer);
-        }};
+    Gossip::Hooks hooks;
+    hooks.endpoint = [this] { return advertised_address(snapshot_->settings, listeners_.bound()); };
+    hooks.ready = [this] { return ready_for_callers(); };
+    hooks.text_of = [this](const std::string& sha256) {
+        return rollouts_ ? rollouts_->text_of(sha256) : std::nullopt;
+    };
+    hooks.on_offer = [this](const swim::Effects::Offer& offer) {
+        if (rollouts_) rollouts_->on_offer(offer);
+    };
+
     gossip_ = std::make_unique<Gossip>(loop_, settings, *discovery_, *health_, std::move(hooks));
     if (rollouts_) rollouts_->use(*gossip_);
     return gossip_->open();
@@ -330,20 +357,22 @@ Result<void> Server::open_gossip(const config::Settings& settings) {
 // ---- leadership -------------------------------------------------------------------------------------------
 
 Result<void> Server::open_leadership(const config::Settings& settings) {
-    leadership_ = std::make_unique<Leadership>(
-        loop_, Leadership::Hooks{
-                   [this](const std::string& group, const std::vector<config::HostPort>& leaders) {
-                       discovery_->set_leaders(leader_cluster(group), leaders);
-                   },
-                   [this](const std::string& group, AbortScope which) {
-                       for (auto& worker : workers_)
-                           worker->abort_guarded(group, which);
-                   },
-                   [this] { mark_cold_clusters(); }, std::bind_front(&LeaderPoll::probe, &leader_poll_),
-                   [this](const std::string& group, const ProbeDone& done) {
-                       if (!snapshot_) return std::vector<http::Fetch>();
-                       return probe_application(*snapshot_, *health_, group, done);
-                   }});
+    Leadership::Hooks hooks;
+    hooks.leaders_changed = [this](const std::string& group, const std::vector<config::HostPort>& leaders) {
+        discovery_->set_leaders(leader_cluster(group), leaders);
+    };
+    hooks.abort_requests = [this](const std::string& group, AbortScope which) {
+        for (auto& worker : workers_)
+            worker->abort_guarded(group, which);
+    };
+    hooks.checks_changed = [this] { mark_cold_clusters(); };
+    hooks.probe_member = std::bind_front(&LeaderPoll::probe, &leader_poll_);
+    hooks.probe_application = [this](const std::string& group, const ProbeDone& done) {
+        if (!snapshot_) return std::vector<http::Fetch>();
+        return probe_application(*snapshot_, *health_, group, done);
+    };
+    leadership_ = std::make_unique<Leadership>(loop_, std::move(hooks));
+
     std::map<std::string, config::HostPort> listeners;
     for (const config::RouteSettings& route : settings.routes) {
         if (route.leader_guard.empty()) continue;
@@ -352,6 +381,7 @@ Result<void> Server::open_leadership(const config::Settings& settings) {
             if (name == route.listener) listeners[route.leader_guard] = {address.ip(), address.port()};
         }
     }
+
     if (settings.control)
         quorum_ = std::make_unique<client::Client>(loop_, quorum_options(settings, certificates_.identity()));
     return leadership_->start(settings, listeners, quorum_.get());
@@ -380,7 +410,7 @@ void Server::mark_cold_clusters() {
 void Server::trim_memory() {
     const std::int64_t open = connections();
     const std::int64_t gone = placement_->peak.load(std::memory_order_relaxed) - open;
-    if (gone >= kBurst && gone >= open) {
+    if (gone >= kTrimAfterConnections && gone >= open) {
         ::malloc_trim(0);
         placement_->peak.store(open, std::memory_order_relaxed);
     }
@@ -419,8 +449,12 @@ void Server::on_signal(int signum) {
             break;
         case SIGTERM:
             // The first SIGTERM drains, even if /drain has begun already (a preStop hook).
-            if (std::exchange(sigterm_seen_, true)) return shutdown_now();
-            begin_drain();
+            if (sigterm_seen_) {
+                shutdown_now();
+            } else {
+                sigterm_seen_ = true;
+                begin_drain();
+            }
             break;
         default:
             shutdown_now();
@@ -436,7 +470,10 @@ void Server::set_health_override(bool failing) {
 
 void Server::begin_drain(Drain::Scope scope) {
     if (scope == Drain::Scope::kAll && !drain_.ends_process()) uv::notify_service_manager("STOPPING=1");
-    if (draining()) return drain_.widen(scope);
+    if (draining()) {
+        drain_.widen(scope);
+        return;
+    }
     config::DrainSettings times = snapshot_->settings.drain;
     // Without an inbound listener, no load balancer has to notice the drain.
     if (scope == Drain::Scope::kInbound && std::ranges::none_of(snapshot_->settings.listeners, is_inbound))
@@ -480,8 +517,8 @@ void Server::end_streams() {
 Drain::Load Server::remaining_load() const {
     const bool accepting =
         std::ranges::any_of(workers_, [](const auto& worker) { return worker->accepting(); });
-    Drain::Load load{accepting, connections(), in_flight()};
-    // The backlog is read last, because a report enters it before its exchange ends.
+    Drain::Load load{.accepting = accepting, .connections = connections(), .exchanges = in_flight()};
+    // The stores' backlog is read last, because a key's outcome enters the backlog before its exchange ends.
     load.exchanges += static_cast<std::int64_t>(stores_->backlog());
     return load;
 }
@@ -498,16 +535,22 @@ void Server::finish(Duration span_flush_timeout) {
     finishing_ = true;
     pauses_->close();
     if (rollouts_) rollouts_->leave();
+
     auto left = std::make_shared<std::size_t>(workers_.size());
     auto total = std::make_shared<std::size_t>(0);
     for (auto& worker : workers_) {
         worker->stop([this, left, total, span_flush_timeout](std::size_t aborted) {
             loop_.post([this, left, total, span_flush_timeout, aborted] {
                 *total += aborted;
-                if (--*left != 0) return;
+                --*left;
+                if (*left != 0) return;
+
                 if (*total != 0) log_warning("{} exchanges were aborted", *total);
                 admin_->close();
-                if (!rollouts_) return close_parts(span_flush_timeout);
+                if (!rollouts_) {
+                    close_parts(span_flush_timeout);
+                    return;
+                }
                 rollouts_->close([this, span_flush_timeout] { close_parts(span_flush_timeout); });
             });
         });

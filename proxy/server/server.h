@@ -1,6 +1,12 @@
-// The sidecar process: the main loop with configuration, signals, discovery, admin, and its workers.
+// Server is the sidecar process. It owns the main loop, the workers and every other long-lived part, and
+// connects those parts. Call start() and then run(). All functions belong to the main thread.
 //
-// start() -> run() until a signal or /shutdown ends it. Everything here happens on the main thread.
+// The implementation has five files:
+//   * server.cc: the start, the switch to a snapshot, signals and the shutdown
+//   * server_reload.cc: checks and reloads of the configuration file
+//   * server_rollout.cc: versions, which are configurations that a rollout delivers
+//   * server_readiness.cc: the facts behind /ready
+//   * server_metrics.cc: the process's metrics, and the sums of the workers' reports
 #pragma once
 
 #include <functional>
@@ -11,6 +17,7 @@
 #include <string>
 #include <vector>
 
+#include "base/member_timer.h"
 #include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/uv/acceptor.h"
@@ -47,9 +54,13 @@ class Gossip;
 class Rollouts;
 
 struct ReloadRequest {
-    bool dry_run = false;
-    bool allow_keys = false;  // live keys may be lost
-    // The reload notes, by the store's name, what Stores::may_hold_keys() has found.
+    bool dry_run = false;  // only check the file
+
+    // If this is true, the reload proceeds even if routes would lose their live idempotency keys.
+    bool allow_keys = false;
+
+    // Callers leave this map empty. reload() stores the results of Stores::may_hold_keys() in it, by
+    // the store's name.
     std::map<std::string, bool> holds_keys{};
 };
 
@@ -61,36 +72,55 @@ struct ReloadResult {
 
 class Server {
   public:
-    // With `text`, the sidecar has no file: `config_path` only names the text in messages, and reloads are
-    // refused.
+    // If `text` is given, it is the configuration, and the sidecar has no file. `config_path` then only
+    // appears in messages, and reloads are refused.
     explicit Server(std::string config_path, std::optional<std::string> text = {});
+
     ~Server();
 
-    // Reads the configuration, opens every socket and starts the workers. Returns the errors, one line each.
-    // `make_admin` runs once the server's parts exist.
+    // Reads the configuration, opens every socket and starts the workers. Returns one line for each error,
+    // and nothing on success. It calls `make_admin` once the server's other parts exist.
     std::vector<std::string> start(const std::function<std::unique_ptr<AdminInterface>()>& make_admin);
+
     // Serves until shutdown, and returns the process's exit code.
     int run();
 
     // --- for admin and signals
-    // `done` runs at once, unless a store must say whether it has keys. It never runs after the shutdown.
+
+    // Reads the file again, and switches to it. After any error, the old configuration stays in use. `done`
+    // runs before this function returns, unless a store must first be searched for live keys. It never runs
+    // after the shutdown.
     void reload(const ReloadRequest& request, const std::function<void(const ReloadResult&)>& done);
+
+    // Begins a graceful shutdown (drain.h). A second call can only widen the scope.
     void begin_drain(Drain::Scope scope = Drain::Scope::kAll);
+
+    // Aborts the requests in flight, and makes run() return soon.
     void shutdown_now();
+
+    // While `failing` is true, the sidecar is unready and does not lead. POST /health/fail sets it.
     void set_health_override(bool failing);
-    // Empty when ready, else the reason why not.
+
+    // Returns why the sidecar is not ready, or an empty string if it is.
     std::string not_ready_reason(policy::Readiness::Scope scope = policy::Readiness::Scope::kAll) const;
-    // Probes the ports of an application without a health check, which notices nothing. Call this before
-    // showing not_ready_reason().
-    void look_for_application();
-    // Makes the server look for the application regularly, and log each change of readiness.
+
+    // Tests whether the application listens, and updates readiness. Call it before showing
+    // not_ready_reason(): without a health check or requests, nothing else notices an outage.
+    void check_application();
+
+    // From now on, the server calls check_application() periodically, and logs each change of readiness.
     void watch_application();
-    // Reads the file, and says how it differs from the configuration in use. Empty if it does not.
+
+    // Reads the file, and returns a phrase for an alert if it is unreadable or differs from the configuration
+    // in use. Otherwise the result is empty.
     std::string file_difference() const;
+
     // Lists the settings that a reload has changed, and that take effect only at the next start.
     std::vector<std::string> pending_restart() const;
+
     bool draining() const { return drain_.started(); }
 
+    // These getters require a successful start(). A reload invalidates the reference from snapshot().
     uv::Loop& loop() { return loop_; }
     const Snapshot& snapshot() const { return *snapshot_; }
     Registry& metrics() { return *metrics_; }
@@ -98,7 +128,7 @@ class Server {
     const HealthChecker& health() const { return *health_; }
     client::Client* quorum() const { return quorum_.get(); }  // null without [control]
     const uv::IdentityFiles& certificates() const { return certificates_; }
-    const Rollouts* rollouts() const { return rollouts_.get(); }  // null without [control]
+    const Rollouts* rollouts() const { return rollouts_.get(); }  // null without [control] or node.service
     Pauses& pauses() { return *pauses_; }
     const Pauses& pauses() const { return *pauses_; }
     Stores& stores() { return *stores_; }
@@ -112,48 +142,55 @@ class Server {
     std::int64_t connections() const {
         return placement_->budget.client_connections.load(std::memory_order_relaxed);
     }
+
     std::vector<std::int64_t> connections_by_worker() const;
     std::int64_t in_flight() const;
     std::uint64_t rejected_configurations() const { return rejected_; }
+
     // Says since when reloads have been refused, and why the last one was.
     struct Rejection {
         WallTime since;
         std::vector<std::string> messages;
     };
+
+    // Returns nullopt unless the last reload was refused.
     const std::optional<Rejection>& rejection() const { return rejection_; }
+
     // Sums the workers' reports by endpoint. `done` runs later, on the main thread.
     void collect_reports(std::function<void(WorkerReport)> done);
+
     // Collects the workers' paths and requests in flight. `done` runs later, on the main thread.
     void collect_traffic(std::function<void(TrafficReport)> done);
+
     const ListenerSet& listeners() const { return listeners_; }
     const uv::InheritedSockets& inherited_sockets() const { return inherited_; }
     const uv::OpenFiles& open_files() const { return descriptors_.open_files(); }
 
   private:
-    struct ApplicationPollTimer final : Timer {
-        explicit ApplicationPollTimer(Server& of) : server(of) {}
-        void on_timeout(Instant) override { server.poll_application(); }
-        Server& server;
-    };
-
     void make_workers(unsigned workers);
     void make_upstream_parts();
     void announce_start() const;
     Result<void> open_access_log(const config::LogSettings& settings, unsigned workers);
     std::vector<config::ClusterSettings> clusters_in_use(const config::Settings& newest) const;
     void release_unused_clusters();
-    // Reads the file into `own`, and joins it with the version that is served.
+
+    // Reads the file into `own`, and returns its settings with the served version laid over them.
     config::LoadResult load_own_file(config::ParsedFile& own) const;
-    // Runs every check of a configuration, and changes nothing. A dry run and a rollout's check are just
-    // this.
+
+    // Runs every check of a configuration, and changes nothing. Reloads, dry runs and rollouts all use it.
     ReloadResult check(const config::LoadResult& loaded) const;
+
     void record_reload(const ReloadResult& result, config::ParsedFile own);
     Result<void> check_parts(const config::Settings& next) const;
+
     // Switches to a configuration, unless check() refuses it or a new socket or store cannot be opened.
     ReloadResult use(config::LoadResult& loaded);
+
     Result<void> open_rollouts(const config::Settings& settings);
-    // Returns the errors.
+
+    // Switches to a rolled-out version. Returns the errors, and nothing on success.
     std::vector<std::string> serve_version(const rollout::Version& version);
+
     std::shared_ptr<const Snapshot> make_snapshot(config::LoadResult& loaded);
     void activate(std::shared_ptr<const Snapshot> snapshot);
     Result<void> open_leadership(const config::Settings& settings);
@@ -176,9 +213,12 @@ class Server {
     void probe_protocols();
     bool ready_for_callers();
     void observe_readiness();
-    // Compares a text with the configuration in use, as far as the served version leaves it in force.
+
+    // Returns true if a reload with the file content `text` would change a setting. What the served version
+    // overrides does not count.
     bool would_change_settings(const std::string& text) const;
-    void collect_budget(Samples& s) const;
+
+    void collect_budget(Samples& samples) const;
     void collect_health(Samples& samples) const;
     void register_metrics();
     void trim_memory();
@@ -222,33 +262,44 @@ class Server {
     std::shared_ptr<const Snapshot> snapshot_;
     std::vector<std::weak_ptr<const Snapshot>> old_snapshots_;  // alive while their requests are
     Instant started_at_{};
+
     // A reload compares the settings that need a restart with these.
     config::Settings started_with_;
+
     std::uint64_t generation_ = 0;
     const std::uint64_t seed_ = uv::random_seed();
     std::uint64_t rejected_ = 0;
     std::optional<Rejection> rejection_;
     bool sigterm_seen_ = false;
     mutable policy::Readiness readiness_;
-    std::vector<const config::ClusterSettings*> application_;  // in snapshot_
+
+    // Readiness depends on these clusters, which point into snapshot_.
+    std::vector<const config::ClusterSettings*> application_;
+
     bool watches_application_ = false;
-    // Holds each result of clusters_that_close() that is not empty, by the listener's name.
+
+    // Maps each listener that closes while the application is down to its
+    // clusters; see clusters_that_close().
     std::map<std::string, std::set<const config::ClusterSettings*>> closing_listeners_;
-    // The polls also run without watch_application(): during an outage, and for closing_listeners_.
+
+    // This is true while the application is polled: after watch_application(), during an outage,
+    // or for closing_listeners_.
     bool polls_application_ = false;
+
     Instant application_polled_at_{};
-    ApplicationPollTimer application_poll_timer_{*this};
+    MemberTimer<&Server::poll_application> application_poll_timer_{*this};
     std::map<std::string, ProtocolProbe> protocol_probes_;  // by endpoint
     std::string logged_reason_;
+
     // Remembers the last result of would_change_settings(), which parses the whole file.
     mutable struct {
         std::string text;
         std::uint64_t generation = 0;
         bool differs = false;
     } compared_;
-    bool finishing_ = false;
-    bool health_failing_ = false;
-    bool suspended_ = false;  // for the next snapshot
+    bool finishing_ = false;       // the workers are stopping
+    bool health_failing_ = false;  // see set_health_override()
+    bool suspended_ = false;       // see Snapshot::suspended
 };
 
 }  // namespace outrider::proxy

@@ -17,54 +17,91 @@ double total(const std::vector<Gauge>& workers) {
     return static_cast<double>(sum);
 }
 
+void add_endpoint_report(EndpointReport& sum, const EndpointReport& part) {
+    sum.in_flight += part.in_flight;
+    sum.connections += part.connections;
+    sum.idle += part.idle;
+    sum.requests += part.requests;
+    sum.failures += part.failures;
+    sum.latency_ewma_us = std::max(sum.latency_ewma_us, part.latency_ewma_us);
+    sum.pipelines += part.pipelines;
+    sum.pipeline_depth += part.pipeline_depth;
+    sum.stalls += part.stalls;
+    sum.pipelined += part.pipelined;
+    sum.kept_apart += part.kept_apart;
+    sum.waited_ms += part.waited_ms;
+    if (sum.fallback.empty()) sum.fallback = part.fallback;
+}
+
+void add_cluster_report(std::vector<ClusterReport>& sums, const ClusterReport& part) {
+    const auto sum = std::ranges::find(sums, part.name, &ClusterReport::name);
+    if (sum == sums.end()) {
+        sums.push_back(part);
+        return;
+    }
+
+    sum->pending += part.pending;
+    sum->panic |= part.panic;
+    for (const EndpointReport& endpoint : part.endpoints) {
+        const auto known = std::ranges::find(sum->endpoints, endpoint.id, &EndpointReport::id);
+        if (known == sum->endpoints.end()) {
+            sum->endpoints.push_back(endpoint);
+        } else {
+            add_endpoint_report(*known, endpoint);
+        }
+    }
+}
+
 }  // namespace
 
 void Server::register_metrics() {
     metrics_->collect(process_metrics());
-    metrics_->collect([this](Samples& s) { certificates_.collect(s); });
-    metrics_->collect([this](Samples& s) {
-        s.gauge("config_generation", "Generation of the configuration in use.",
-                static_cast<double>(snapshot_->generation));
-        s.counter("config_rejected_total", "Configurations refused at a reload.",
-                  static_cast<double>(rejected_));
-        s.counter("connections_shed_total",
-                  "Connections closed unserved because no file descriptor was free.",
-                  static_cast<double>(uv::Acceptor::shed_total()));
-        s.gauge("build_info", "Always 1; the labels say what runs.", 1, {{"version", OUTRIDER_VERSION}});
-        s.gauge("ready", "1 while /ready returns 200.", not_ready_reason().empty() ? 1 : 0);
+    metrics_->collect([this](Samples& samples) { certificates_.collect(samples); });
+    metrics_->collect([this](Samples& samples) {
+        samples.gauge("config_generation", "Generation of the configuration in use.",
+                      static_cast<double>(snapshot_->generation));
+        samples.counter("config_rejected_total", "Configurations refused at a reload.",
+                        static_cast<double>(rejected_));
+        samples.counter("connections_shed_total",
+                        "Connections closed unserved because no file descriptor was free.",
+                        static_cast<double>(uv::Acceptor::shed_total()));
+        samples.gauge("build_info", "Always 1; the labels say what runs.", 1,
+                      {{"version", OUTRIDER_VERSION}});
+        samples.gauge("ready", "1 while /ready returns 200.", not_ready_reason().empty() ? 1 : 0);
         if (rollouts_) {
-            s.gauge("rollout_version",
-                    "The version of the service that this sidecar serves; 0 is its own file or none.",
-                    static_cast<double>(rollouts_->participant().serving().id.number),
-                    {{"service", rollouts_->service()}});
-            s.gauge("control_connected", "1 while this sidecar has a lease and the quorum responds.",
-                    rollouts_->connected() ? 1 : 0);
+            samples.gauge("rollout_version",
+                          "The version of the service that this sidecar serves; 0 is its own file or none.",
+                          static_cast<double>(rollouts_->participant().serving().id.number),
+                          {{"service", rollouts_->service()}});
+            samples.gauge("control_connected", "1 while this sidecar has a lease and the quorum responds.",
+                          rollouts_->connected() ? 1 : 0);
         }
         if (access_log_) {
-            s.counter("access_log_dropped_total", "Access-log lines that could not be written.",
-                      static_cast<double>(access_log_->dropped_lines()));
+            samples.counter("access_log_dropped_total", "Access-log lines that could not be written.",
+                            static_cast<double>(access_log_->dropped_lines()));
         }
         if (snapshot_->settings.trace) {
-            s.counter("trace_spans_sent_total", "Spans that the collector took.",
-                      static_cast<double>(traces_->sent()));
-            s.counter("trace_spans_dropped_total", "Spans that the collector did not take, or not in time.",
-                      static_cast<double>(traces_->dropped()));
+            samples.counter("trace_spans_sent_total", "Spans that the collector took.",
+                            static_cast<double>(traces_->sent()));
+            samples.counter("trace_spans_dropped_total",
+                            "Spans that the collector did not take, or not in time.",
+                            static_cast<double>(traces_->dropped()));
         }
         for (const Leadership::View& group : leadership_->view())
-            s.gauge("leader_generation", "The token with which this sidecar leads, or 0.",
-                    group.leads ? static_cast<double>(group.token) : 0, {{"group", group.group}});
+            samples.gauge("leader_generation", "The token with which this sidecar leads, or 0.",
+                          group.leads ? static_cast<double>(group.token) : 0, {{"group", group.group}});
         for (const Leadership::Change& change : leadership_->changes())
-            s.counter("leadership_changes_total",
-                      "Times that this sidecar began (led) and ceased (released, lost) to lead.",
-                      static_cast<double>(change.count),
-                      {{"group", change.group}, {"reason", change.reason}});
-        if (gossip_) gossip_->collect(s);
-        collect_budget(s);
-        collect_health(s);
+            samples.counter("leadership_changes_total",
+                            "Times that this sidecar began (led) and ceased (released, lost) to lead.",
+                            static_cast<double>(change.count),
+                            {{"group", change.group}, {"reason", change.reason}});
+        if (gossip_) gossip_->collect(samples);
+        collect_budget(samples);
+        collect_health(samples);
     });
 }
 
-void Server::collect_budget(Samples& s) const {
+void Server::collect_budget(Samples& samples) const {
     double bytes = 0;
     double sockets = 0;
     double evicted = 0;
@@ -73,64 +110,65 @@ void Server::collect_budget(Samples& s) const {
         sockets += static_cast<double>(worker->budget().sockets());
         evicted += static_cast<double>(worker->uploads().evicted());
     }
-    s.gauge("budget_bytes", "Memory that streams, windows and kept bodies hold.", bytes);
-    s.gauge("budget_max_bytes", "The limit of budget_bytes.",
-            static_cast<double>(placement_->budget.bytes_max));
-    s.gauge("budget_sockets", "Upstream sockets that requests hold.", sockets);
-    s.counter("stalled_requests_evicted_total", "Requests with a stalled body that were ended to make room.",
-              evicted);
+    samples.gauge("budget_bytes", "Memory that streams, windows and kept bodies hold.", bytes);
+    samples.gauge("budget_max_bytes", "The limit of budget_bytes.",
+                  static_cast<double>(placement_->budget.bytes_max));
+    samples.gauge("budget_sockets", "Upstream sockets that requests hold.", sockets);
+    samples.counter("stalled_requests_evicted_total",
+                    "Requests with a stalled body that were ended to make room.", evicted);
 }
 
-void Server::collect_health(Samples& s) const {
+void Server::collect_health(Samples& samples) const {
     for (const auto& [key, outcomes] : snapshot_->outcomes->routes()) {
-        s.counter(
+        samples.counter(
             "http_failures_total", "Requests that failed: 5xx, cut responses, and refusals by a setting.",
             static_cast<double>(outcomes->read().failures()),
             {{"listener", key.first}, {"route", key.second == OutcomeTable::kNoRoute ? "" : key.second}});
     }
+
     for (const ListenerEntry& listener : snapshot_->listeners) {
         for (const RouteEntry& route : listener.routes) {
             const Samples::Labels labels{{"listener", listener.settings->name},
                                          {"route", route.settings->name}};
             if (route.concurrency) {
-                s.gauge("concurrency_limit", "What the adaptive limit allows now, all workers together.",
-                        total(route.concurrency->limit), labels);
-                s.gauge("concurrency_in_flight", "Requests under the adaptive limit now.",
-                        total(route.concurrency->in_flight), labels);
+                samples.gauge("concurrency_limit",
+                              "What the adaptive limit allows now, all workers together.",
+                              total(route.concurrency->limit), labels);
+                samples.gauge("concurrency_in_flight", "Requests under the adaptive limit now.",
+                              total(route.concurrency->in_flight), labels);
             }
         }
     }
+
     for (const ClusterEntry& entry : snapshot_->clusters) {
         const std::string& cluster = entry.settings->name;
         const std::vector<EndpointStatus> statuses = entry.health->statuses();
         const auto usable =
             std::count_if(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable || v.cold; });
-        s.gauge(
-            "cluster_panic",
-            "1 while so few endpoints are usable that health is disregarded (panic_percent).",
-            policy::panic(static_cast<std::size_t>(usable), statuses.size(), entry.settings->panic_percent)
-                ? 1
-                : 0,
-            {{"cluster", cluster}});
+        const bool in_panic =
+            policy::panic(static_cast<std::size_t>(usable), statuses.size(), entry.settings->panic_percent);
+        samples.gauge("cluster_panic",
+                      "1 while so few endpoints are usable that health is disregarded (panic_percent).",
+                      in_panic ? 1 : 0, {{"cluster", cluster}});
         for (const EndpointStatus& status : statuses) {
-            // A 0 would fire the alerts of every cold follower.
+            // A cold standby's endpoint is down by design. A 0 would fire an alert at every follower.
             if (status.cold) continue;
-            s.gauge("endpoint_healthy", "1 while the endpoint is neither unhealthy nor ejected.",
-                    status.usable ? 1 : 0, {{"cluster", cluster}, {"endpoint", status.id}});
+            samples.gauge("endpoint_healthy", "1 while the endpoint is neither unhealthy nor ejected.",
+                          status.usable ? 1 : 0, {{"cluster", cluster}, {"endpoint", status.id}});
         }
         if (entry.settings->health) {
             const CheckReport report = health_->report(cluster);
-            s.counter("health_checks_total", "Active checks, by result.", static_cast<double>(report.passed),
-                      {{"cluster", cluster}, {"result", "passed"}});
-            s.counter("health_checks_total", "Active checks, by result.", static_cast<double>(report.failed),
-                      {{"cluster", cluster}, {"result", "failed"}});
+            samples.counter("health_checks_total", "Active checks, by result.",
+                            static_cast<double>(report.passed), {{"cluster", cluster}, {"result", "passed"}});
+            samples.counter("health_checks_total", "Active checks, by result.",
+                            static_cast<double>(report.failed), {{"cluster", cluster}, {"result", "failed"}});
         }
         if (entry.settings->outlier) {
-            s.counter("outlier_ejections_total", "Endpoints ejected after failures in a row.",
-                      static_cast<double>(entry.health->ejections()), {{"cluster", cluster}});
-            s.counter("outlier_ejections_refused_total",
-                      "Ejections left out because too many were out already.",
-                      static_cast<double>(entry.health->ejections_refused()), {{"cluster", cluster}});
+            samples.counter("outlier_ejections_total", "Endpoints ejected after failures in a row.",
+                            static_cast<double>(entry.health->ejections()), {{"cluster", cluster}});
+            samples.counter("outlier_ejections_refused_total",
+                            "Ejections left out because too many were out already.",
+                            static_cast<double>(entry.health->ejections_refused()), {{"cluster", cluster}});
         }
     }
 }
@@ -160,7 +198,8 @@ void Server::collect_traffic(std::function<void(TrafficReport)> done) {
             loop_.post([this, collection, part = std::move(part)]() mutable {
                 collection->parts.push_back(std::move(part));
                 if (collection->parts.size() < workers_.size()) return;
-                // A worker may release the collection last, but the callback must end on this thread.
+                // A worker may hold the last reference to the collection, but the callback must be destroyed
+                // on this thread.
                 const auto finish = std::exchange(collection->done, nullptr);
                 finish(merge_traffic(std::move(collection->parts)));
             });
@@ -172,44 +211,13 @@ void Server::collect_reports(std::function<void(WorkerReport)> done) {
     auto left = std::make_shared<std::size_t>(workers_.size());
     auto sum = std::make_shared<WorkerReport>();
     auto finished = std::make_shared<std::function<void(WorkerReport)>>(std::move(done));
-    const auto add = [sum = &sum->clusters](const std::vector<ClusterReport>& part) {
-        for (const ClusterReport& cluster : part) {
-            auto known =
-                std::find_if(sum->begin(), sum->end(), [&](const auto& c) { return c.name == cluster.name; });
-            if (known == sum->end()) {
-                sum->push_back(cluster);
-                continue;
-            }
-            known->pending += cluster.pending;
-            known->panic |= cluster.panic;
-            for (const EndpointReport& e : cluster.endpoints) {
-                auto at = std::find_if(known->endpoints.begin(), known->endpoints.end(),
-                                       [&](const auto& k) { return k.id == e.id; });
-                if (at == known->endpoints.end()) {
-                    known->endpoints.push_back(e);
-                    continue;
-                }
-                at->in_flight += e.in_flight;
-                at->connections += e.connections;
-                at->idle += e.idle;
-                at->requests += e.requests;
-                at->failures += e.failures;
-                at->latency_ewma_us = std::max(at->latency_ewma_us, e.latency_ewma_us);
-                at->pipelines += e.pipelines;
-                at->pipeline_depth += e.pipeline_depth;
-                at->stalls += e.stalls;
-                at->pipelined += e.pipelined;
-                at->kept_apart += e.kept_apart;
-                at->waited_ms += e.waited_ms;
-                if (at->fallback.empty()) at->fallback = e.fallback;
-            }
-        }
-    };
     for (auto& worker : workers_) {
-        worker->report([this, left, sum, finished, add](WorkerReport part) {
-            loop_.post([left, sum, finished, add, part = std::move(part)] {
-                add(part.clusters);
-                if (--*left == 0) (*finished)(std::move(*sum));
+        worker->report([this, left, sum, finished](WorkerReport part) {
+            loop_.post([left, sum, finished, part = std::move(part)] {
+                for (const ClusterReport& cluster : part.clusters)
+                    add_cluster_report(sum->clusters, cluster);
+                --*left;
+                if (*left == 0) (*finished)(std::move(*sum));
             });
         });
     }

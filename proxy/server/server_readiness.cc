@@ -1,5 +1,6 @@
 // Gathers the facts from which policy::Readiness decides whether the sidecar should receive traffic.
-// This file also lets callers notice that the application is down (docs/recipes/replicas.md).
+// This file also closes listeners and connections while the application is down, so that callers turn to
+// other replicas (docs/recipes/replicas.md).
 #include <algorithm>
 #include <utility>
 
@@ -18,8 +19,8 @@ constexpr Duration kWatchInterval = std::chrono::seconds(1);
 constexpr Duration kQuickWatchInterval = std::chrono::milliseconds(100);
 }  // namespace
 
-// The first keyed requests must not be refused only because the connections to their store are still being
-// made.
+// Readiness waits for the stores. Otherwise the first requests with a key would be refused while the
+// workers still connect.
 bool Server::stores_settled() const {
     for (const ListenerEntry& listener : snapshot_->listeners) {
         for (const RouteEntry& route : listener.routes) {
@@ -54,7 +55,9 @@ Readiness::Facts Server::readiness_facts() const {
     for (const ReachWatch::Finding& finding : leadership_->reach_findings()) {
         if (finding.unready && facts.cut_off.empty()) facts.cut_off = finding.what + ". " + finding.action;
     }
-    // A cold standby is ready before its program has run, so the failure must also count later.
+
+    // A cold standby is ready before its program has run, so a wrong protocol must also count
+    // after the start.
     for (const auto& [endpoint, probe] : protocol_probes_) {
         if (probe.failure().empty()) continue;
         facts.wrong_protocol = fmt::format(
@@ -62,6 +65,7 @@ Readiness::Facts Server::readiness_facts() const {
             "annotation outrider/upstream, or remove the sidecar",
             endpoint, probe.failure());
     }
+
     for (const config::LeadershipSettings& group : snapshot_->settings.leadership) {
         if (leadership_->blocked(group.name))
             facts.cut_off = group.name +
@@ -78,15 +82,20 @@ Readiness::Facts Server::readiness_facts() const {
                     "headless Service `publishNotReadyAddresses: true`";
         }
         if (group.standby != config::Standby::kCold) continue;
+
         using State = Readiness::Dependency::State;
         const Leadership::View view = leadership_->view(group.name);
-        facts.dependencies.push_back({"program " + group.name,
-                                      view.unready_reason.empty() ? State::kUp : State::kDown, Duration(0),
-                                      group.name + ": " + view.unready_reason});
+        facts.dependencies.push_back({.id = "program " + group.name,
+                                      .state = view.unready_reason.empty() ? State::kUp : State::kDown,
+                                      .hold = Duration(0),
+                                      .problem = group.name + ": " + view.unready_reason});
         facts.dependencies.push_back(
-            {"wrapper " + group.name, view.lacks_wrapper ? State::kDown : State::kUp, config::hold_of(group),
-             group.name + ": no wrapper is connected; start the program with `outrider exec --group " +
-                 group.name + " -- PROGRAM`"});
+            {.id = "wrapper " + group.name,
+             .state = view.lacks_wrapper ? State::kDown : State::kUp,
+             .hold = config::hold_of(group),
+             .problem = group.name +
+                        ": no wrapper is connected; start the program with `outrider exec --group " +
+                        group.name + " -- PROGRAM`"});
     }
     return facts;
 }
@@ -111,7 +120,8 @@ std::vector<Readiness::Dependency> Server::application_state() const {
     return out;
 }
 
-// In a pod the application's port may be a guess, and an open port would let the rollout replace all pods.
+// Tests whether the application speaks plain HTTP. In a pod, its port may be a guess of `outrider inject`. If
+// any open port made the pod ready, a wrong guess would let Kubernetes replace all working pods.
 void Server::probe_protocols() {
     if (pod_.check_path.empty()) return;
     auto before = std::exchange(protocol_probes_, {});
@@ -136,7 +146,7 @@ void Server::probe_application_ports() {
     }
 }
 
-void Server::look_for_application() {
+void Server::check_application() {
     probe_application_ports();
     observe_readiness();
 }
@@ -152,7 +162,7 @@ void Server::poll_application() {
     if (finishing_) return;
     application_polled_at_ = loop_.now();
     probe_protocols();
-    look_for_application();
+    check_application();
 }
 
 void Server::schedule_application_poll() {
@@ -163,21 +173,26 @@ void Server::schedule_application_poll() {
                        readiness_.application_fails_at() != Instant::max() ||
                        (watches_application_ && std::ranges::any_of(application_state(), is_down));
     polls_application_ = quick || watches_application_;
-    if (!polls_application_) return loop_.cancel(application_poll_timer_);
+    if (!polls_application_) {
+        loop_.cancel(application_poll_timer_);
+        return;
+    }
     const Instant due = application_polled_at_ + (quick ? kQuickWatchInterval : kWatchInterval);
     loop_.timers().schedule(application_poll_timer_, std::max(due, loop_.now()));
 }
 
 bool Server::port_must_be_closed(const std::string& listener, bool is_closed) const {
     if (is_closed && draining()) return true;
-    // The judge of a trial must see the requests that a version with a wrong endpoint fails.
+    // A canary keeps its port open. If its version has a wrong endpoint, the trial must see
+    // the failing requests.
     if (rollouts_ && rollouts_->participant().canary()) return false;
     const auto found = closing_listeners_.find(listener);
     if (found == closing_listeners_.end()) return false;
     return std::ranges::all_of(found->second, [&](const config::ClusterSettings* cluster) {
         if (health_->paused(cluster->name)) return false;
         if (health_->ports_closed(cluster->name)) return true;
-        // Callers that came back before the health checker has seen the application would get 503.
+        // A closed port stays closed until an endpoint is usable, because callers that returned earlier
+        // would get 503.
         return is_closed && cluster->panic_percent == 0 &&
                std::ranges::none_of(health_->health(cluster->name)->statuses(), &EndpointStatus::usable);
     });

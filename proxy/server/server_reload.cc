@@ -20,7 +20,7 @@ std::string listener_key(const config::ListenerSettings& l) {
     return l.name + " " + config::to_string(l.listen);
 }
 
-// A reload changes this one key of [control].
+// rollout_keys is the only key of [control] that a reload can change.
 std::optional<config::QuorumSettings> without_rollout_keys(std::optional<config::QuorumSettings> control) {
     if (control) control->rollout_keys.clear();
     return control;
@@ -38,13 +38,15 @@ std::vector<std::string> needs_restart(const config::Settings& now, const config
     return keys;
 }
 
-// An old and a new majority could each elect a leader. Empty: nothing differs.
+// Returns an error message if a setting of the elections differs, and otherwise an empty string. After such a
+// change, an old and a new majority could each elect a leader.
 std::string leadership_differs(const config::Settings& now, const config::Settings& next) {
     if (now.leadership.empty() && next.leadership.empty()) return {};
     const auto identity = [](const config::Settings& settings) {
         std::vector<config::LeadershipSettings> groups = settings.leadership;
         for (config::LeadershipSettings& group : groups) {
-            group.hold = group.max_staleness = {};
+            group.hold = {};
+            group.max_staleness = {};
             group.reads = {};
         }
         std::map<std::string, std::string> guarded;  // the listener of each group
@@ -68,7 +70,8 @@ std::string leadership_differs(const config::Settings& now, const config::Settin
            "group, then start them with the new file";
 }
 
-// Says, by the store's name, how the first of its routes would lose its keys.
+// Finds the routes that would no longer find their idempotency keys. It maps each store's name to a
+// description of its first such route.
 std::map<std::string, std::string> key_losses(const config::Settings& now, const config::Settings& next) {
     std::map<std::string, std::string> out;
     if (now.stores.empty() || now.routes == next.routes) return out;
@@ -86,18 +89,21 @@ std::map<std::string, std::string> key_losses(const config::Settings& now, const
 }  // namespace
 
 void Server::reload(const ReloadRequest& request, const std::function<void(const ReloadResult&)>& done) {
-    ReloadResult result{false, {}, snapshot_->generation};
+    ReloadResult result{.ok = false, .messages = {}, .generation = snapshot_->generation};
     if (fixed_text_) {
         result.messages.emplace_back(
             "this sidecar was started with --to and has no file; save the output of --print-config, and "
             "restart with -c FILE");
         if (!request.dry_run) log_warning("reload refused: {}", result.messages.back());
-        return done(result);
+        done(result);
+        return;
     }
     if (draining() && !request.dry_run) {
         result.messages.emplace_back("draining: the configuration is not changed any more");
-        return done(result);
+        done(result);
+        return;
     }
+
     config::ParsedFile own;
     config::LoadResult loaded;
     const bool yields_to_rollouts = rollouts_ && !request.dry_run;
@@ -110,25 +116,28 @@ void Server::reload(const ReloadRequest& request, const std::function<void(const
     } else {
         loaded = load_own_file(own);
     }
+
     std::map<std::string, std::string> losses;
     if (loaded.settings && !request.allow_keys) losses = key_losses(snapshot_->settings, *loaded.settings);
-    // The file's other mistakes come first, and need no store.
+    // Other errors in the file are reported first, because they need no search of a store.
     if (!losses.empty() && !check(loaded).ok) losses.clear();
     for (const auto& [store, loss] : losses) {
         const auto known = request.holds_keys.find(store);
         if (known == request.holds_keys.end()) {
             // The reload begins anew, because the file and the configuration may change during the search.
-            return stores_->may_hold_keys(store,
-                                          [this, done, name = store, again = request](bool holds) mutable {
-                                              again.holds_keys[name] = holds;
-                                              if (!finishing_) reload(again, done);
-                                          });
+            auto reload_again = [this, done, name = store, again = request](bool holds) mutable {
+                again.holds_keys[name] = holds;
+                if (!finishing_) reload(again, done);
+            };
+            stores_->may_hold_keys(store, reload_again);
+            return;
         }
         if (!known->second) continue;
         result.messages.push_back(loss + ". Store " + store +
                                   " may hold live keys, whose retries could be executed again; if that is "
                                   "meant, use `outrider reload --allow keys`");
     }
+
     if (result.messages.empty()) result = request.dry_run ? check(loaded) : use(loaded);
     if (!request.dry_run) record_reload(result, std::move(own));
     done(result);
@@ -142,6 +151,7 @@ void Server::record_reload(const ReloadResult& result, config::ParsedFile own) {
             log_error("reload refused: {}", m);
         return;
     }
+
     rejection_.reset();
     own_file_ = std::move(own);
     warn_of_unused_sockets();
@@ -151,7 +161,7 @@ void Server::record_reload(const ReloadResult& result, config::ParsedFile own) {
 }
 
 std::string Server::file_difference() const {
-    // A pipe has no second reading, and opening one could block.
+    // A pipe cannot be read twice, and opening one could block.
     std::error_code ignored;
     if (fixed_text_ || std::filesystem::is_other(config_path_, ignored)) return {};
     const Result<std::string> text = config::read_file(config_path_);
@@ -163,7 +173,7 @@ std::vector<std::string> Server::pending_restart() const {
     return needs_restart(started_with_, snapshot_->settings);
 }
 
-// Finds the first part of the running sidecar that cannot follow `next`.
+// Returns the error of the first part of the running sidecar that cannot switch to `next`.
 Result<void> Server::check_parts(const config::Settings& next) const {
     if (std::string why = leadership_differs(started_with_, next); !why.empty()) return Error{std::move(why)};
     // The clusters that use gossip would stay without endpoints.
@@ -171,7 +181,7 @@ Result<void> Server::check_parts(const config::Settings& next) const {
         return Error{"gossip: a running sidecar cannot add [gossip]; restart it"};
     if (!rollouts_ && config::uses_registry(next))
         return Error{"control: a running sidecar cannot join the registry; restart it"};
-    // A mistyped path must not take a serving sidecar out.
+    // A mistyped certificate path must not make a serving sidecar unready.
     if (next.tls && next.tls != snapshot_->settings.tls) {
         if (const auto identity = uv::read_identity(*next.tls); !identity)
             return identity.error().with_context("tls");
@@ -188,7 +198,7 @@ Result<void> Server::check_parts(const config::Settings& next) const {
 
 // A check builds no snapshot, since the metrics of a snapshot last as long as the process.
 ReloadResult Server::check(const config::LoadResult& loaded) const {
-    ReloadResult result{false, {}, snapshot_->generation};
+    ReloadResult result{.ok = false, .messages = {}, .generation = snapshot_->generation};
     for (const auto& d : loaded.diagnostics)
         result.messages.push_back(config::to_string(d));
     if (!loaded.settings) return result;
@@ -197,6 +207,7 @@ ReloadResult Server::check(const config::LoadResult& loaded) const {
             config::Variables(own_file_.document, config::process_environment()).conceal(ok.error().message));
         return result;
     }
+
     result.ok = true;
     for (const std::string& key : needs_restart(started_with_, *loaded.settings))
         result.messages.push_back("warning: " + key + " changed; it takes effect at the next start");
@@ -211,10 +222,12 @@ ReloadResult Server::use(config::LoadResult& loaded) {
         result.messages.push_back(why);
         return result;
     };
+
     // The stores open last, because that also removes stores, and cannot be undone.
     auto opened = listeners_.open(loaded.settings->listeners);
     if (!opened) return refuse(opened.error().message);
     if (const auto ok = stores_->open(loaded.settings->stores); !ok) return refuse(ok.error().message);
+
     for (const std::string& m : result.messages)
         log_warning("reload: {}", m);
     activate(make_snapshot(loaded));

@@ -1,4 +1,5 @@
-// Connects the server to its service's versions: it merges them with the local file, and reports the
+// Connects the server to rollouts. A version is a configuration that is rolled out to all sidecars of a
+// service. Its routes and clusters replace those of the sidecar's own file. This file also reports the
 // sidecar's condition to Rollouts.
 #include <filesystem>
 
@@ -19,6 +20,8 @@ config::ParsedFile parse_own_file(std::string_view text, const std::string& path
     return config::parse_file(text, path, config::process_environment(), config::host_name(), memory_limit());
 }
 
+// Lays a version over the own file. `name` stands for the version in error messages. With `proposal`, the
+// guardrails are checked too.
 config::LoadResult load_version(const config::ParsedFile& own, const rollout::Version& version,
                                 std::string name = {}, const config::Proposal* proposal = nullptr) {
     if (!version.text) return own.loaded;
@@ -33,7 +36,8 @@ rollout::Lines take_warnings(config::LoadResult& loaded) {
     std::erase_if(loaded.diagnostics, [&](config::Diagnostic found) {
         using Severity = config::Diagnostic::Severity;
         // `ctl` prints the word "warning" itself.
-        const bool warning = std::exchange(found.severity, Severity::kError) == Severity::kWarning;
+        const bool warning = found.severity == Severity::kWarning;
+        found.severity = Severity::kError;
         if (warning) out.push_back(config::to_string(found));
         return warning;
     });
@@ -54,13 +58,14 @@ rollout::Totals totals_of(const OutcomeTable& table, std::shared_ptr<const rollo
         route.failures = counts.failures();
         for (const auto& [ending, count] : counts.endings) {
             const bool failed = outcome_of(ending) == RequestOutcome::kFailure;
-            (failed ? route.failure_causes : route.rejection_causes)[describe(ending)] += count;
+            auto& causes = failed ? route.failure_causes : route.rejection_causes;
+            causes[describe(ending)] += count;
         }
     }
     return out;
 }
 
-// Parses a text only when it has changed.
+// Computes a digest of the routes and clusters in a configuration text, and caches it until the text changes.
 class RoutingDigest {
   public:
     const std::string& of(std::string_view text) {
@@ -84,7 +89,7 @@ class DigestReader {
         out.loaded = loaded_.of(own.text);
         out.deployed = out.loaded;
         if (served.text) out.version = version_.of(*served.text);
-        // A pipe has no second reading, and opening one could block.
+        // A pipe cannot be read twice, and opening one could block.
         std::error_code ignored;
         if (!std::filesystem::is_regular_file(own.name, ignored)) return out;
         const Result<std::string> on_disk = config::read_file(own.name);
@@ -93,7 +98,9 @@ class DigestReader {
     }
 
   private:
-    RoutingDigest loaded_, deployed_, version_;
+    RoutingDigest loaded_;
+    RoutingDigest deployed_;
+    RoutingDigest version_;
 };
 
 }  // namespace
@@ -106,7 +113,8 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         const config::Proposal proposal{in_use ? *in_use : std::string_view(), asked.allow, asked.trial};
         config::LoadResult loaded =
             load_version(own_file_, asked.version, asked.file, asked.proposed ? &proposal : nullptr);
-        Rollouts::Findings found{{}, take_warnings(loaded), {}};
+        Rollouts::Findings found;
+        found.warnings = take_warnings(loaded);
         if (ReloadResult result = check(loaded); result.ok) {
             if (asked.trial) found.changed_groups = changed_groups(snapshot_->settings, *loaded.settings);
             found.clusters = std::move(loaded.settings->clusters);
@@ -117,6 +125,7 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         }
         return found;
     };
+
     hooks.serve = [this](const rollout::Version& version) { return serve_version(version); };
     hooks.own_file = [this] {
         Rollouts::OwnFile out{config::Variables(own_file_.document, config::process_environment()), {}};
@@ -127,26 +136,32 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         }
         return out;
     };
+
     hooks.digests = [this, reader = DigestReader()]() mutable {
         return reader.read(own_file_, rollouts_->participant().serving());
     };
     hooks.condition = [this, layout = std::shared_ptr<const rollout::RouteLayout>(),
                        generation = std::uint64_t{0}]() mutable {
-        if (std::exchange(generation, snapshot_->generation) != snapshot_->generation || !layout) {
+        if (!layout || generation != snapshot_->generation) {
+            generation = snapshot_->generation;
             layout = std::make_shared<const rollout::RouteLayout>(
                 layout_of(snapshot_->settings, rollouts_->variables()));
         }
-        return rollout::Participant::Condition{advertised_address(snapshot_->settings, listeners_.bound()),
-                                               ready_for_callers(), draining(),
-                                               totals_of(*snapshot_->outcomes, layout)};
+        return rollout::Participant::Condition{
+            .address = advertised_address(snapshot_->settings, listeners_.bound()),
+            .ready = ready_for_callers(),
+            .draining = draining(),
+            .totals = totals_of(*snapshot_->outcomes, layout)};
     };
+
     hooks.health = [this] { return health_of(application_state(), leadership_->view(), admin_->alerts()); };
     rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
     return rollouts_->open(settings);
 }
 
 std::vector<std::string> Server::serve_version(const rollout::Version& version) {
-    const bool was_suspended = std::exchange(suspended_, version == rollout::Version::none());
+    const bool was_suspended = suspended_;
+    suspended_ = version == rollout::Version::none();
     if (suspended_) {
         // The settings in use stay, so a suspension cannot fail.
         config::LoadResult same{snapshot_->settings, {}};
@@ -159,8 +174,10 @@ std::vector<std::string> Server::serve_version(const rollout::Version& version) 
             return result.messages;
         }
     }
+
     begin_accepting();
-    // The participant learns of the switch only after this call.
+    // This check is deferred, because it asks the participant, which learns of the switch only after
+    // this function returns.
     loop_.post([this] {
         if (!finishing_) check_leaders_health();
     });
@@ -174,7 +191,8 @@ bool Server::would_change_settings(const std::string& text) const {
     if (compared_.text != text || compared_.generation != generation_) {
         const auto loaded =
             load_version(parse_own_file(text, config_path_), rollouts_->participant().serving());
-        compared_ = {text, generation_, loaded.settings != snapshot_->settings};
+        compared_ = {
+            .text = text, .generation = generation_, .differs = loaded.settings != snapshot_->settings};
     }
     return compared_.differs;
 }
@@ -183,15 +201,23 @@ config::LoadResult Server::load_own_file(config::ParsedFile& own) const {
     using Severity = config::Diagnostic::Severity;
     Result<std::string> read =
         fixed_text_ ? Result<std::string>(*fixed_text_) : config::read_file(config_path_);
-    if (!read) return {std::nullopt, {{Severity::kError, config_path_, 0, 0, "", read.error().message}}};
+    if (!read) {
+        const config::Diagnostic error{
+            .severity = Severity::kError, .file = config_path_, .key = "", .reason = read.error().message};
+        return {.settings = std::nullopt, .diagnostics = {error}};
+    }
+
     own = parse_own_file(*read, config_path_);
     const rollout::Version version = rollouts_ ? rollouts_->participant().serving() : rollout::Version{};
     config::LoadResult loaded = load_version(own, version);
     if (version.text) {
         loaded.diagnostics.push_back(
-            {Severity::kWarning, config_path_, 0, 0, "",
-             "the routes and clusters of this file stay unused while the service has version " +
-                 std::to_string(version.id.number) + "; change them with `outrider ctl rollout apply`"});
+            {.severity = Severity::kWarning,
+             .file = config_path_,
+             .key = "",
+             .reason = "the routes and clusters of this file stay unused while the service has version " +
+                       std::to_string(version.id.number) +
+                       "; change them with `outrider ctl rollout apply`"});
     }
     return loaded;
 }

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <filesystem>
 
+#include "base/contains.h"
 #include "base/log.h"
 #include "base/secret.h"
 #include "config/text/source.h"
@@ -71,7 +72,8 @@ Result<void> Stores::check(const std::vector<config::StoreSettings>& wanted) con
                          ": the removed store of this name is still in use; reload when the log says that it "
                          "is closed"};
         }
-        // Another store changes this one's default, if both share a memory limit.
+        // The default of max_memory depends on the other stores, so it can change although this store's
+        // table has not.
         const Bytes before = it->second.settings.max_memory;
         const std::string which = before == settings.max_memory
                                       ? ""
@@ -88,22 +90,23 @@ Result<void> Stores::open(const std::vector<config::StoreSettings>& wanted) {
     std::map<std::string, Entry> opened;
     for (const config::StoreSettings& settings : wanted) {
         if (stores_.contains(settings.name)) continue;
-        const unsigned shard = metrics_.shards() - 1;
+        const unsigned shard = metrics_.shards() - 1;  // the main thread's
         idempotency::StoreMetrics metrics = idempotency::store_metrics(metrics_, settings.name, shard);
         if (settings.kind == config::StoreKind::kLog)
             metrics.wal_sync = idempotency::wal_sync_histogram(metrics_, settings.name, shard);
         const Result<idempotency::Passwords> passwords = passwords_of(settings);
         if (!passwords) return passwords.error();
         auto store = idempotency::open_store(with_password(settings, passwords->server), loop_, metrics);
-        if (!store) return store.error();  // it names the store
+        if (!store) return store.error();  // the error names the store
         opened[settings.name] = {.settings = settings, .store = std::move(*store), .passwords = *passwords};
     }
+
     stores_.merge(opened);
     for (const config::StoreSettings& settings : wanted)
         stores_.at(settings.name).settings = settings;
     refresh_passwords();
     for (auto& entry : stores_)
-        entry.second.removed = std::ranges::count(wanted, entry.first, &config::StoreSettings::name) == 0;
+        entry.second.removed = !contains(wanted, entry.first, &config::StoreSettings::name);
     if (stores_.size() > wanted.size()) loop_.schedule(close_timer_, kCloseCheckInterval);
     return {};
 }
@@ -144,12 +147,23 @@ std::shared_ptr<idempotency::Store> Stores::find(const std::string& name) const 
 void Stores::may_hold_keys(const std::string& name, const std::function<void(bool)>& done,
                            const std::string& cursor, unsigned steps_left) const {
     const auto store = find(name);
-    if (!store || steps_left == 0) return done(true);
-    store->list({{}, {}, cursor}, [=, this, &loop = loop_](const Result<idempotency::KeyPage>& page) {
-        // A store also reports while it is closed, and `done` may open or remove stores.
+    if (!store || steps_left == 0) {
+        done(true);
+        return;
+    }
+    const idempotency::KeyQuery query{.phase = std::nullopt, .key = std::nullopt, .cursor = cursor};
+    store->list(query, [=, this, &loop = loop_](const Result<idempotency::KeyPage>& page) {
+        // The rest is deferred, because a store may call back while it is being destroyed, and `done` may
+        // open or remove stores.
         loop.post([=, this] {
-            if (!page || !page->keys.empty()) return done(true);
-            if (page->cursor.empty()) return done(false);
+            if (!page || !page->keys.empty()) {
+                done(true);
+                return;
+            }
+            if (page->cursor.empty()) {
+                done(false);
+                return;
+            }
             may_hold_keys(name, done, page->cursor, steps_left - 1);
         });
     });

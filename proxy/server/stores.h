@@ -1,11 +1,13 @@
-// Opens and closes the process's idempotency stores, by name. The snapshots that use a store, and the
-// workers' clients, share its ownership. A store that a reload has removed is closed when they have all
-// released it. That happens on the main thread, so that no directory is opened while its former store still
-// has the lock.
+// Opens and closes the process's idempotency stores, by name, on the main thread.
+//
+// Snapshots and the workers' store clients share the ownership of a store. After a reload has removed a
+// store, this class closes it once they have all released it. So no directory is opened while its former
+// store still holds the lock.
 //
 // A directory or a table in memory cannot be handed over while requests are in flight. So a reload may add
-// and remove stores, but changes only the secrets of an open one. Adding a store that is still open continues
-// it. The encryption keys belong to the snapshot; this class passes changed passwords on.
+// and remove stores, but can change only the secrets of an open store. If it adds a removed store that is
+// still open, that store stays in use. This class passes changed passwords on; the encryption keys belong
+// to the snapshot.
 #pragma once
 
 #include <cstdint>
@@ -16,6 +18,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/member_timer.h"
 #include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/uv/loop.h"
@@ -28,23 +31,33 @@ class Stores final {
   public:
     // The main thread and the workers check this often whether a removed store is still in use.
     static constexpr Duration kCloseCheckInterval = std::chrono::milliseconds(100);
-    // Polling also works for mounted secrets, which swap a directory behind a symlink.
+
+    // Password files are read this often. Polling also works for mounted Secrets, which swap a directory
+    // behind a symlink.
     static constexpr Duration kPasswordFileInterval = std::chrono::seconds(1);
 
     // Both arguments must outlive this object.
     Stores(uv::Loop& main_loop, Registry& metrics) : loop_(main_loop), metrics_(metrics) {}
 
-    // Refuses a change that an open store cannot follow. An error begins with the store's key.
+    // Fails if `wanted` changes more than the secrets of an open store, or names a new password file that is
+    // unusable. The error begins with "store.NAME".
     Result<void> check(const std::vector<config::StoreSettings>& wanted) const;
+
     // Opens all new stores and removes those that are not wanted. After an error nothing has changed.
     Result<void> open(const std::vector<config::StoreSettings>& wanted);
-    // These two leave out the removed stores.
+
+    // Returns null if the store is unknown or removed.
     std::shared_ptr<idempotency::Store> find(const std::string& name) const;
+
+    // Returns the sorted names of the stores that are not removed.
     std::vector<std::string> names() const;
-    // Finds out whether the store has a key that has not expired. A store that fails, or that has more pages
-    // than `steps_left`, may have one. `done` runs once, unless the loop ends first.
+
+    // Calls `done` with false if the store has no live key. It passes true if the store has one, fails, or
+    // has more than `steps_left` pages. `done` runs once, unless the loop ends first. The last two arguments
+    // serve the recursion.
     void may_hold_keys(const std::string& name, const std::function<void(bool)>& done,
                        const std::string& cursor = {}, unsigned steps_left = 1000) const;
+
     // Sums Store::backlog() over all open stores.
     std::uint64_t backlog() const;
 
@@ -56,14 +69,6 @@ class Stores final {
         std::string password_problem{};    // logged already
         bool removed = false;
     };
-    class StepTimer final : public Timer {
-      public:
-        explicit StepTimer(std::function<void()> step) : step_(std::move(step)) {}
-
-      private:
-        void on_timeout(Instant) override { step_(); }
-        const std::function<void()> step_;
-    };
 
     void close_removed();
     void refresh_passwords();
@@ -71,8 +76,8 @@ class Stores final {
     uv::Loop& loop_;
     Registry& metrics_;
     std::map<std::string, Entry> stores_;
-    StepTimer close_timer_{[this] { close_removed(); }};
-    StepTimer password_timer_{[this] { refresh_passwords(); }};
+    MemberTimer<&Stores::close_removed> close_timer_{*this};
+    MemberTimer<&Stores::refresh_passwords> password_timer_{*this};
 };
 
 }  // namespace outrider::proxy

@@ -26,14 +26,18 @@
 namespace outrider::proxy {
 
 namespace {
-constexpr unsigned kCandidates = 256;  // scanned to evict one connection
+// An eviction looks at this many connections of each listener.
+constexpr unsigned kEvictionCandidates = 256;
 // A connection that just became idle may have its next request in transit.
 constexpr Duration kIdleMin = std::chrono::milliseconds(100);
 // Handshakes in progress get this long to finish when a listener closes.
 constexpr Duration kAcceptGrace = std::chrono::milliseconds(40);
-// When a port closes, a client that sends without a break has this long to get a response instead of a reset.
+// When a port closes, only connections that have been idle this long are closed. A client that sends without
+// a break then gets a response instead of a reset.
 constexpr Duration kClosedPortIdle = std::chrono::milliseconds(10);
 constexpr Duration kLogTick = std::chrono::milliseconds(250);
+// The loop runs this long after stop(), because libuv finishes closing handles only in later turns.
+constexpr Duration kLoopStopDelay = std::chrono::milliseconds(10);
 
 // Names a connection that could be closed to make room, and since when it has been idle or stalled.
 struct Victim {
@@ -42,7 +46,7 @@ struct Victim {
 };
 }  // namespace
 
-// One listener's share of this worker: its socket and its connections.
+// Holds this worker's socket and connections for one listener.
 class Worker::Listener final : public http2::ServerHandler {
   public:
     Listener(Worker& worker, std::string name) : worker_(worker), name_(std::move(name)) {}
@@ -61,12 +65,13 @@ class Worker::Listener final : public http2::ServerHandler {
     }
 
     void open(int fd, uv::SocketOrigin origin) {
-        close();           // an older socket may linger
-        retired_ = false;  // it was possibly removed before
+        close();  // an older socket may linger
+        retired_ = false;
         acceptor_ = new uv::Acceptor(
             worker_.loop(), fd, [this](int accepted) { worker_.on_accept(*this, accepted); },
             uv::Descriptors::kShared, origin);
     }
+
     void close() {
         if (acceptor_ != nullptr) {
             uv::Acceptor::close(acceptor_);
@@ -75,19 +80,21 @@ class Worker::Listener final : public http2::ServerHandler {
         acceptor_ = nullptr;
         forget_routes();
     }
-    // False once a removed listener has lost its last connection.
+    // Returns false once a removed listener has lost its last connection.
     bool has_routes() const { return entry_ != nullptr; }
 
-    // True if a new connection belongs on the first worker, where its requests can share calls.
-    bool gathers() const {
+    // Returns true if a new connection belongs on the first worker, where its requests can
+    // join batches (placement.h).
+    bool prefers_first_worker() const {
         return has_routes() && entry_->batches &&
                entry_->connections[0]->value() < policy::kGatheredConnections;
     }
 
-    // Offers the next kCandidates connections to `oldest`. `since_of` returns nullopt for one that must stay.
+    // Looks at the next kEvictionCandidates connections, and updates `oldest` if one has been inactive for
+    // longer. `since_of` returns since when a connection is inactive, or nullopt if it must stay.
     template <typename SinceOf>
     void find_oldest(Victim& oldest, SinceOf since_of) {
-        for (unsigned i = 0; i < kCandidates; ++i) {
+        for (unsigned i = 0; i < kEvictionCandidates; ++i) {
             http::AcceptedConnection* const c = connections_.front();
             if (c == nullptr) break;
             connections_.push_back(*c);  // rotates the list
@@ -98,6 +105,7 @@ class Worker::Listener final : public http2::ServerHandler {
     }
 
     const std::shared_ptr<const http::ServerLimits>& limits() const override { return limits_; }
+
     void serve(int fd, bool refused) {
         auto* connection = new http::ServerConnection(worker_.loop(), *this, worker_.scratch_);
         connections_.push_back(*connection);
@@ -113,7 +121,7 @@ class Worker::Listener final : public http2::ServerHandler {
         connection->refuse(503, "too many connections");
     }
 
-    // The listener is gone from the configuration, or the process is draining.
+    // Stops accepting and drains the connections, because the listener was removed or the process drains.
     void retire() {
         if (acceptor_ != nullptr) {
             acceptor_->refuse_new();
@@ -124,6 +132,7 @@ class Worker::Listener final : public http2::ServerHandler {
         }
         drain_connections();
     }
+
     void close_port() {
         close();
         drain_connections();
@@ -142,11 +151,13 @@ class Worker::Listener final : public http2::ServerHandler {
                 connection.kill(http::AbortReason::kShutdown);
         }
     }
+
     void drain_connections() {
         retired_ = true;
         for (http::AcceptedConnection& c : connections_)
             c.drain();
     }
+    // Closes the socket and all connections, and returns the number of aborted requests.
     std::size_t kill() {
         close();
         std::size_t aborted = 0;
@@ -167,17 +178,18 @@ class Worker::Listener final : public http2::ServerHandler {
         snapshot_.reset();
     }
 
-    // Null until the connection's first request.
+    // Returns null until the connection's first request.
     static Downstream* downstream_of(const http::AcceptedConnection& connection) {
         return static_cast<Downstream*>(connection.attachment.get());
     }
+
     Ref<Downstream> downstream_for(http::AcceptedConnection& connection, const http::RequestHead& head) {
         Ref<Downstream> downstream(connection.attachment ? downstream_of(connection)
                                                          : new Downstream(connection, head.http2));
         if (downstream->pin_id() == 0 && http::authenticates_connection(head))
             downstream = downstream->pin_as(worker_.random().next() | 1);
         connection.attachment = Ref<RefCounted>(downstream.get());
-        // Only one upstream connection has the login.
+        // A login such as NTLM holds for one upstream connection, so the client's requests must take turns.
         connection.serial = downstream->pin_id() != 0;
         return downstream;
     }
@@ -249,19 +261,15 @@ void Worker::join() {
 }
 
 void Worker::run() {
-    // Flushes the log when no further line does.
-    struct Tick final : Timer {
-        explicit Tick(Worker& w) : worker(w) { worker.loop_.schedule(*this, kLogTick); }
-        void on_timeout(Instant now) override {
-            worker.access_log_->flush_if_due(now);
-            worker.loop_.schedule(*this, kLogTick);
-        }
-        Worker& worker;
-    };
-    std::optional<Tick> tick;
-    if (access_log_ != nullptr) tick.emplace(*this);
+    if (access_log_ != nullptr) loop_.schedule(access_log_timer_, kLogTick);
     loop_.run();
     if (access_log_ != nullptr) access_log_->flush(loop_.now());
+}
+
+// Without this timer, an idle worker's last lines would stay in its buffer.
+void Worker::flush_access_log(Instant now) {
+    access_log_->flush_if_due(now);
+    loop_.schedule(access_log_timer_, kLogTick);
 }
 
 // ---- configuration ----------------------------------------------------------------------------------------
@@ -277,6 +285,7 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
                    std::unordered_map<std::string, EndpointSet> endpoints) {
     Ref<WorkerSnapshot> next(new WorkerSnapshot);
     next->shared = snapshot;
+
     std::erase_if(clusters_,
                   [](const auto& entry) { return entry.second.is_unique() && !entry.second->paused(); });
     std::unordered_set<std::string_view> configured;
@@ -294,26 +303,29 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
     for (const auto& [name, cluster] : clusters_) {
         if (!configured.contains(name)) cluster->retire();
     }
-    // Routes are matched by listener and name, as their gauges are.
-    std::map<std::pair<std::string_view, std::string_view>, const WorkerRoute*> had;
+
+    // A route inherits the state of the previous route with the same listener and name, as its gauges do.
+    std::map<std::pair<std::string_view, std::string_view>, const WorkerRoute*> former;
     if (snapshot_) {
         for (const ListenerEntry& listener : snapshot_->shared->listeners) {
             for (const RouteEntry& route : listener.routes)
-                had[{route.settings->listener, route.settings->name}] = &snapshot_->routes[route.index];
+                former[{route.settings->listener, route.settings->name}] = &snapshot_->routes[route.index];
         }
     }
+
     for (auto& [name, connected] : stores_)
         connected.in_snapshot = false;
-    if (!stores_.empty()) loop_.schedule(*this, Duration(0));
+    if (!stores_.empty()) loop_.schedule(unused_stores_timer_, Duration(0));
     next->routes.resize(snapshot->route_count());
     for (const ListenerEntry& listener : snapshot->listeners) {
         for (const RouteEntry& route : listener.routes) {
-            const auto known = had.find({route.settings->listener, route.settings->name});
+            const auto known = former.find({route.settings->listener, route.settings->name});
             next->routes[route.index] =
-                make_route(route, known != had.end() ? *known->second : WorkerRoute());
+                make_route(route, known != former.end() ? *known->second : WorkerRoute());
         }
     }
     snapshot_ = next;
+
     // A listener must exist before any worker accepts on it, because another worker may hand a connection
     // over at once.
     for (const ListenerEntry& entry : snapshot->listeners) {
@@ -325,16 +337,16 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
     for_each_call([](Call& call) { call.on_reload(); });
 }
 
-WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& had) {
+WorkerRoute Worker::make_route(const RouteEntry& route, const WorkerRoute& former) {
     WorkerRoute out;
-    out.policies = make_policies(route, had.policies);
+    out.policies = make_policies(route, former.policies);
     if (route.idempotency) out.store = store_client(route.settings->idempotency->store, *route.idempotency);
     out.stack = make_stack(route, out.store.get());
     return out;
 }
 
-// Stacks the layers of a route from the inside out, so the last one handles a request first. Shared calls
-// belong to one configuration: no request gets a response that another configuration routed.
+// Stacks the layers of a route from the inside out, so the last one handles a request first. Each snapshot
+// gets new layers, so a batch never mixes the requests of two configurations.
 Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient* store) {
     const config::RouteSettings& settings = *route.settings;
     Ref<Layer> layer(new CallLayer(*this));
@@ -354,12 +366,12 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient*
 }
 
 // Limits of the whole process are shared out equally among the workers.
-filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filters::RoutePolicies& had) {
+filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filters::RoutePolicies& former) {
     filters::RoutePolicies out;
     const config::RouteSettings& settings = *route.settings;
     if (settings.retry) {
         out.retries =
-            had.retries ? had.retries : Ref<filters::SharedRetryBudget>(new filters::SharedRetryBudget);
+            former.retries ? former.retries : Ref<filters::SharedRetryBudget>(new filters::SharedRetryBudget);
         out.retries->budget.configure(settings.retry->budget_ratio, 0);
         out.retries->budget.set_floor(
             [floor = route.retry_floor](Instant now, bool granted) { return floor->take(now, granted); });
@@ -368,7 +380,7 @@ filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filt
         const double share = 1.0 / static_cast<double>(placement_.open.size());
         const policy::ConcurrencyLimits limits{std::max(1.0, settings.concurrency->min * share),
                                                std::max(1.0, settings.concurrency->max * share)};
-        out.concurrency = had.concurrency;
+        out.concurrency = former.concurrency;
         if (out.concurrency) {
             out.concurrency->limit.configure(limits);
         } else {
@@ -384,6 +396,7 @@ void Worker::abort_guarded(const std::string& group, AbortScope which) {
     loop_.post([this, change = LeaderChange{group, which}] {
         for_each_call([&](Call& call) { call.on_leader_change(change); });
         const uv::Loop::Event event(loop_);
+        // A callback may add or remove observers, so the loop works on a list of its own.
         List<LeaderObserver> unvisited;
         while (LeaderObserver* const observer = leader_observers_.front())
             unvisited.push_back(*observer);
@@ -396,7 +409,7 @@ void Worker::abort_guarded(const std::string& group, AbortScope which) {
 
 std::shared_ptr<idempotency::StoreClient> Worker::store_client(const std::string& name,
                                                                const RouteIdempotency& route) {
-    Connected& connected = stores_[name];
+    StoreConnection& connected = stores_[name];
     if (!connected.client) {
         connected.store = route.store;
         connected.client = route.store->connect(loop_, route.store_metrics[index_]);
@@ -405,13 +418,14 @@ std::shared_ptr<idempotency::StoreClient> Worker::store_client(const std::string
     return connected.client;
 }
 
-// A client stays until it has stored its backlog, because those keys would otherwise become unknown.
-void Worker::on_timeout(Instant) {
+// Closes the store clients that no route uses any more. A client stays until its backlog is stored, because
+// the outcome of those keys would otherwise become unknown.
+void Worker::close_unused_stores() {
     std::erase_if(stores_, [](const auto& entry) {
         return entry.second.client.use_count() == 1 && entry.second.store->backlog() == 0;
     });
     if (std::ranges::any_of(stores_, [](const auto& entry) { return !entry.second.in_snapshot; }))
-        loop_.schedule(*this, Stores::kCloseCheckInterval);
+        loop_.schedule(unused_stores_timer_, Stores::kCloseCheckInterval);
 }
 
 void Worker::publish_endpoints(const std::string& cluster, EndpointSet endpoints) {
@@ -480,14 +494,22 @@ void Worker::on_accept(Listener& listener, int fd) {
     if (total > placement_.peak.load(std::memory_order_relaxed))
         placement_.peak.store(total, std::memory_order_relaxed);
     const bool full = total > placement_.max.load(std::memory_order_relaxed) && !make_room();
+
     std::array<std::int64_t, config::kWorkersMax> open{};
     const std::size_t count = placement_.open.size();
     for (std::size_t i = 0; i < count; ++i)
         open[i] = placement_.open[i].value.load(std::memory_order_relaxed);
-    std::size_t target = draining_ || stopped_ ? index_
-                         : listener.gathers()  ? 0
-                                               : policy::place_connection({open.data(), count}, index_);
-    if (full && !draining_ && !stopped_) target = (index_ + 1) % count;  // it may have idle connections
+
+    std::size_t target = 0;
+    if (draining_ || stopped_) {
+        target = index_;
+    } else if (full) {
+        // The next worker may have an idle connection to evict.
+        target = (index_ + 1) % count;
+    } else if (!listener.prefers_first_worker()) {
+        target = policy::place_connection({open.data(), count}, index_);
+    }
+
     placement_.open[target].value.fetch_add(1, std::memory_order_relaxed);
     if (target == index_) {
         serve(listener.name(), fd, full);
@@ -539,14 +561,12 @@ void Worker::stop(std::function<void(std::size_t)> aborted) {
         for (auto& [name, cluster] : clusters_)
             cluster->close_idle();
         aborted(count);
-        // Closed handles leave the loop in its next turns; what they release is logged before the thread
-        // ends.
-        loop_.after(std::chrono::milliseconds(10), [this] { loop_.stop(); });
+        loop_.after(kLoopStopDelay, [this] { loop_.stop(); });
     });
 }
 
-// The stores make no more callbacks. An open claim becomes "unknown" when its lease expires, or at the next
-// start.
+// After this call the stores make no more callbacks. A key that is still claimed becomes "unknown" when its
+// lease expires, or at the next start.
 void Worker::close_stores() {
     for (auto& [name, connected] : stores_)
         connected.client->close();

@@ -1,7 +1,8 @@
-// One worker: a thread with a loop, its listeners, connections, pools and counters.
+// A worker is a thread that serves requests. It has its own event loop, listening sockets, client
+// connections, layers and upstream pools. A request stays on its worker.
 //
-// The main thread and a worker communicate by posting to each other's loop. Workers share and change only
-// these:
+// The main thread and a worker communicate by posting to each other's loop. These are the main objects that
+// several workers change:
 //   * Placement: the counts of open connections and the budget (base/budget.h)
 //   * ClusterHealth: which endpoints of a cluster are usable
 //   * filters::RateLimiter and filters::RetryFloor: the limits of a route that hold for the whole process
@@ -18,22 +19,29 @@
 #include <vector>
 
 #include "base/http1/server_connection.h"
+#include "base/member_timer.h"
 #include "base/uv/acceptor.h"
 #include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
 
-// The workers' shared numbers: open connections, for placement at accept, and the process's limit.
+// Holds the counts from which the workers decide whether to accept a new connection, and which of
+// them serves it.
 struct Placement {
     Placement(unsigned workers, Bytes budget_bytes) : open(workers), budget(budget_bytes.value, workers) {}
     struct alignas(64) Count {
         std::atomic<std::int64_t> value{0};
     };
-    std::vector<Count> open;
-    std::atomic<std::int64_t> max{0};
-    std::atomic<std::size_t> reserved_idle_max{SIZE_MAX};  // for each worker
-    // Approximates the highest `total` since Server::trim_memory() last trimmed.
+
+    std::vector<Count> open;           // client connections, by worker
+    std::atomic<std::int64_t> max{0};  // limits all client connections
+
+    // Each worker may keep this many idle upstream connections that are reserved for one client.
+    std::atomic<std::size_t> reserved_idle_max{SIZE_MAX};
+
+    // Approximates the highest number of client connections since Server::trim_memory() last trimmed.
     std::atomic<std::int64_t> peak{0};
+
     Budget::Shared budget;  // also counts all connections
 };
 
@@ -41,49 +49,86 @@ struct WorkerReport {
     std::vector<ClusterReport> clusters;
 };
 
-class Worker final : public WorkerContext, private Timer {
+class Worker final : public WorkerContext {
   public:
-    // `access_log` is null when the log is off; it and `traces` outlive the worker.
+    // `access_log` is null if the log is off. All arguments must outlive the worker.
     Worker(unsigned index, Placement& placement, AccessLogWriter::Worker* access_log,
            TraceExporter::Buffer& traces);
-    ~Worker() override;
 
-    // --- main thread
+    ~Worker();
+
+    // The main thread calls the functions below. Most of them post a task to the worker's loop, and return
+    // before it has run. The tasks run in order, and their callbacks run on the worker's thread.
+
+    // Starts the thread.
     void start();
+
+    // Takes all workers, including this one, in the order of their indexes. Call it before start().
     void set_peers(std::vector<Worker*> peers) { peers_ = std::move(peers); }
+
+    // Makes new requests use `snapshot`. `endpoints` holds each cluster's endpoints, by the cluster's name.
     void publish(std::shared_ptr<const Snapshot> snapshot,
                  std::unordered_map<std::string, EndpointSet> endpoints);
+
+    // Replaces one cluster's endpoints. An unknown cluster is ignored.
     void publish_endpoints(const std::string& cluster, EndpointSet endpoints);
-    // Rechecks the cluster's waiting list, because endpoints may have become usable.
+
+    // Closes the cluster's stale connections, and starts the waiting requests that now have
+    // a usable endpoint.
     void health_changed(const std::string& cluster);
+
+    // Tells the requests of a group or partition that its leader has changed. `which` selects the
+    // ones to abort.
     void abort_guarded(const std::string& group, AbortScope which);
-    // `listener` must be in the last published snapshot. Every worker gets that snapshot before any worker
-    // gets a socket.
+
+    // Takes ownership of the listening socket `fd`, and accepts on it. Every worker must already have been
+    // sent a snapshot with `listener`, because this worker may hand connections to the others.
     void listen(const std::string& listener, int fd, uv::SocketOrigin origin = uv::SocketOrigin::kOwn);
+
+    // Closes the listener's socket once the handshakes in progress have had a moment, and
+    // drains its connections.
     void unlisten(const std::string& listener);
-    // Works like unlisten(), but gives handshakes and idle connections no time: their requests would only
-    // fail.
+
+    // Works like unlisten(), but closes the socket and the idle connections at once. The application is down,
+    // so their requests would only fail.
     void close_port(const std::string& listener);
+
     // The listener keeps accepting, but each of its connections closes after its response.
     void drain_connections(const std::string& listener);
-    // Stops accepting. Connections close after their response.
+
+    // Works like unlisten(), for all listeners. Each connection closes after its response.
     void drain();
+
     // Ends the event streams, tunnels and gRPC streams that are open now (Call::end_stream).
     void end_streams();
+
     // Holds the cluster's requests until resume(). The cluster must be in the last published snapshot.
     void pause(const std::string& name);
-    // Applies the stage to the paused clusters' calls, and counts those that the pause must wait for. Without
-    // any, a cluster that holds all requests loses its idle connections. `done` runs on the worker's thread.
-    void empty_paused(policy::PauseStage stage,
-                      std::function<void(std::size_t awaited, std::size_t downloads)> done);
+
+    // Applies `stage` to the calls of the paused clusters. `done` gets the number of calls that the pause
+    // must still wait for, and the number of downloads. Once no call is awaited, a cluster that holds all
+    // requests closes its idle connections.
+    void apply_pause_stage(policy::PauseStage stage,
+                           std::function<void(std::size_t awaited, std::size_t downloads)> done);
+
+    // Ends the cluster's pause. The held requests are sent, or get 503 if `refuse_held` is true.
     void resume(const std::string& name, bool refuse_held);
+
     // Aborts all remaining work and ends the thread. `aborted` gets the number of aborted exchanges.
     void stop(std::function<void(std::size_t aborted)> aborted);
+
+    // Blocks until the thread has ended. Call stop() first.
     void join();
+
+    // Passes this worker's load on each cluster and endpoint to `done`.
     void report(std::function<void(WorkerReport)> done);
+
+    // Passes this worker's paths and requests in flight to `done`.
     void report_traffic(std::function<void(WorkerTraffic)> done);
+
     std::int64_t connections() const { return placement_.open[index_].value.load(std::memory_order_relaxed); }
-    // True until every socket from listen() is closed. Afterwards the worker accepts no connection.
+
+    // Returns true until every socket from listen() is closed. Afterwards the worker accepts no connection.
     bool accepting() const { return listening_sockets_.load() != 0; }
 
   private:
@@ -91,13 +136,13 @@ class Worker final : public WorkerContext, private Timer {
     void run();
     void apply(const std::shared_ptr<const Snapshot>& snapshot,
                std::unordered_map<std::string, EndpointSet> endpoints);
-    WorkerRoute make_route(const RouteEntry& route, const WorkerRoute& had);
+    WorkerRoute make_route(const RouteEntry& route, const WorkerRoute& former);
     Ref<Layer> make_stack(const RouteEntry& route, idempotency::StoreClient* store);
-    filters::RoutePolicies make_policies(const RouteEntry& route, const filters::RoutePolicies& had);
+    filters::RoutePolicies make_policies(const RouteEntry& route, const filters::RoutePolicies& former);
     std::shared_ptr<idempotency::StoreClient> store_client(const std::string& name,
                                                            const RouteIdempotency& route);
-    // Closes the store clients that no route uses any more.
-    void on_timeout(Instant now) override;
+    void close_unused_stores();
+    void flush_access_log(Instant now);
     void close_stores();
     void on_accept(Listener& listener, int fd);
     void serve(const std::string& listener, int fd, bool full);
@@ -105,18 +150,23 @@ class Worker final : public WorkerContext, private Timer {
 
     Placement& placement_;
     std::vector<Worker*> peers_;
-    // Retired clusters stay while requests need them.
+
+    // A cluster that a reload has removed stays in this map while requests need it.
     std::unordered_map<std::string, Ref<WorkerCluster>> clusters_;
+
     std::unordered_map<std::string, std::unique_ptr<Listener>> listeners_;
-    struct Connected {
+    struct StoreConnection {
         std::shared_ptr<idempotency::Store> store;
         std::shared_ptr<idempotency::StoreClient> client;  // shared with the routes
-        bool in_snapshot = false;                          // the newest one uses it
+        bool in_snapshot = false;                          // the newest snapshot uses it
     };
-    std::unordered_map<std::string, Connected> stores_;  // by name
+
+    std::unordered_map<std::string, StoreConnection> stores_;  // by name
     std::atomic<unsigned> listening_sockets_{0};
     bool draining_ = false;
-    bool stopped_ = false;  // handed-over connections are closed
+    bool stopped_ = false;
+    MemberTimer<&Worker::close_unused_stores> unused_stores_timer_{*this};
+    MemberTimer<&Worker::flush_access_log> access_log_timer_{*this};
     std::thread thread_;
 };
 

@@ -4,7 +4,8 @@
 namespace outrider::proxy {
 
 namespace {
-// Requests that are queued behind a refused batch make their calls at the end of the turn.
+// A cluster keeps refusing for this long after a failed pause. The requests that were queued behind a refused
+// batch make their calls only at the end of the loop turn, and must be refused too.
 constexpr Duration kRefusalTime = std::chrono::milliseconds(10);
 }  // namespace
 
@@ -15,13 +16,14 @@ void Worker::pause(const std::string& name) {
     });
 }
 
-void Worker::empty_paused(policy::PauseStage stage, std::function<void(std::size_t, std::size_t)> done) {
+void Worker::apply_pause_stage(policy::PauseStage stage, std::function<void(std::size_t, std::size_t)> done) {
     loop_.post([this, stage, done = std::move(done)] {
         const uv::Loop::Event event(loop_);
         for (const auto& [name, cluster] : clusters_) {
             if (stage.holds_all && cluster->pause() == ClusterPause::kHoldingUnsafe)
                 cluster->set_pause(ClusterPause::kHolding);
         }
+
         std::size_t awaited = 0;
         std::size_t downloads = 0;
         for_each_call([&](Call& call) {

@@ -1,0 +1,121 @@
+#include "proxy/admin/store_alerts.h"
+
+#include <cstdint>
+#include <string>
+
+#include "proxy/admin/alerts.h"
+#include "proxy/admin/key_search.h"
+
+namespace outrider::proxy {
+
+namespace {
+
+// This threshold matches the Prometheus rule OutriderKeyStoreFull.
+constexpr std::uint64_t kStoreFullPercent = 80;
+
+std::uint64_t percent_of(std::uint64_t used, std::uint64_t limit) {
+    return limit == 0 ? 0 : used * 100 / limit;
+}
+
+void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
+    const std::uint64_t unknown = store.status.unknown.value_or(0);
+    if (unknown == 0) return;
+    Alert alert{
+        .id = "unknown " + store.name,
+        .failing = false,
+        .what = "Store " + store.name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
+        .action =
+            "Run `outrider keys list --state unknown`, and look each request up in the application after "
+            "its attempt_end. Then run `outrider keys resolve KEY` with --executed if the request took "
+            "effect, and with --not-executed only if it did not (docs/recipes/unknown-keys.md)."};
+    for (const idempotency::KeyView& key : store.unknown_keys)
+        alert.details.push_back(entry_text(key) + ": " + std::string(cause_text(key.why)));
+    if (const std::size_t named = alert.details.size(); named != 0 && unknown > named)
+        alert.details.push_back("and " + std::to_string(unknown - named) + " more");
+    out.push_back(std::move(alert));
+}
+
+void check_room(std::vector<Alert>& out, const StoreReport& store) {
+    const idempotency::StoreStatus& status = store.status;
+    const std::string advice =
+        status.kind == "log" ? "Raise max_disk, enlarge the disk, or shorten the routes' window."
+                             : "Raise max_memory, shorten the routes' window, or keep the keys on a disk.";
+    if (status.keys_kept_for) {
+        out.push_back({.id = "window " + store.name,
+                       .what = "Store " + store.name + " is full, and keeps keys for only " +
+                               rough_duration(*status.keys_kept_for),
+                       .action = "A later retry is executed again. " + advice});
+    }
+    if (status.responses_kept_for) {
+        out.push_back({.id = "responses " + store.name,
+                       .what = "Store " + store.name + " is full, and keeps responses for only " +
+                               rough_duration(*status.responses_kept_for),
+                       .action = "A later retry gets 409 instead of its response. " + advice});
+    }
+    // A short burst into an empty store is no reason for an alert.
+    constexpr std::uint64_t kForecastFromPercent = 5;
+    const auto& shortage = status.shortage;
+    if (shortage && 100 * shortage->used_bytes >= kForecastFromPercent * shortage->limit_bytes) {
+        const bool of_index = status.kind == "log" && !shortage->of_disk;
+        out.push_back({.id = "forecast " + store.name,
+                       .what = "Store " + store.name + ": " + forecast_text(*shortage),
+                       .action = of_index ? "Raise max_memory, or shorten the routes' window." : advice});
+    }
+}
+
+}  // namespace
+
+void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
+    const std::string& name = store.name;
+    const idempotency::StoreStatus& status = store.status;
+    if (!status.ok) {
+        out.push_back(
+            {.id = "store " + name,
+             .failing = true,
+             .what = "Store " + name + (status.full ? " is full, and refuses new keys" : " does not work"),
+             .action =
+                 "Requests with an idempotency key are refused, or run unprotected, until it works again.",
+             .details = {status.problem}});
+    }
+    if (!status.risks.empty() && status.kind == "log") {
+        out.push_back(
+            {.id = "damaged " + name,
+             .failing = false,
+             .what = "Store " + name + " may have lost keys: its log is damaged",
+             .action =
+                 "Each lost record belongs to one key, whose retry may be executed again or get 409. Check "
+                 "the disk, and look for duplicates in the application. Then delete the *.damaged files, "
+                 "which may hold responses; that ends this alert.",
+             .details = status.risks});
+    } else if (!status.risks.empty()) {
+        out.push_back(
+            {.id = "risks " + name,
+             .failing = false,
+             .what = "Store " + name + " may lose keys",
+             .action =
+                 "Change these settings of the store's server: the retry of a lost key is executed again.",
+             .details = status.risks});
+    }
+    if (const auto percent = percent_of(status.memory_bytes, status.memory_bytes_max);
+        percent >= kStoreFullPercent) {
+        out.push_back(
+            {.id = "full " + name,
+             .failing = false,
+             .what = "Store " + name + " is " + std::to_string(percent) + " % full",
+             .action = std::string("Raise ") + (status.kind == "redis" ? "Redis's maxmemory" : "max_memory") +
+                       ", or shorten the routes' window. A full store loses responses, and refuses new "
+                       "keys with 503."});
+    }
+    if (const auto percent = percent_of(status.volume_bytes, status.volume_bytes_max);
+        percent >= kStoreFullPercent) {
+        out.push_back({.id = "volume " + name,
+                       .failing = false,
+                       .what = "The disk of store " + name + " is " + std::to_string(percent) + " % full",
+                       .action = "Enlarge the disk, or delete other files on it, but none of the store's. "
+                                 "With a full disk the store refuses new keys with 503."});
+    }
+    check_room(out, store);
+    check_unknown_keys(out, store);
+}
+
+}  // namespace outrider::proxy
