@@ -18,22 +18,40 @@ constexpr std::string_view kSuffix = ".wal";
 constexpr std::size_t kIndexDigits = 20;
 constexpr std::uint64_t kSectorBytes = 512;
 constexpr std::uint32_t kLengthMask = 0xffffff;
+constexpr unsigned kTypeShift = 24;
+
+// These are the offsets of the fields in a segment's header. The check covers all bytes before it.
+constexpr std::size_t kVersionAt = 8;
+constexpr std::size_t kZeroAt = 12;
+constexpr std::size_t kLogIdAt = 16;
+constexpr std::size_t kSegmentIdAt = 24;
+constexpr std::size_t kFirstIndexAt = 32;
+constexpr std::size_t kSegmentCheckAt = 40;
+
+// These are the offsets of the fields in a record's header, which begins with its own check.
+constexpr std::size_t kTypeAndLengthAt = 4;
+constexpr std::size_t kOrdinalAt = 8;
+constexpr std::size_t kDurableAt = 12;
+constexpr std::size_t kBodyCheckAt = 16;
 
 std::uint64_t seed_at(const SegmentHeader& header, std::uint64_t offset) {
     return header.check + offset;
 }
 
 std::uint32_t header_check(const char* record, std::uint64_t seed) {
-    return static_cast<std::uint32_t>(XXH3_64bits_withSeed(record + 4, kRecordHeaderBytes - 4, seed));
+    return static_cast<std::uint32_t>(
+        XXH3_64bits_withSeed(record + kTypeAndLengthAt, kRecordHeaderBytes - kTypeAndLengthAt, seed));
 }
 
-// One wrong bit in the version is damage, if the check was made for a known version.
+// Tells a damaged version field from an unknown version. Returns true if flipping one bit gives a known
+// version for which the header's check is right.
 bool has_flipped_version(const char* header, std::uint32_t version_max) {
-    std::string restored(header, kSegmentHeaderBytes - 8);
+    std::string restored(header, kSegmentCheckAt);
     for (std::uint32_t known = kFormatVersion; known <= version_max; ++known) {
-        store_little<std::uint32_t>(&restored[8], known);
-        if (std::has_single_bit(load_little<std::uint32_t>(header + 8) ^ known) &&
-            XXH3_64bits(restored.data(), restored.size()) == load_little<std::uint64_t>(header + 40))
+        store_little<std::uint32_t>(&restored[kVersionAt], known);
+        if (std::has_single_bit(load_little<std::uint32_t>(header + kVersionAt) ^ known) &&
+            XXH3_64bits(restored.data(), restored.size()) ==
+                load_little<std::uint64_t>(header + kSegmentCheckAt))
             return true;
     }
     return false;
@@ -43,13 +61,13 @@ bool has_flipped_version(const char* header, std::uint32_t version_max) {
 
 void encode(SegmentHeader& header, char* out) {
     std::memcpy(out, kMagic.data(), kMagic.size());
-    store_little<std::uint32_t>(out + 8, header.version);
-    store_little<std::uint32_t>(out + 12, 0);
-    store_little<std::uint64_t>(out + 16, header.log_id);
-    store_little<std::uint64_t>(out + 24, header.segment_id);
-    store_little<std::uint64_t>(out + 32, header.first_index.value);
-    header.check = XXH3_64bits(out, kSegmentHeaderBytes - 8);
-    store_little<std::uint64_t>(out + 40, header.check);
+    store_little<std::uint32_t>(out + kVersionAt, header.version);
+    store_little<std::uint32_t>(out + kZeroAt, 0);
+    store_little<std::uint64_t>(out + kLogIdAt, header.log_id);
+    store_little<std::uint64_t>(out + kSegmentIdAt, header.segment_id);
+    store_little<std::uint64_t>(out + kFirstIndexAt, header.first_index.value);
+    header.check = XXH3_64bits(out, kSegmentCheckAt);
+    store_little<std::uint64_t>(out + kSegmentCheckAt, header.check);
 }
 
 Result<SegmentHeader> decode_segment_header(std::string_view segment, std::uint32_t version_max) {
@@ -58,21 +76,23 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment, std::uint3
     const char* in = segment.data();
     if (segment.substr(0, kMagic.size()) != kMagic)
         return Error{"this is not a write-ahead log's segment", Error::Code::kDamaged};
-    // Before the check: another version may check itself in another way.
-    const auto version = load_little<std::uint32_t>(in + 8);
+
+    // The version is tested first, because another version may compute its check differently.
+    const auto version = load_little<std::uint32_t>(in + kVersionAt);
     if ((version < kFormatVersion || version > version_max) && !has_flipped_version(in, version_max)) {
         return Error{
             fmt::format("the segment has format version {}; this version of outrider reads version {}. "
                         "Start the version of outrider that wrote the segment",
                         version, version_max)};
     }
+
     SegmentHeader header;
     header.version = version;
-    header.log_id = load_little<std::uint64_t>(in + 16);
-    header.segment_id = load_little<std::uint64_t>(in + 24);
-    header.first_index.value = load_little<std::uint64_t>(in + 32);
-    header.check = load_little<std::uint64_t>(in + 40);
-    if (header.check != XXH3_64bits(in, kSegmentHeaderBytes - 8) || load_little<std::uint32_t>(in + 12) != 0)
+    header.log_id = load_little<std::uint64_t>(in + kLogIdAt);
+    header.segment_id = load_little<std::uint64_t>(in + kSegmentIdAt);
+    header.first_index.value = load_little<std::uint64_t>(in + kFirstIndexAt);
+    header.check = load_little<std::uint64_t>(in + kSegmentCheckAt);
+    if (header.check != XXH3_64bits(in, kSegmentCheckAt) || load_little<std::uint32_t>(in + kZeroAt) != 0)
         return Error{"the segment header's check is wrong", Error::Code::kDamaged};
     return header;
 }
@@ -81,8 +101,8 @@ std::optional<SegmentHeader> guess_segment_header(std::string_view segment, Inde
     if (segment.size() < kSegmentHeaderBytes) return std::nullopt;
     const char* in = segment.data();
     // Either the stored check or the bytes that it covers may be intact.
-    for (const std::uint64_t check :
-         {load_little<std::uint64_t>(in + 40), std::uint64_t{XXH3_64bits(in, kSegmentHeaderBytes - 8)}}) {
+    for (const std::uint64_t check : {load_little<std::uint64_t>(in + kSegmentCheckAt),
+                                      std::uint64_t{XXH3_64bits(in, kSegmentCheckAt)}}) {
         const SegmentHeader header{.first_index = first_index, .check = check};
         RecordView first;
         if (decode_record(header, segment, kSegmentHeaderBytes, 0, first) == RecordFault::kNone)
@@ -96,17 +116,21 @@ void encode(const SegmentHeader& segment, const RecordView& record, char* out) {
     require(record.offset % kRecordAlignment == 0, "a record's offset is aligned");
     require(record.durable >= kSegmentHeaderBytes && record.durable <= record.offset,
             "`durable` lies between the segment's header and the record");
+
     const std::size_t total = record_bytes(record.payload.size());
     const std::size_t body = total - kRecordHeaderBytes;
     const std::uint64_t seed = seed_at(segment, record.offset);
+    // The last word is zeroed first. The payload then overwrites all of it but the padding.
     if (body != 0) std::memset(out + total - kRecordAlignment, 0, kRecordAlignment);
     if (!record.payload.empty())
         std::memcpy(out + kRecordHeaderBytes, record.payload.data(), record.payload.size());
-    store_little<std::uint32_t>(out + 4, static_cast<std::uint32_t>(record.payload.size()) |
-                                             static_cast<std::uint32_t>(record.type) << 24);
-    store_little<std::uint32_t>(out + 8, record.ordinal);
-    store_little<std::uint32_t>(out + 12, record.durable);
-    store_little<std::uint64_t>(out + 16, XXH3_64bits_withSeed(out + kRecordHeaderBytes, body, seed));
+
+    const auto length = static_cast<std::uint32_t>(record.payload.size());
+    store_little<std::uint32_t>(out + kTypeAndLengthAt, std::uint32_t{record.type} << kTypeShift | length);
+    store_little<std::uint32_t>(out + kOrdinalAt, record.ordinal);
+    store_little<std::uint32_t>(out + kDurableAt, record.durable);
+    store_little<std::uint64_t>(out + kBodyCheckAt,
+                                XXH3_64bits_withSeed(out + kRecordHeaderBytes, body, seed));
     store_little<std::uint32_t>(out, header_check(out, seed));
 }
 
@@ -136,20 +160,22 @@ RecordFault decode_record(const SegmentHeader& header, std::string_view segment,
     const char* in = segment.data() + offset;
     const std::uint64_t seed = seed_at(header, offset);
     if (load_little<std::uint32_t>(in) != header_check(in, seed)) return RecordFault::kHeaderCheck;
-    const auto type_and_length = load_little<std::uint32_t>(in + 4);
+
+    const auto type_and_length = load_little<std::uint32_t>(in + kTypeAndLengthAt);
     out.offset = offset;
-    out.ordinal = load_little<std::uint32_t>(in + 8);
-    out.durable = load_little<std::uint32_t>(in + 12);
-    out.type = static_cast<std::uint8_t>(type_and_length >> 24);
+    out.ordinal = load_little<std::uint32_t>(in + kOrdinalAt);
+    out.durable = load_little<std::uint32_t>(in + kDurableAt);
+    out.type = static_cast<std::uint8_t>(type_and_length >> kTypeShift);
     if (out.ordinal != ordinal || out.durable < kSegmentHeaderBytes || out.durable > offset)
         return RecordFault::kMisplaced;
+
     const std::size_t length = type_and_length & kLengthMask;
     const std::size_t total = record_bytes(length);
     if (total > rest) return RecordFault::kPayloadCut;
-    if (load_little<std::uint64_t>(in + 16) !=
+    if (load_little<std::uint64_t>(in + kBodyCheckAt) !=
         XXH3_64bits_withSeed(in + kRecordHeaderBytes, total - kRecordHeaderBytes, seed))
         return RecordFault::kPayloadCheck;
-    // Padding is checked above; that it is zero makes every record's bytes unique.
+    // The check covers the padding too. Requiring zeros gives each record exactly one encoding.
     for (std::size_t i = kRecordHeaderBytes + length; i < total; ++i) {
         if (in[i] != 0) return RecordFault::kPayloadCheck;
     }
@@ -162,9 +188,9 @@ std::optional<std::uint64_t> find_proof_of_durability(const SegmentHeader& heade
     for (std::uint64_t at = suspect + kRecordAlignment; at + kRecordHeaderBytes <= segment.size();
          at += kRecordAlignment) {
         const char* in = segment.data() + at;
-        const auto durable = load_little<std::uint32_t>(in + 12);
+        const auto durable = load_little<std::uint32_t>(in + kDurableAt);
         if (durable <= suspect || durable > at) continue;
-        if (load_little<std::uint32_t>(in + 8) <= ordinal) continue;
+        if (load_little<std::uint32_t>(in + kOrdinalAt) <= ordinal) continue;
         if (load_little<std::uint32_t>(in) == header_check(in, seed_at(header, at))) return at;
     }
     return std::nullopt;
@@ -174,7 +200,7 @@ std::optional<RecordView> find_next_record(const SegmentHeader& header, std::str
                                            std::uint64_t suspect, std::uint32_t ordinal) {
     for (std::uint64_t at = suspect + kRecordAlignment; at + kRecordHeaderBytes <= segment.size();
          at += kRecordAlignment) {
-        const auto found = load_little<std::uint32_t>(segment.data() + at + 8);
+        const auto found = load_little<std::uint32_t>(segment.data() + at + kOrdinalAt);
         // The skipped records must fit into the skipped bytes.
         if (found < ordinal || found - ordinal > (at - suspect) / kRecordHeaderBytes) continue;
         RecordView record;
@@ -185,7 +211,8 @@ std::optional<RecordView> find_next_record(const SegmentHeader& header, std::str
 
 bool looks_torn(std::string_view segment, std::uint64_t offset, RecordFault fault) {
     if (fault == RecordFault::kHeaderCut || fault == RecordFault::kPayloadCut) return true;
-    const std::uint32_t length = load_little<std::uint32_t>(segment.data() + offset + 4) & kLengthMask;
+    const std::uint32_t length =
+        load_little<std::uint32_t>(segment.data() + offset + kTypeAndLengthAt) & kLengthMask;
     // A payload's last word is often blank by itself, so a sector with only that word proves nothing.
     const std::uint64_t end =
         offset +

@@ -60,10 +60,11 @@ inline constexpr std::size_t kSegmentHeaderBytes = 48;
 inline constexpr std::size_t kRecordHeaderBytes = 24;
 inline constexpr std::size_t kRecordAlignment = 8;
 inline constexpr std::size_t kPayloadBytesMax = (std::size_t{1} << 24) - 1;
-// The largest segment. `durable` is 32 bits wide; half of that leaves room for a last batch.
+
+// Limits a segment's file. Offsets must fit into the 32 bits of `durable`, with room for a last batch.
 inline constexpr std::uint64_t kSegmentBytesMax = std::uint64_t{1} << 31;
 
-// The place of a record in the log, counted from the log's first record on, through all segments.
+// Numbers the records of a log through all its segments. The first record of a new log has the index 1.
 struct Index {
     std::uint64_t value = 0;
     friend constexpr auto operator<=>(const Index&, const Index&) = default;
@@ -78,7 +79,7 @@ struct SegmentHeader {
     std::uint32_t version = kFormatVersion;
 };
 
-// A whole record as it lies in a segment; payload points into the segment's bytes.
+// Holds the fields of one record. After decoding, `payload` points into the segment's bytes.
 struct RecordView {
     std::uint64_t offset = 0;  // of its header
     std::uint32_t ordinal = 0;
@@ -87,6 +88,7 @@ struct RecordView {
     std::string_view payload;
 };
 
+// Returns the size of a record on disk, with its header and padding.
 constexpr std::size_t record_bytes(std::size_t payload_bytes) {
     return kRecordHeaderBytes + (payload_bytes + kRecordAlignment - 1) / kRecordAlignment * kRecordAlignment;
 }
@@ -94,15 +96,17 @@ constexpr std::size_t record_bytes(std::size_t payload_bytes) {
 // Writes kSegmentHeaderBytes to out and fills in header.check.
 void encode(SegmentHeader& header, char* out);
 
-// The error names what is wrong with the bytes, without the file's name.
+// Decodes the header at the start of `segment`. Damage gives Error::Code::kDamaged, and an unsupported
+// version gives kOther. The message does not name the file.
 Result<SegmentHeader> decode_segment_header(std::string_view segment,
                                             std::uint32_t version_max = kFormatVersion);
 
-// Returns what a damaged header must have been, as far as its records need it; the ids are 0. Fails unless
-// the first record confirms the seed. A client might know any other seed, such as that of a zeroed header.
+// Reconstructs enough of a damaged header to read the segment's records; the ids are 0. Returns nullopt
+// unless the first record confirms the seed. An unconfirmed seed, such as that of a zeroed header, might let
+// a client's payload pass as a record.
 std::optional<SegmentHeader> guess_segment_header(std::string_view segment, Index first_index);
 
-// Writes record_bytes(payload.size()) to out. Requires what the format says of each field.
+// Writes record_bytes(payload.size()) bytes to `out`. A field that violates the format aborts the process.
 void encode(const SegmentHeader& segment, const RecordView& record, char* out);
 
 enum class RecordFault : std::uint8_t {
@@ -115,23 +119,28 @@ enum class RecordFault : std::uint8_t {
 };
 const char* to_string(RecordFault fault);
 
-// Reads the record at `offset`, which must be aligned and at most segment.size().
+// Decodes the record at `offset`, which must be aligned and at most segment.size(). `ordinal` is the one that
+// the record must have. `out` is valid only if the result is kNone.
 RecordFault decode_record(const SegmentHeader& header, std::string_view segment, std::uint64_t offset,
                           std::uint32_t ordinal, RecordView& out);
 
-// Returns the offset of the first valid header after `suspect` that proves `suspect` was once durable. That
-// header's ordinal must be above `ordinal`.
+// `suspect` is the offset of an unreadable record, and `ordinal` is that record's ordinal. Returns the offset
+// of the first later record header whose `durable` is above `suspect`, or nullopt. Such a header proves that
+// the unreadable record was once synced.
 std::optional<std::uint64_t> find_proof_of_durability(const SegmentHeader& header, std::string_view segment,
                                                       std::uint64_t suspect, std::uint32_t ordinal);
 
-// Returns the first sound record after `suspect` whose ordinal is at least `ordinal`.
+// Returns the first valid record after the offset `suspect` whose ordinal is at least `ordinal`, or nullopt.
 std::optional<RecordView> find_next_record(const SegmentHeader& header, std::string_view segment,
                                            std::uint64_t suspect, std::uint32_t ordinal);
 
-// True if an interrupted write explains `fault` at `offset`: the record is cut, or has a blank sector.
+// Returns whether an interrupted write explains `fault` at `offset`: the record is truncated, or one of its
+// sectors has only zeros.
 bool looks_torn(std::string_view segment, std::uint64_t offset, RecordFault fault);
 
+// Returns the name of a segment's file, without a directory.
 std::string segment_name(Index first_index);
+
 // Returns nullopt if `name` is not a segment's name.
 std::optional<Index> parse_segment_name(std::string_view name);
 

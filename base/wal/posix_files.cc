@@ -38,7 +38,7 @@ class Descriptor {
 };
 
 template <typename Call>
-auto retry(Call&& call) {
+auto retry_on_eintr(Call&& call) {
     auto result = call();
     while (result < 0 && errno == EINTR)
         result = call();
@@ -50,13 +50,13 @@ IoError last_error() {
 }
 
 template <typename Call>
-IoError done(Call&& call) {
-    return retry(call) < 0 ? last_error() : IoError{};
+IoError error_of_call(Call&& call) {
+    return retry_on_eintr(call) < 0 ? last_error() : IoError{};
 }
 
 Descriptor open_path(const std::string& path, int flags) {
-    return Descriptor(
-        retry([&] { return ::open(path.c_str(), flags | O_CLOEXEC, S_IRUSR | S_IWUSR); }));  // NOLINT
+    return Descriptor(retry_on_eintr(
+        [&] { return ::open(path.c_str(), flags | O_CLOEXEC, S_IRUSR | S_IWUSR); }));  // NOLINT
 }
 
 class PosixFile final : public File {
@@ -68,7 +68,7 @@ class PosixFile final : public File {
         std::array<iovec, kPiecesMax> list;
         for (std::size_t i = 0; i < pieces.size(); ++i)
             list[i] = {const_cast<char*>(pieces[i].data()), pieces[i].size()};  // NOLINT
-        const ssize_t n = retry([&] {
+        const ssize_t n = retry_on_eintr([&] {
             return ::pwritev(fd_.get(), list.data(), static_cast<int>(pieces.size()),
                              static_cast<off_t>(offset));
         });
@@ -79,7 +79,7 @@ class PosixFile final : public File {
     Count read_at(std::uint64_t offset, std::span<char> room) override {
         std::size_t read = 0;
         while (read < room.size()) {
-            const ssize_t n = retry([&] {
+            const ssize_t n = retry_on_eintr([&] {
                 return ::pread(fd_.get(), room.data() + read, room.size() - read,
                                static_cast<off_t>(offset + read));
             });
@@ -97,10 +97,10 @@ class PosixFile final : public File {
     }
 
     IoError truncate(std::uint64_t size) override {
-        return done([&] { return ::ftruncate(fd_.get(), static_cast<off_t>(size)); });
+        return error_of_call([&] { return ::ftruncate(fd_.get(), static_cast<off_t>(size)); });
     }
     IoError sync_data() override {
-        return done([&] { return ::fdatasync(fd_.get()); });
+        return error_of_call([&] { return ::fdatasync(fd_.get()); });
     }
 
   private:
@@ -126,6 +126,7 @@ class PosixFiles final : public FileSystem {
         std::error_code error;
         if (!parent.empty()) std::filesystem::create_directories(parent, error);
         if (error) return {error.value()};
+
         if (::mkdir(path.c_str(), S_IRWXU) != 0) {
             if (errno != EEXIST) return last_error();
             struct stat info = {};
@@ -158,28 +159,30 @@ class PosixFiles final : public FileSystem {
     }
 
     IoError rename(const std::string& from, const std::string& to) override {
-        return done([&] { return ::rename(from.c_str(), to.c_str()); });
+        return error_of_call([&] { return ::rename(from.c_str(), to.c_str()); });
     }
     IoError remove(const std::string& path) override {
-        return done([&] { return ::unlink(path.c_str()); });
+        return error_of_call([&] { return ::unlink(path.c_str()); });
     }
     IoError sync_directory(const std::string& path) override {
         const Descriptor fd = open_path(path, O_RDONLY | O_DIRECTORY);
         if (!fd) return last_error();
-        return done([&] { return ::fsync(fd.get()); });
+        return error_of_call([&] { return ::fsync(fd.get()); });
     }
 
     Locked lock(const std::string& path, OpenMode mode) override {
         Descriptor fd = open_path(path, mode == OpenMode::kCreate ? O_RDWR | O_CREAT : O_RDONLY);
-        if (!fd) return {nullptr, last_error(), {}};
-        if (retry([&] { return ::flock(fd.get(), LOCK_EX | LOCK_NB); }) != 0) {
-            if (errno != EWOULDBLOCK) return {nullptr, last_error(), {}};
-            return {nullptr, {}, holder_of(fd)};
+        if (!fd) return {.lock = nullptr, .error = last_error(), .holder = {}};
+        if (retry_on_eintr([&] { return ::flock(fd.get(), LOCK_EX | LOCK_NB); }) != 0) {
+            if (errno != EWOULDBLOCK) return {.lock = nullptr, .error = last_error(), .holder = {}};
+            return {.lock = nullptr, .error = {}, .holder = holder_of(fd)};
         }
-        // For the message above only: a full disk must not keep the log from opening.
+
+        // The process id is only for holder_of(). A failed write is ignored, so that a log can open on
+        // a full disk.
         const std::string id = std::to_string(::getpid());
         if (::ftruncate(fd.get(), 0) != 0 || ::pwrite(fd.get(), id.data(), id.size(), 0) < 0) errno = 0;
-        return {std::make_unique<PosixLock>(std::move(fd)), {}, {}};
+        return {.lock = std::make_unique<PosixLock>(std::move(fd)), .error = {}, .holder = {}};
     }
 
     std::uint64_t random() override {

@@ -1,11 +1,12 @@
-// The file system of the machine. Every descriptor is close-on-exec; EINTR is never seen by the caller.
+// Implements FileSystem (files.h) with the machine's real files. Every descriptor is closed on exec, and
+// interrupted calls (EINTR) are retried.
 #pragma once
 
 #include "base/wal/files.h"
 
 namespace outrider::wal {
 
-// Without state: any thread may use it.
+// Returns the only instance. It has no state, so any thread may use it.
 FileSystem& posix_files();
 
 }  // namespace outrider::wal

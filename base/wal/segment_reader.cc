@@ -7,7 +7,7 @@ namespace outrider::wal {
 namespace {
 
 bool all_zero(std::string_view bytes) {
-    // Each byte equals the one before it, and the first is zero: memcmp does the work.
+    // All bytes are zero if the first is, and each byte equals the next. memcmp() is faster than a loop.
     return bytes.empty() ||
            (bytes[0] == 0 && std::memcmp(bytes.data(), bytes.data() + 1, bytes.size() - 1) == 0);
 }
@@ -23,6 +23,7 @@ SegmentReader::Step SegmentReader::next() {
     const RecordFault fault = decode_record(header_, segment_, offset_, ordinal_, step.record);
     if (fault != RecordFault::kNone) [[unlikely]]
         return end_of_records(fault);
+
     step.kind = Kind::kRecord;
     step.offset = offset_;
     offset_ += record_bytes(step.record.payload.size());
@@ -54,6 +55,7 @@ SegmentReader::Step SegmentReader::end_of_records(RecordFault fault) const {
         step.kind = Kind::kCorrupt;
         return step;
     }
+
     const auto proof = find_proof_of_durability(header_, segment_, offset_, ordinal_);
     const bool corrupt = proof || (skips_damage_ && (!looks_torn(segment_, offset_, fault) ||
                                                      find_next_record(header_, segment_, offset_, ordinal_)));

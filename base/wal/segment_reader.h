@@ -1,4 +1,5 @@
-// Reads the records of one segment and says how it ends. Pure: the segment's bytes come in whole.
+// Reads the records of one segment, which is in memory as a whole, and says how the segment ends. A "torn
+// tail" is a last write that a crash interrupted. "Corruption" is damage to bytes that were once durable.
 //
 // At the first offset without a valid record (format.h), the reader tells a torn tail from corruption:
 //   * kEnd: only zeros, or nothing, follow until EOF. The log ends cleanly. The zeros are preallocated space,
@@ -30,7 +31,7 @@
 
 namespace outrider::wal {
 
-// Returns how many records may lie in unreadable bytes; at least one.
+// Returns an upper bound on the number of records that unreadable `bytes` once held. The bound is at least 1.
 std::uint32_t records_at_most(std::string_view bytes);
 
 class SegmentReader {
@@ -47,19 +48,22 @@ class SegmentReader {
         std::uint64_t proof = 0;
     };
 
-    // `header` is what decode_segment_header() read from `segment`; both outlive the reader.
+    // `header` is the decoded header of `segment`, and both must outlive the reader. `last` says that no
+    // segment follows, so this one may have a torn tail.
     SegmentReader(const SegmentHeader& header, std::string_view segment, bool last, bool skips_damage = false)
         : header_(header), segment_(segment), last_(last), skips_damage_(skips_damage) {}
 
-    // After any result but kRecord, further calls return the same result.
+    // Returns the next record, or how the records end. Further calls repeat that end, until skip_damage().
     Step next();
-    // Call this after kCorrupt. Goes on at the next sound record, or at the end. Returns how many records
-    // may have been in between, and skips their indexes.
+
+    // Call this after kCorrupt. It moves to the next valid record, or to the segment's end. Returns how many
+    // records may have been lost, and skips their indexes.
     std::uint32_t skip_damage();
 
-    // The index of the next record, or of the first that is missing.
+    // Returns the index of the record that next() will try to read.
     Index next_index() const { return header_.first_index + ordinal_; }
-    // Everything below is known to have been synced.
+
+    // Returns the offset below which the segment was synced, as far as the records read so far prove.
     std::uint64_t proven_durable() const { return proven_durable_; }
 
   private:

@@ -51,14 +51,15 @@ std::uint64_t Wal::preallocation_goal(std::uint64_t end) const {
     return std::max(end, std::min(goal, options_.segment_bytes));
 }
 
-File::Count Wal::write_ahead(File& file, std::uint64_t offset, std::string_view bytes,
-                             std::uint64_t goal) const {
+File::Count Wal::write_and_preallocate(File& file, std::uint64_t offset, std::string_view bytes,
+                                       std::uint64_t goal) const {
     std::vector<std::string_view> pieces{bytes};
     for (std::uint64_t at = offset + bytes.size(); at < goal;) {
         const std::size_t n = std::min<std::uint64_t>(kZeros.size(), goal - at);
         pieces.emplace_back(kZeros.data(), n);
         at += n;
     }
+
     // One call writes everything unless the disk is full. The zeros are optional, so they are not retried.
     File::Count total = file.write_at(offset, pieces);
     while (total.bytes < bytes.size() && !total.error) {
@@ -73,6 +74,7 @@ File::Count Wal::write_ahead(File& file, std::uint64_t offset, std::string_view 
 
 Result<Index> Wal::append(std::span<const Record> records) {
     if (auto usable = refuse_if_failed(); !usable) return usable.error();
+
     std::uint64_t total = 0;
     for (const Record& record : records) {
         if (record.payload.size() > kPayloadBytesMax)
@@ -84,35 +86,38 @@ Result<Index> Wal::append(std::span<const Record> records) {
         return Error{
             fmt::format("write-ahead log: a batch of {} bytes is larger than {}", total, kBatchBytesMax)};
     if (records.empty()) return next_index_;
-    if (end_ + total > options_.segment_bytes) {
+    if (end_offset_ + total > options_.segment_bytes) {
         if (auto rotated = rotate(); !rotated) return rotated.error();
     }
 
-    // Copied into one piece: cheaper for small records than three pieces each, and one pass for the check.
+    // The records are encoded into one buffer. For small records, that copy costs less than
+    // three iovecs each.
     encoded_.resize(total);
     char* out = encoded_.data();
     auto ordinal = static_cast<std::uint32_t>(next_index_.value - header_.first_index.value);
-    std::uint64_t offset = end_;
+    std::uint64_t offset = end_offset_;
     for (const Record& record : records) {
         encode(header_,
                {.offset = offset,
-                .ordinal = ordinal++,
-                .durable = static_cast<std::uint32_t>(durable_),
+                .ordinal = ordinal,
+                .durable = static_cast<std::uint32_t>(durable_offset_),
                 .type = record.type,
                 .payload = record.payload},
                out);
+        ++ordinal;
         out += record_bytes(record.payload.size());
         offset += record_bytes(record.payload.size());
     }
 
     Segment& active = segments_.back();
     const std::uint64_t goal = offset > active.bytes ? preallocation_goal(offset) : offset;
-    const File::Count count = write_ahead(*file_, end_, encoded_, goal);
+    const File::Count count = write_and_preallocate(*file_, end_offset_, encoded_, goal);
     if (encoded_.capacity() > kEncodedCapacityMax) encoded_ = {};
-    active.bytes = std::max(active.bytes, end_ + count.bytes);
+    active.bytes = std::max(active.bytes, end_offset_ + count.bytes);
     if (count.bytes < total) return undo_append(count.error, count.bytes);
+
     const Index first = next_index_;
-    end_ = offset;
+    end_offset_ = offset;
     next_index_ = next_index_ + records.size();
     return first;
 }
@@ -123,19 +128,20 @@ Error Wal::undo_append(const IoError& cause, std::uint64_t written) {
     const std::string file = path(segments_.back().first_index);
     Error append_error = error("append to", file, cause);
     if (written == 0) return append_error;
-    if (const IoError failure = file_->truncate(end_)) return fail("cut a failed append from", file, failure);
-    segments_.back().bytes = end_;
+    if (const IoError failure = file_->truncate(end_offset_))
+        return fail("cut a failed append from", file, failure);
+    segments_.back().bytes = end_offset_;
     if (const IoError failure = file_->sync_data()) return fail("sync", file, failure);
-    durable_ = end_;
+    durable_offset_ = end_offset_;
     durable_index_ = next_index_;
     return append_error;
 }
 
 Result<void> Wal::sync() {
     if (auto usable = refuse_if_failed(); !usable) return usable;
-    if (durable_ == end_) return {};
+    if (durable_offset_ == end_offset_) return {};
     if (const IoError failure = file_->sync_data()) return fail("sync", path(header_.first_index), failure);
-    durable_ = end_;
+    durable_offset_ = end_offset_;
     durable_index_ = next_index_;
     return {};
 }
@@ -151,15 +157,15 @@ Result<void> Wal::rotate() {
 Result<void> Wal::seal() {
     Segment& active = segments_.back();
     const std::string file = path(active.first_index);
-    const bool longer = active.bytes > end_;
+    const bool longer = active.bytes > end_offset_;
     if (longer) {
-        if (const IoError failure = file_->truncate(end_)) return fail("cut", file, failure);
-        active.bytes = end_;
+        if (const IoError failure = file_->truncate(end_offset_)) return fail("cut", file, failure);
+        active.bytes = end_offset_;
     }
-    if (longer || durable_ != end_) {
+    if (longer || durable_offset_ != end_offset_) {
         if (const IoError failure = file_->sync_data()) return fail("sync", file, failure);
     }
-    durable_ = end_;
+    durable_offset_ = end_offset_;
     durable_index_ = next_index_;
     return {};
 }
@@ -168,7 +174,7 @@ Result<void> Wal::write_header(File& file, SegmentHeader& header, std::uint64_t&
     std::array<char, kSegmentHeaderBytes> bytes;
     encode(header, bytes.data());
     const File::Count count =
-        write_ahead(file, 0, {bytes.data(), bytes.size()}, preallocation_goal(kSegmentHeaderBytes));
+        write_and_preallocate(file, 0, {bytes.data(), bytes.size()}, preallocation_goal(kSegmentHeaderBytes));
     size = count.bytes;
     if (count.bytes < bytes.size()) return Error{count.error.text()};
     if (const IoError failure = file.sync_data()) return Error{failure.text()};
@@ -181,6 +187,7 @@ Result<void> Wal::create_segment(Index first_index) {
     const std::string temporary = name + std::string(kTemporarySuffix);
     FileSystem::Opened opened = files_.open(temporary, FileSystem::OpenMode::kCreate);
     if (opened.error) return error("create", name, opened.error);
+
     SegmentHeader header{.log_id = log_id_,
                          .segment_id = files_.random(),
                          .first_index = first_index,
@@ -191,14 +198,18 @@ Result<void> Wal::create_segment(Index first_index) {
         if (const IoError failure = files_.rename(temporary, name)) written = Error{failure.text()};
     }
     if (!written) {
-        static_cast<void>(files_.remove(temporary));  // open() does it otherwise
+        // If this removal fails too, the next open() removes the file.
+        static_cast<void>(files_.remove(temporary));
         return written.error().with_context(fmt::format("write-ahead log: cannot create {}", name));
     }
+
     file_ = std::move(opened.file);
     header_ = header;
-    end_ = durable_ = kSegmentHeaderBytes;
-    next_index_ = durable_index_ = first_index;
-    segments_.push_back({first_index, size});
+    end_offset_ = kSegmentHeaderBytes;
+    durable_offset_ = end_offset_;
+    next_index_ = first_index;
+    durable_index_ = first_index;
+    segments_.push_back({.first_index = first_index, .bytes = size});
     if (const IoError failure = files_.sync_directory(directory_)) return fail("sync", directory_, failure);
     return {};
 }
@@ -213,7 +224,8 @@ Result<void> Wal::release(Index before) {
         } else if (const IoError failure = files_.remove(file)) {
             return error("delete", file, failure);
         }
-        // After each one: a crash that keeps an older segment and loses a newer one would leave a gap.
+        // Each deletion is synced alone. Otherwise a crash could keep an older segment and lose a newer one,
+        // which leaves a gap.
         if (const IoError failure = files_.sync_directory(directory_))
             return fail("sync", directory_, failure);
         segments_.pop_front();

@@ -56,27 +56,32 @@ struct WalOptions {
     // A new segment begins before this size is exceeded; at most 1 GiB. Small segments free space sooner, but
     // each costs four fsyncs and a file. open() holds one segment in memory.
     std::uint64_t segment_bytes = std::uint64_t{64} << 20;
+
     // Zeros are written this far ahead (0 = never; at most 16 MiB). Most syncs then find the file's size
     // unchanged, and need not commit the file system's journal. The cost is writing every byte twice, and up
     // to this much space. On ext4, append and sync of 4 KB took a mean of 165 us without, 86 us with 256 KiB,
     // and 97 us with 1 MiB. fallocate(2) would not help: its blocks are marked as unwritten, so writing them
     // needs the journal again.
     std::uint64_t preallocate_bytes = std::uint64_t{256} << 10;
+
     // If false, open() refuses a damaged log.
     bool skip_damage = false;
+
     // If true, open() delivers the records and changes no file. The caller must not append.
     bool read_only = false;
-    // A user raises the version to lock older programs out. open() reads segments up to this version, and
-    // makes sure that the last segment has this version.
+
+    // Raising the version keeps older programs from opening the log. open() reads segments up to this
+    // version, and makes sure that the last segment has this version.
     std::uint32_t version = kFormatVersion;
 };
 
-// Holds a record to append. The user defines `type`.
+// Holds a record to append. The log does not interpret `type`. `payload` has at most kPayloadBytesMax bytes.
 struct Record {
     std::uint8_t type = 0;
     std::string_view payload;
 };
 
+// Locates a record on the disk.
 struct Position {
     Index segment;             // named by its first index
     std::uint64_t offset = 0;  // of the record's header
@@ -89,24 +94,31 @@ struct Entry {
     std::string_view payload;
     Position position;
 };
-// An error ends the reading, and is returned as it is. open() has then changed no segment.
+
+// Receives each record during open(). If it returns an error, open() fails with that error, and has
+// changed no segment.
 using OnEntry = std::function<Result<void>(const Entry&)>;
-// Runs after the last record was delivered. An error is returned as it is, and no segment has changed.
+
+// Runs during open(), after the last record. An error has the same effect as an error of OnEntry.
 using OnEnd = std::function<Result<void>()>;
 
-// The findings of open(), for the application's log.
+// Describes what open() has found, so that the caller can log it.
 struct Recovery {
+    // Describes an interrupted last write, which open() has truncated.
     struct Torn {
         std::string file;
         std::uint64_t offset = 0;
         std::uint64_t bytes = 0;  // cut off
         std::string reason;
     };
+
+    // Describes a segment in which open() has skipped damage.
     struct Damage {
         Index segment;
         std::uint64_t offset = 0;       // of the first loss
-        std::uint64_t records_max = 0;  // lost
+        std::uint64_t records_max = 0;  // upper bound on lost records
     };
+
     std::uint64_t records = 0;
     std::vector<Damage> damaged;  // one for each segment
     std::optional<Torn> torn;
@@ -127,14 +139,18 @@ class Wal {
     // Writes the records to one segment with one write, and returns the first one's index. They are not
     // durable before sync(). After a crash without sync(), any prefix of them may survive.
     Result<Index> append(std::span<const Record> records);
-    // All that was appended is durable on success. Costs nothing when it is already.
+
+    // Makes all appended records durable. Does no I/O if they are durable already. After an error,
+    // failed() is true.
     Result<void> sync();
 
-    // Ends the segment, synced, and begins another, so that release() can free all that was written so far.
+    // Syncs the last segment and begins a new one, so that release() can free all records written so far.
+    // Does nothing if the last segment is empty.
     Result<void> rotate();
+
     // Deletes, oldest first, the segments that hold only records below `before`, but never the last segment.
-    // A damaged segment gets kDamagedSuffix instead.
-    // After an error with failed() false, some segments remain and the call may be retried.
+    // A damaged segment is renamed with kDamagedSuffix instead. After an error with failed() false, some
+    // segments remain and the call may be retried.
     Result<void> release(Index before);
 
     // Replaces options.segment_bytes from the next append() on.
@@ -142,13 +158,19 @@ class Wal {
 
     Index first_index() const { return segments_.front().first_index; }
     Index next_index() const { return next_index_; }
-    // Returns the first index of the segment that follows the one with `index`, or nullopt for the last.
+
+    // Returns the first index of the segment after the one that holds `index`, or nullopt if
+    // no segment follows.
     std::optional<Index> end_of_segment(Index index) const;
-    bool last_segment_empty() const { return end_ == kSegmentHeaderBytes; }
-    // Records below are durable.
+
+    bool last_segment_empty() const { return end_offset_ == kSegmentHeaderBytes; }
+
+    // All records with a lower index are durable.
     Index durable_index() const { return durable_index_; }
-    // The size of the segments' files, with the space written ahead.
+
+    // Returns the total size of the segments' files, including preallocated space.
     std::uint64_t disk_bytes() const;
+
     std::uint64_t segment_count() const { return segments_.size(); }
     std::uint64_t log_id() const { return log_id_; }
     bool failed() const { return failed_.has_value(); }
@@ -160,10 +182,12 @@ class Wal {
         std::uint64_t bytes = 0;  // of its file
         bool damaged = false;
     };
-    // A segment's bytes; used again for the next, since fresh memory costs more than reading.
+
+    // Holds a segment's bytes during open(). It is reused for the next segment, because fresh memory costs
+    // more than the read.
     struct Buffer {
         std::unique_ptr<char[]> bytes;
-        std::uint64_t room = 0;
+        std::uint64_t capacity = 0;
         std::string_view text;
     };
 
@@ -171,48 +195,55 @@ class Wal {
         : files_(files), directory_(std::move(directory)), options_(options) {}
 
     Result<void> recover(const OnEntry& on_entry, const OnEnd& on_end);
-    Result<void> list_segments(std::vector<std::string>& leftovers);
+    Result<void> list_segments(std::vector<std::string>& temporary_files);
     Result<void> load(Segment& segment, Buffer& buffer);
-    // These two return how the segment ends, and set durable_ to what its records prove.
+
+    // These two return how the segment ends, and set durable_offset_ to what its records prove.
     Result<SegmentReader::Step> read_segment(std::size_t position, std::string_view bytes,
                                              const OnEntry& on_entry);
     Result<SegmentReader::Step> read_records(Segment& segment, std::string_view bytes,
                                              const OnEntry& on_entry);
-    Result<void> check_place(std::size_t position, const SegmentHeader& header) const;
+    Result<void> check_continuity(std::size_t position, const SegmentHeader& header) const;
     void note_damage(Segment& segment, std::uint64_t offset, std::uint64_t records_max);
     Result<void> recover_end(const SegmentReader::Step& end, const Buffer& buffer);
-    Error damage(const Segment& segment, const SegmentReader::Step& step, Index index) const;
+    Error damage_error(const Segment& segment, const SegmentReader::Step& step, Index index) const;
 
     Result<void> create_segment(Index first_index);
     Result<void> write_header(File& file, SegmentHeader& header, std::uint64_t& size) const;
     Result<void> seal();
-    // Writes `bytes`, then zeros up to `goal`. Returns the count written; less than bytes.size() is a
-    // failure.
-    File::Count write_ahead(File& file, std::uint64_t offset, std::string_view bytes,
-                            std::uint64_t goal) const;
+
+    // Writes `bytes` at `offset`, and then zeros up to the offset `goal`. The write has failed only if the
+    // returned count is below bytes.size().
+    File::Count write_and_preallocate(File& file, std::uint64_t offset, std::string_view bytes,
+                                      std::uint64_t goal) const;
+
     std::uint64_t preallocation_goal(std::uint64_t end) const;
     Error undo_append(const IoError& cause, std::uint64_t written);
 
     std::string path(Index first_index) const { return directory_ + "/" + segment_name(first_index); }
     Error error(const std::string& what, const std::string& file, const IoError& cause) const;
+
+    // Works like error(), but also makes failed() true.
     Error fail(const std::string& what, const std::string& file, const IoError& cause);
+
     Result<void> refuse_if_failed() const;
 
     FileSystem& files_;
     const std::string directory_;
     WalOptions options_;
     std::unique_ptr<FileLock> lock_;
+
     // Segments are ordered by index, and the last one is active. An open log has at least one.
     std::deque<Segment> segments_;
     std::optional<std::string> failed_;
     Recovery recovery_;
     std::uint64_t log_id_ = 0;
 
-    // The active segment.
+    // These members describe the active segment, to which append() writes.
     std::unique_ptr<File> file_;
     SegmentHeader header_;
-    std::uint64_t end_ = 0;      // where the next record goes
-    std::uint64_t durable_ = 0;  // synced below this offset
+    std::uint64_t end_offset_ = 0;      // where the next record goes
+    std::uint64_t durable_offset_ = 0;  // synced below this offset
     Index next_index_;
     Index durable_index_;
     std::string encoded_;

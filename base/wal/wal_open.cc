@@ -10,11 +10,13 @@ namespace outrider::wal {
 namespace {
 
 constexpr std::string_view kLockName = "lock";
+constexpr std::uint64_t kSegmentOptionMin = 4096;
 constexpr std::uint64_t kSegmentOptionMax = std::uint64_t{1} << 30;
 constexpr std::uint64_t kPreallocateMax = std::uint64_t{16} << 20;
 
 WalOptions within_limits(WalOptions options) {
-    options.segment_bytes = std::clamp<std::uint64_t>(options.segment_bytes, 4096, kSegmentOptionMax);
+    options.segment_bytes =
+        std::clamp<std::uint64_t>(options.segment_bytes, kSegmentOptionMin, kSegmentOptionMax);
     options.preallocate_bytes = std::min(options.preallocate_bytes, kPreallocateMax);
     return options;
 }
@@ -25,18 +27,22 @@ Result<std::unique_ptr<Wal>> Wal::open(FileSystem& files, const std::string& dir
                                        const WalOptions& options, const OnEntry& on_entry,
                                        const OnEnd& on_end) {
     std::unique_ptr<Wal> log(new Wal(files, directory, within_limits(options)));
-    if (const IoError failure = options.read_only ? IoError{} : files.make_directory(directory))
-        return log->error("use", directory, failure);
+    if (!options.read_only) {
+        if (const IoError failure = files.make_directory(directory))
+            return log->error("use", directory, failure);
+    }
+
     const std::string lock_path = fmt::format("{}/{}", directory, kLockName);
     FileSystem::Locked locked = files.lock(
         lock_path, options.read_only ? FileSystem::OpenMode::kRead : FileSystem::OpenMode::kCreate);
-    // A copy of a log may lack the lock's file. A reader then goes on, because a writer would create that
-    // file.
+    // A copy of a log may lack the lock file. Reading is then safe, because a writer would have
+    // created that file.
     if (locked.error && !options.read_only) return log->error("lock", lock_path, locked.error);
     if (!locked.error && !locked.lock)
         return Error{fmt::format("write-ahead log: {} is in use by {}; two must not share a log", directory,
                                  locked.holder)};
     log->lock_ = std::move(locked.lock);
+
     if (auto recovered = log->recover(on_entry, on_end); !recovered) return recovered.error();
     return log;
 }
@@ -46,18 +52,18 @@ void Wal::set_segment_bytes(std::uint64_t bytes) {
     options_ = within_limits(options_);
 }
 
-Result<void> Wal::list_segments(std::vector<std::string>& leftovers) {
+Result<void> Wal::list_segments(std::vector<std::string>& temporary_files) {
     std::vector<std::string> names;
     if (const IoError failure = files_.list(directory_, names)) return error("read", directory_, failure);
     for (const std::string& name : names) {
         if (name.ends_with(".wal.tmp")) {
-            leftovers.push_back(directory_ + "/" + name);
+            temporary_files.push_back(directory_ + "/" + name);
         } else if (name.ends_with(".wal")) {
             const auto index = parse_segment_name(name);
             if (!index)
                 return Error{fmt::format("write-ahead log: {}/{}: the name is no segment's (twenty digits)",
                                          directory_, name)};
-            segments_.push_back({*index, 0});
+            segments_.push_back({.first_index = *index});
         }
     }
     std::sort(segments_.begin(), segments_.end(),
@@ -66,8 +72,8 @@ Result<void> Wal::list_segments(std::vector<std::string>& leftovers) {
 }
 
 Result<void> Wal::recover(const OnEntry& on_entry, const OnEnd& on_end) {
-    std::vector<std::string> leftovers;
-    if (auto listed = list_segments(leftovers); !listed) return listed;
+    std::vector<std::string> temporary_files;
+    if (auto listed = list_segments(temporary_files); !listed) return listed;
 
     Buffer buffer;
     Result<SegmentReader::Step> tail = SegmentReader::Step{};
@@ -76,19 +82,24 @@ Result<void> Wal::recover(const OnEntry& on_entry, const OnEnd& on_end) {
         tail = read_segment(i, buffer.text, on_entry);
         if (!tail) return tail.error();
     }
-    if (auto accepted = on_end ? on_end() : Result<void>(); !accepted) return accepted;
+    if (on_end) {
+        if (auto accepted = on_end(); !accepted) return accepted;
+    }
     if (options_.read_only) return {};
 
-    for (const std::string& leftover : leftovers) {
-        if (const IoError failure = files_.remove(leftover)) return error("delete", leftover, failure);
+    for (const std::string& temporary_file : temporary_files) {
+        if (const IoError failure = files_.remove(temporary_file))
+            return error("delete", temporary_file, failure);
     }
     if (log_id_ == 0) log_id_ = files_.random();
     recovery_.created = segments_.empty();
     if (segments_.empty()) return create_segment(Index{1});
+
     if (auto ended = recover_end(*tail, buffer); !ended) return ended;
     if (segments_.back().damaged) return create_segment(next_index_);
     // The last owner may have ended between giving a segment its name and syncing the directory.
     if (const IoError failure = files_.sync_directory(directory_)) return error("sync", directory_, failure);
+
     if (header_.version == options_.version) return {};
     if (!last_segment_empty()) return rotate();
     // The new segment has the name of the empty one, and replaces that file.
@@ -99,17 +110,17 @@ Result<void> Wal::recover(const OnEntry& on_entry, const OnEnd& on_end) {
 Result<SegmentReader::Step> Wal::read_segment(std::size_t position, std::string_view bytes,
                                               const OnEntry& on_entry) {
     Segment& segment = segments_[position];
-    // The previous segment was cut, or the one after that is missing.
+    // A gap means that the previous segment was truncated, or that a segment between the two is missing.
     if (options_.skip_damage && position > 0 && next_index_ < segment.first_index) {
         note_damage(segments_[position - 1], segments_[position - 1].bytes,
                     segment.first_index.value - next_index_.value);
     }
-    // Indexes that were skipped at a damaged end are an upper bound.
+    // After damage, next_index_ is only an estimate, so this segment's name corrects it.
     if (position > 0 && segments_[position - 1].damaged) next_index_ = segment.first_index;
 
     const Result<SegmentHeader> header = decode_segment_header(bytes, options_.version);
     if (header) {
-        if (auto placed = check_place(position, *header); !placed) return placed.error();
+        if (auto placed = check_continuity(position, *header); !placed) return placed.error();
         header_ = *header;
         log_id_ = header_.log_id;
         return read_records(segment, bytes, on_entry);
@@ -118,6 +129,7 @@ Result<SegmentReader::Step> Wal::read_segment(std::size_t position, std::string_
         return header.error().with_context(
             fmt::format("write-ahead log: {}: offset 0", path(segment.first_index)));
     }
+
     const std::optional<SegmentHeader> guessed = guess_segment_header(bytes, segment.first_index);
     const std::uint32_t lost = guessed ? 0 : records_at_most(bytes);
     note_damage(segment, 0, lost);
@@ -129,31 +141,35 @@ Result<SegmentReader::Step> Wal::read_segment(std::size_t position, std::string_
 
 Result<SegmentReader::Step> Wal::read_records(Segment& segment, std::string_view bytes,
                                               const OnEntry& on_entry) {
-    SegmentReader reader(header_, bytes, &segment == &segments_.back() && !segment.damaged,
-                         options_.skip_damage);
+    const bool may_be_torn = &segment == &segments_.back() && !segment.damaged;
+    SegmentReader reader(header_, bytes, may_be_torn, options_.skip_damage);
     for (;;) {
         const SegmentReader::Step step = reader.next();
         next_index_ = reader.next_index();
         if (step.kind == SegmentReader::Kind::kRecord) {
             ++recovery_.records;
-            const Result<void> taken = on_entry({header_.first_index + step.record.ordinal,
-                                                 step.record.type,
-                                                 step.record.payload,
-                                                 {header_.first_index, step.offset}});
+            const Result<void> taken =
+                on_entry({.index = header_.first_index + step.record.ordinal,
+                          .type = step.record.type,
+                          .payload = step.record.payload,
+                          .position = {.segment = header_.first_index, .offset = step.offset}});
             if (!taken) return taken.error();
         } else if (step.kind != SegmentReader::Kind::kCorrupt) {
-            durable_ = reader.proven_durable();
+            durable_offset_ = reader.proven_durable();
             return step;
         } else if (options_.skip_damage) {
             note_damage(segment, step.offset, reader.skip_damage());
         } else {
-            return damage(segment, step, next_index_);
+            return damage_error(segment, step, next_index_);
         }
     }
 }
 
 void Wal::note_damage(Segment& segment, std::uint64_t offset, std::uint64_t records_max) {
-    if (!std::exchange(segment.damaged, true)) recovery_.damaged.push_back({segment.first_index, offset, 0});
+    if (!segment.damaged) {
+        segment.damaged = true;
+        recovery_.damaged.push_back({.segment = segment.first_index, .offset = offset});
+    }
     recovery_.damaged.back().records_max += records_max;
 }
 
@@ -162,19 +178,24 @@ Result<void> Wal::recover_end(const SegmentReader::Step& end, const Buffer& buff
     Segment& active = segments_.back();
     const std::string name = path(active.first_index);
     if (end.kind == SegmentReader::Kind::kTorn) {
-        recovery_.torn = Recovery::Torn{name, end.offset, active.bytes - end.offset, to_string(end.fault)};
+        recovery_.torn = Recovery::Torn{.file = name,
+                                        .offset = end.offset,
+                                        .bytes = active.bytes - end.offset,
+                                        .reason = to_string(end.fault)};
         if (const IoError failure = file_->truncate(end.offset))
             return error("cut the torn end of", name, failure);
         active.bytes = end.offset;
     }
-    const std::uint64_t proven = durable_;
+
+    const std::uint64_t proven = durable_offset_;
     if (proven < end.offset) {
         const std::string_view again = buffer.text.substr(proven, end.offset - proven);
-        const File::Count count = write_ahead(*file_, proven, again, end.offset);
+        const File::Count count = write_and_preallocate(*file_, proven, again, end.offset);
         if (count.bytes < again.size()) return error("write", name, count.error);
     }
     if (const IoError failure = file_->sync_data()) return error("sync", name, failure);
-    end_ = durable_ = end.offset;
+    end_offset_ = end.offset;
+    durable_offset_ = end.offset;
     durable_index_ = next_index_;
     return {};
 }
@@ -189,9 +210,10 @@ Result<void> Wal::load(Segment& segment, Buffer& buffer) {
     if (size.bytes > kSegmentBytesMax)
         return Error{
             fmt::format("write-ahead log: {}: {} bytes are more than a segment can have", name, size.bytes)};
-    if (size.bytes > buffer.room) {
+
+    if (size.bytes > buffer.capacity) {
         buffer.bytes.reset(new char[size.bytes]);  // not zeroed
-        buffer.room = size.bytes;
+        buffer.capacity = size.bytes;
     }
     const File::Count read = opened.file->read_at(0, {buffer.bytes.get(), size.bytes});
     if (read.error) return error(fmt::format("read at offset {} of", read.bytes), name, read.error);
@@ -202,7 +224,7 @@ Result<void> Wal::load(Segment& segment, Buffer& buffer) {
 }
 
 // A segment must belong to this log and follow the previous segment, whose end is next_index_, without a gap.
-Result<void> Wal::check_place(std::size_t position, const SegmentHeader& header) const {
+Result<void> Wal::check_continuity(std::size_t position, const SegmentHeader& header) const {
     const std::string name = path(segments_[position].first_index);
     if (header.first_index != segments_[position].first_index)
         return Error{fmt::format(
@@ -214,6 +236,7 @@ Result<void> Wal::check_place(std::size_t position, const SegmentHeader& header)
         return Error{fmt::format(
             "write-ahead log: {}: offset 16: the segment belongs to another log ({:016x}, not {:016x})", name,
             header.log_id, log_id_)};
+
     const bool gap = header.first_index > next_index_;
     if (header.first_index != next_index_)
         return Error{
@@ -226,7 +249,7 @@ Result<void> Wal::check_place(std::size_t position, const SegmentHeader& header)
     return {};
 }
 
-Error Wal::damage(const Segment& segment, const SegmentReader::Step& step, Index index) const {
+Error Wal::damage_error(const Segment& segment, const SegmentReader::Step& step, Index index) const {
     std::string why = "and a later segment exists";
     if (step.proof != 0)
         why = fmt::format("and the record at offset {} was written after this one was durable", step.proof);

@@ -31,11 +31,11 @@ WalThread::~WalThread() {
 
 bool WalThread::append(Batch batch, OnDone on_done) {
     const std::uint64_t bytes = batch.bytes();
-    return enqueue({std::move(batch), std::move(on_done), {}, bytes});
+    return enqueue({.batch = std::move(batch), .on_done = std::move(on_done), .task = {}, .bytes = bytes});
 }
 
 bool WalThread::submit(Task task) {
-    return enqueue({{}, {}, std::move(task), kTaskBytes});
+    return enqueue({.batch = {}, .on_done = {}, .task = std::move(task), .bytes = kTaskBytes});
 }
 
 std::uint64_t WalThread::queued_bytes() const {
@@ -81,6 +81,8 @@ void WalThread::process(std::vector<Item>& items) {
             ++begin;
             continue;
         }
+
+        // A group is a run of batches that ends at the next task, or at group_bytes_max.
         std::size_t end = begin;
         std::uint64_t bytes = 0;
         while (end < items.size() && !items[end].task) {

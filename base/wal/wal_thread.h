@@ -3,8 +3,8 @@
 //
 // Invariants
 //   * Batches and tasks run in submission order, each as a whole.
-//   * Every callback runs exactly once, in that order, on the log's thread. Success follows the covering
-//     sync.
+//   * Every callback runs exactly once, in that order, on the log's thread. With Options::sync, success means
+//     that the batch is durable.
 //   * Queued bytes never exceed queue_bytes_max: append() and submit() return false and queue nothing.
 //   * After the log has failed (Wal::failed()), every batch gets that error at once.
 #pragma once
@@ -24,10 +24,10 @@
 
 namespace outrider::wal {
 
-// Records that go in together, with their bytes.
+// Owns copies of records that are appended together, with consecutive indexes.
 class Batch {
   public:
-    // A payload above kPayloadBytesMax causes an error when the batch is appended.
+    // Copies `payload`. A payload above kPayloadBytesMax later fails the batch, and all batches of its group.
     void add(std::uint8_t type, std::string_view payload) {
         sizes_.push_back({type, payload.size()});
         payloads_.append(payload);
@@ -35,8 +35,10 @@ class Batch {
     }
     bool empty() const { return sizes_.empty(); }
     std::size_t size() const { return sizes_.size(); }
+
     // Returns the size in the log, including record headers.
     std::uint64_t bytes() const { return bytes_; }
+
     // Appends its records to `out`; they point into this batch.
     void records(std::vector<Record>& out) const;
 
@@ -60,34 +62,44 @@ class WalThread {
         // If false, callbacks run once the bytes are written, and a machine crash may lose those bytes.
         bool sync = true;
     };
-    // Receives the index of the batch's first record. It runs on the log's thread, and posts to the caller's.
+
+    // Receives the index of the batch's first record, or the error of the append or the sync. The callback
+    // runs on the log's thread, so it must post its result to the caller's thread.
     using OnDone = std::function<void(const Result<Index>&)>;
+
     using Task = std::function<void(Wal&)>;
 
     WalThread(std::unique_ptr<Wal> log, Options options);
-    // Processes the queued items first.
+
+    // Blocks until all queued batches and tasks are done.
     ~WalThread();
+
     WalThread(const WalThread&) = delete;
     WalThread& operator=(const WalThread&) = delete;
 
-    // From any thread.
+    // Queues a batch; `on_done` may be empty. Returns false if the queue is full, and then
+    // never calls `on_done`.
     [[nodiscard]] bool append(Batch batch, OnDone on_done);
-    // Runs any other operation (rotate, release) after the earlier batches are appended and
-    // synced.
+
+    // Queues another operation on the log, such as a rotation. The task runs after all earlier batches are
+    // done. Returns false if the queue is full.
     [[nodiscard]] bool submit(Task task);
+
     std::uint64_t queued_bytes() const;
 
   private:
+    // An item is a task if `task` is set, and otherwise a batch.
     struct Item {
         Batch batch;
         OnDone on_done;
-        Task task;  // set: a task
+        Task task;
         std::uint64_t bytes = 0;
     };
 
     bool enqueue(Item item);
     void run();
     void process(std::vector<Item>& items);
+
     // Appends and syncs items[begin, end), which are all batches, and runs their callbacks.
     void commit(std::vector<Item>& items, std::size_t begin, std::size_t end);
     void release_bytes(std::uint64_t bytes);
@@ -102,7 +114,9 @@ class WalThread {
     std::uint64_t queued_bytes_ = 0;  // includes items in progress
     bool idle_ = false;
     bool stopping_ = false;
-    std::thread thread_;  // last: it uses the others
+
+    // The thread is declared last, because it starts at once and uses the other members.
+    std::thread thread_;
 };
 
 }  // namespace outrider::wal
