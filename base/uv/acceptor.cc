@@ -25,17 +25,19 @@ namespace {
 constexpr int kBacklog = 4096;          // the kernel's somaxconn bounds it
 constexpr int kUnsentMax = 256 * 1024;  // unsent kernel bytes per connection
 // Keepalive stops after 60 s of silence and three unacknowledged probes.
-constexpr int kSilentSeconds = 60;
+constexpr int kClientIdleSeconds = 60;
 constexpr int kProbeSeconds = 10;
 constexpr int kProbes = 3;
-constexpr unsigned kAcceptsPerTurn = 64;                             // for fairness; poll is level-triggered
+
+// This limit keeps a flood of connections from starving other work. The rest is accepted in the next turn.
+constexpr unsigned kAcceptsPerTurn = 64;
 constexpr Duration kAcceptBackoff = std::chrono::milliseconds(100);  // when accept() lacks resources
 
 int open_spare_fd() {
     return ::open("/dev/null", O_RDONLY | O_CLOEXEC);
 }
 
-std::atomic<std::uint64_t> shared_max{~std::uint64_t{0}};  // OpenFiles::shared
+std::atomic<std::uint64_t> first_reserved_fd{~std::uint64_t{0}};  // OpenFiles::shared
 std::atomic<std::uint64_t> shed{0};
 std::atomic<std::uint64_t> shed_reported{0};
 // The whole process shares one throttle, because a flood sheds thousands of connections per second.
@@ -68,11 +70,9 @@ class ReservedFdScope {
   private:
     rlimit before_{};
 };
-}  // namespace
 
-namespace {
-// A socket's file stays when its process ends. Other files are never taken for one.
-bool is_stale(const SocketAddress& address, bool ours) {
+// Returns whether the path is a Unix socket's file that is `ours`, or whose process no longer listens.
+bool is_replaceable_socket(const SocketAddress& address, bool ours) {
     struct stat file{};
     if (::lstat(address.path().c_str(), &file) != 0 || !S_ISSOCK(file.st_mode)) return false;
     if (ours) return true;
@@ -87,12 +87,13 @@ bool is_stale(const SocketAddress& address, bool ours) {
 int unix_bind_error(const SocketAddress& address) {
     const std::string path = address.path();
     struct stat file{};
-    if (::lstat(path.c_str(), &file) == 0 && !is_stale(address, false)) return EADDRINUSE;
+    if (::lstat(path.c_str(), &file) == 0 && !is_replaceable_socket(address, /*ours=*/false))
+        return EADDRINUSE;
     const std::string directory = path.substr(0, path.rfind('/') + 1) + ".";
     return ::faccessat(AT_FDCWD, directory.c_str(), W_OK | X_OK, AT_EACCESS) == 0 ? 0 : errno;
 }
 
-// The default depends on net.ipv6.bindv6only.
+// Lets an IPv6 socket accept IPv4 too. The default depends on net.ipv6.bindv6only.
 void accept_both_families(int fd, const SocketAddress& address) {
     const int off = 0;
     if (address.storage.ss_family == AF_INET6) ::setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off);
@@ -107,7 +108,8 @@ bool has_ipv6() {
     return !addresses || addresses.peek() != std::ifstream::traits_type::eof();
 }
 
-// A socket without SO_REUSEPORT cannot bind to a port on which any other socket listens.
+// Returns 0, or the errno of a trial bind(). Without SO_REUSEPORT, the trial fails if any other socket
+// listens on the port.
 int tcp_bind_error(const SocketAddress& address) {
     const int fd = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (fd < 0) return errno;
@@ -136,10 +138,9 @@ void set_client_options(int fd) {
     // each client that does not read. 600 such clients put a 24 GiB machine under TCP memory pressure.
     const int unsent_max = kUnsentMax;
     ::setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_max, sizeof unsent_max);
-    // Keepalive is inherited too. It detects a client that vanished without a FIN, even on an idle
-    // connection.
+    // Keepalive is inherited too. It detects an idle client that vanished without a FIN.
     ::setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
-    ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &kSilentSeconds, sizeof kSilentSeconds);
+    ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &kClientIdleSeconds, sizeof kClientIdleSeconds);
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &kProbeSeconds, sizeof kProbeSeconds);
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &kProbes, sizeof kProbes);
 }
@@ -151,6 +152,7 @@ Result<int> open_listening_socket(const SocketAddress& wanted, bool reuse_port, 
         if (fd >= 0) ::close(fd);
         return os_error(std::string("cannot ") + what + " " + address.text(), -error);
     };
+
     // SO_REUSEPORT would silently share the port with another process of the same user.
     if (reuse_port && check_in_use && !address.is_unix() && address.port() != 0) {
         if (auto ok = check_can_listen(address); !ok) return ok.error();
@@ -158,7 +160,7 @@ Result<int> open_listening_socket(const SocketAddress& wanted, bool reuse_port, 
     const int fd = ::socket(address.storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0) return failed("open a socket for", fd);
     if (address.is_unix()) {
-        if (is_stale(address, !check_in_use)) ::unlink(address.path().c_str());
+        if (is_replaceable_socket(address, !check_in_use)) ::unlink(address.path().c_str());
         if (::bind(fd, address.raw(), address.size()) != 0) return failed("listen on", fd);
         if (::listen(fd, kBacklog) != 0) return failed("listen on", fd);
         return fd;
@@ -215,7 +217,7 @@ Acceptor::Acceptor(Loop& loop, int fd, OnAccept on_accept, Descriptors from, Soc
       fd_(fd),
       spare_fd_(open_spare_fd()),
       on_accept_(std::move(on_accept)),
-      from_(from),
+      descriptors_(from),
       origin_(origin) {
     require(uv_poll_init(loop.raw(), &poll_, fd) == 0, "a listening socket can be polled");
     poll_.data = this;
@@ -238,7 +240,7 @@ void Acceptor::accept_some(unsigned count_max) {
     for (unsigned i = 0; i < count_max; ++i) {
         const int fd = accept_one();
         if (fd >= 0) {
-            if (from_ == Descriptors::kShared && static_cast<std::uint64_t>(fd) >= shared_max) {
+            if (descriptors_ == Descriptors::kShared && is_reserved_fd(fd)) {
                 ::close(fd);
                 count_shed(loop_.now());
             } else {
@@ -246,6 +248,7 @@ void Acceptor::accept_some(unsigned count_max) {
             }
             continue;
         }
+
         if (errno == EINTR || errno == ECONNABORTED) continue;
         const bool no_descriptor = errno == EMFILE || errno == ENFILE;
         if (no_descriptor && shed_one()) continue;
@@ -258,15 +261,16 @@ void Acceptor::accept_some(unsigned count_max) {
     }
 }
 
-// The descriptor, or -1 with errno.
+// Returns the connection's descriptor, or -1 with errno.
 int Acceptor::accept_one() {
     const auto accept = [this] { return ::accept4(fd_, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC); };
     const int fd = accept();
-    if (fd >= 0 || errno != EMFILE || from_ != Descriptors::kReserved) return fd;
+    if (fd >= 0 || errno != EMFILE || descriptors_ != Descriptors::kReserved) return fd;
+
     int error = 0;
     int taken = -1;
     {
-        const ReservedFdScope open;
+        const ReservedFdScope raised_limit;
         taken = accept();
         error = errno;
     }
@@ -297,6 +301,7 @@ void Acceptor::refuse_new() {
         return;
     }
     if (address().is_unix()) return;  // no handshake to wait for
+
     // A classic BPF filter on the listening socket drops segments with SYN and without ACK. The final ACKs of
     // handshakes pass. A dropped client retries a second later, and is refused by then.
     sock_filter program[] = {
@@ -315,6 +320,7 @@ void Acceptor::close(Acceptor* acceptor) {
         const Loop::Event event(acceptor->loop_);
         acceptor->accept_some(4 * kBacklog);
     }
+
     const int fd = acceptor->fd_;
     acceptor->loop_.cancel(*acceptor);
     uv_close(reinterpret_cast<uv_handle_t*>(&acceptor->poll_), [](uv_handle_t* handle) {
@@ -336,7 +342,7 @@ std::uint64_t random_seed() {
 }
 
 bool is_reserved_fd(int fd) {
-    return static_cast<std::uint64_t>(fd) >= shared_max.load(std::memory_order_relaxed);
+    return static_cast<std::uint64_t>(fd) >= first_reserved_fd.load(std::memory_order_relaxed);
 }
 
 OpenFiles raise_open_files(std::uint64_t reserved) {
@@ -345,10 +351,10 @@ OpenFiles raise_open_files(std::uint64_t reserved) {
     const std::uint64_t shared = limit.rlim_max - std::min<std::uint64_t>(reserved, limit.rlim_max / 4);
     const rlimit wanted{shared, limit.rlim_max};
     if (::setrlimit(RLIMIT_NOFILE, &wanted) == 0) {
-        shared_max = shared;
-        return {shared, limit.rlim_max};
+        first_reserved_fd = shared;
+        return {.shared = shared, .all = limit.rlim_max};
     }
-    return {limit.rlim_cur, limit.rlim_cur};
+    return {.shared = limit.rlim_cur, .all = limit.rlim_cur};
 }
 
 struct Signals::Watch {
@@ -357,8 +363,8 @@ struct Signals::Watch {
     Loop* loop = nullptr;
 };
 
-Signals::Signals(Loop& loop, std::initializer_list<int> signums, std::function<void(int)> f)
-    : f_(std::move(f)) {
+Signals::Signals(Loop& loop, std::initializer_list<int> signums, std::function<void(int)> on_signal)
+    : on_signal_(std::move(on_signal)) {
     for (const int signum : signums) {
         auto* watch = new Watch;
         watch->owner = this;
@@ -368,9 +374,9 @@ Signals::Signals(Loop& loop, std::initializer_list<int> signums, std::function<v
         uv_signal_start(
             &watch->handle,
             [](uv_signal_t* handle, int number) {
-                auto* w = static_cast<Watch*>(handle->data);
-                const Loop::Event event(*w->loop);
-                w->owner->f_(number);
+                auto* fired = static_cast<Watch*>(handle->data);
+                const Loop::Event event(*fired->loop);
+                fired->owner->on_signal_(number);
             },
             signum);
         watches_.push_back(watch);

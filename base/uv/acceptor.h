@@ -1,4 +1,8 @@
-// A listening socket on a loop. Several loops listen on one address with SO_REUSEPORT.
+// Opens listening sockets, and accepts their connections on a loop. With SO_REUSEPORT, several loops listen
+// on one address, each with its own socket.
+//
+// This file also has what a server needs from its process: the limit of open files, a random
+// seed, and signals.
 #pragma once
 
 #include <functional>
@@ -11,37 +15,51 @@
 
 namespace outrider::uv {
 
-// Opens, binds and listens; the socket is closed on exec and does not block. Port 0: the kernel picks one.
-// A Unix socket's file is created, and replaces a stale one. With `reuse_port`, other sockets of this process
-// share the address. With `check_in_use`, an existing listener on the address is an error.
-// A socket on [::] also accepts IPv4. The kernel prefers an IPv4 socket that shares its port.
+// Returns a listening socket that the caller owns. The socket is non-blocking, and is closed on exec. An
+// error names the address and the cause.
+//   * For port 0, the kernel picks a port.
+//   * A socket on [::] also accepts IPv4, unless an IPv4 socket shares its port.
+//   * The file of a Unix socket is created, and replaces a stale one.
+//   * `reuse_port` lets further sockets of this process listen on the same address.
+//   * `check_in_use` makes an existing listener an error. Pass false only if that listener is this process.
 Result<int> open_listening_socket(const SocketAddress& address, bool reuse_port, bool check_in_use = true);
-// Binds a socket that does not listen, beside those of open_listening_socket() with `reuse_port`. When these
-// have closed, clients are refused, but neither another server nor an outgoing connection gets the TCP port.
+
+// Returns a socket that is bound to a TCP port but does not listen. It can share the port with listeners that
+// have `reuse_port`. While those listeners are closed, clients are refused, but no other server or outgoing
+// connection can take the port.
 Result<int> reserve_port(const SocketAddress& address);
-// Replaces [::] by 0.0.0.0 where IPv6 is missing or disabled. Without `reuse_port`, open_listening_socket()
-// does so itself.
+
+// Returns `address`, with 0.0.0.0 in place of [::] if IPv6 is missing or disabled. open_listening_socket()
+// calls this itself, except with `reuse_port`.
 SocketAddress fit_to_machine(const SocketAddress& address);
+
 // Predicts whether open_listening_socket() would fail for the address. It does not listen, so no client can
 // connect, and it neither creates nor removes a Unix socket's file.
 Result<void> check_can_listen(const SocketAddress& address);
-// Sets the TCP options that a listening socket passes on to its connections. open_listening_socket() calls
-// it.
+
+// Enables keepalive on a listening socket, and limits the unsent bytes in the kernel. Accepted connections
+// inherit both options. open_listening_socket() calls this itself.
 void set_client_options(int fd);
-// Another descriptor of the same socket.
+
+// Duplicates a descriptor. The caller owns the copy, which is closed on exec. Fails if no descriptor is free.
 Result<int> share_socket(int fd);
+
+// Returns the address to which the socket is bound, with the port that the kernel picked.
 SocketAddress local_address(int fd);
 
-// Any code may use descriptors below `shared`. The rest, up to `all`, is reserved for kReserved acceptors.
+// Any code may use descriptors whose number is below `shared`. The numbers from there up to `all` are
+// reserved, so that an acceptor with Descriptors::kReserved still works when the others have run out.
 struct OpenFiles {
     std::uint64_t shared = 0;
     std::uint64_t all = 0;
 };
-// Raises the soft limit of open files to the hard limit, less `reserved` (at most a quarter of it).
+
+// Sets the soft limit of open files to the hard limit minus `reserved`, and returns the limits in force. At
+// most a quarter of the hard limit is reserved.
 OpenFiles raise_open_files(std::uint64_t reserved = 0);
 
-// Detects a reserved descriptor, obtained by chance while an acceptor had raised the limit. The caller must
-// close it.
+// Returns whether `fd` is a reserved descriptor, which the caller must then close. Any thread can get one by
+// chance, while an acceptor briefly raises the limit.
 bool is_reserved_fd(int fd);
 
 // Selects the descriptors that an acceptor may use. All kReserved acceptors share one thread, because the
@@ -52,23 +70,30 @@ enum class Descriptors : std::uint8_t { kShared, kReserved };
 // new and queued connections to the next process.
 enum class SocketOrigin : std::uint8_t { kOwn, kInherited };
 
+// Accepts the connections of one listening socket. Create an acceptor with new, and end it with close().
+//
+// The inherited timer resumes accepting after a lack of descriptors or memory has forced a pause.
 class Acceptor final : private Timer {
   public:
-    // `on_accept` gets a connected, non-blocking socket that it owns from then on.
+    // Receives a connected, non-blocking socket, and takes ownership of it.
     using OnAccept = std::function<void(int fd)>;
 
-    // Takes over a listening socket.
+    // Takes ownership of the listening socket `fd`, and starts to accept.
     Acceptor(Loop& loop, int fd, OnAccept on_accept, Descriptors from = Descriptors::kShared,
              SocketOrigin origin = SocketOrigin::kOwn);
+
     // Starts a graceful close: new handshakes are dropped, and those in progress are still accepted. Call
     // close() a moment later. Closing at once would reset connections in mid-handshake.
     void refuse_new();
+
     // Accepts the connections in the kernel's queue, so that none is reset, and then closes the socket. The
     // acceptor is deleted once libuv has closed its handle.
     static void close(Acceptor* acceptor);
 
     SocketAddress address() const { return local_address(fd_); }
-    // Connections that all acceptors of the process closed unserved, for want of a descriptor.
+
+    // Returns how many connections all acceptors of the process have closed unserved, for
+    // lack of descriptors.
     static std::uint64_t shed_total();
 
   private:
@@ -82,20 +107,22 @@ class Acceptor final : private Timer {
     Loop& loop_;
     uv_poll_t poll_{};
     int fd_;
-    // This descriptor is closed when none is left, so that the accept queue can still be emptied.
+
+    // When descriptors run out, shed_one() closes this one, so that it can still empty the accept queue.
     int spare_fd_;
     OnAccept on_accept_;
-    Descriptors from_;
+    Descriptors descriptors_;
     SocketOrigin origin_;
 };
 
 // Returns a seed for Random from the kernel. It never fails.
 std::uint64_t random_seed();
 
-// Calls `f(signum)` on the loop's thread for each of the signals. One instance a process.
+// While this object lives, each of the signals calls `on_signal(signum)` on the loop's thread. A process has
+// at most one instance.
 class Signals {
   public:
-    Signals(Loop& loop, std::initializer_list<int> signums, std::function<void(int)> f);
+    Signals(Loop& loop, std::initializer_list<int> signums, std::function<void(int)> on_signal);
     ~Signals();
     Signals(const Signals&) = delete;
     Signals& operator=(const Signals&) = delete;
@@ -103,7 +130,7 @@ class Signals {
   private:
     struct Watch;
     std::vector<Watch*> watches_;
-    std::function<void(int)> f_;
+    std::function<void(int)> on_signal_;
 };
 
 }  // namespace outrider::uv

@@ -22,19 +22,25 @@ std::string path_note(const std::string& path) {
     return {};
 }
 
+// Reads one file into `text`. `key` names the file's setting in errors. An empty path reads nothing.
 Result<void> read_pem(const std::string& key, const std::string& path, std::string& text) {
     if (path.empty()) return {};
     const std::string file = "the " + key + " file ";
     const std::string note = path_note(path);
-    // A named pipe must not stop the loop.
+    // With O_NONBLOCK, a named pipe cannot block the loop.
     const int fd = ::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK);
     if (fd < 0) return Error{file + "cannot be read: " + error_text(-errno) + note};
+
     std::array<char, 8192> block;
     ssize_t got = 0;
-    while (text.size() <= kPemBytesMax && (got = ::read(fd, block.data(), block.size())) > 0)
+    while (text.size() <= kPemBytesMax) {
+        got = ::read(fd, block.data(), block.size());
+        if (got <= 0) break;
         text.append(block.data(), static_cast<std::size_t>(got));
+    }
     const int error = errno;
     ::close(fd);
+
     if (got < 0) return Error{file + "cannot be read: " + error_text(-error) + note};
     if (text.size() > kPemBytesMax) return Error{file + "is larger than 1 MiB" + note};
     if (text.empty()) return Error{file + "is empty" + note};
@@ -95,7 +101,10 @@ Result<std::shared_ptr<const tls::Identity>> read_identity(const tls::Files& pat
 
 void IdentityFiles::follow(const std::optional<tls::Files>& paths) {
     paths_ = paths;
-    if (paths_) return reload();
+    if (paths_) {
+        reload();
+        return;
+    }
     // The identity stays for requests that began under earlier settings.
     loop_.cancel(*this);
     problem_.clear();
@@ -112,6 +121,7 @@ void IdentityFiles::reload() {
     Result<void> renewed = renew();
     valid_ = !missing() && loop_.wall().unix_micros < identity_->context()->expiry().unix_micros;
     if (renewed && !valid_) renewed = Error{"the certificate has expired"};
+
     if (!renewed && renewed.error().message != problem_) {
         log_warning("{}: {}; {}", owner_, renewed.error(),
                     missing() ? "TLS connections are closed until the files are usable"

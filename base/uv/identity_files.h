@@ -1,10 +1,11 @@
-// Keeps a tls::Identity up to date with three PEM files, or with a file of roots alone. Main thread.
+// Keeps a tls::Identity up to date with its PEM files: a certificate, a key and the trusted roots, or the
+// roots alone. Only the main thread uses this file.
 //
 // The files are read every kReloadInterval, and their contents are compared. Unlike a file watch, that also
 // works for mounted volumes, which swap a directory behind a symlink.
 //
-// Invariant: new files are used together or not at all. Until then the old certificates stay, even if
-// expired.
+// Invariant: changed files take effect together or not at all. While they are unusable, the old certificates
+// stay in use, even after their expiry.
 #pragma once
 
 #include <functional>
@@ -18,9 +19,11 @@
 
 namespace outrider::uv {
 
-// Reads the files once, for a command that does not run long.
+// Reads the files once, for a short-lived command. Fails if a file is unreadable, empty or above 1 MiB, or if
+// tls::Context::make() refuses the contents.
 Result<std::shared_ptr<const tls::Identity>> read_identity(const tls::Files& paths);
 
+// The inherited timer starts the next reload.
 class IdentityFiles final : private Timer {
   public:
     static constexpr Duration kReloadInterval = std::chrono::seconds(5);
@@ -33,19 +36,26 @@ class IdentityFiles final : private Timer {
     // Log lines begin with `owner` instead of "[tls]".
     IdentityFiles(Loop& loop, std::string owner) : IdentityFiles(loop) { owner_ = std::move(owner); }
 
-    // Reads the files now, and from now on. No value: the process has no [tls].
+    // Reads the files now, and again after each kReloadInterval. A failure is logged, and shows in problem().
+    // Pass nullopt to stop reloading, when the configuration has no [tls].
     void follow(const std::optional<tls::Files>& paths);
 
-    // The same object for the life of the process.
+    // Always returns the same object, whose context each renewal replaces.
     std::shared_ptr<const tls::Identity> identity() const { return identity_; }
-    // There are files to follow, and they have never been usable.
+
+    // Returns whether files are configured, but have never been usable.
     bool missing() const { return paths_ && !identity_->context(); }
-    // At the last reload there was a certificate that had not expired.
+
+    // Returns whether an unexpired certificate was in use at the last reload.
     bool valid() const { return valid_; }
-    // Why the files are not used as they are now. Empty when they are.
+
+    // Returns why the last reload failed, or an empty string if it succeeded.
     const std::string& problem() const { return problem_; }
-    // The page /certificates.
+
+    // Returns the body of the admin page /certificates.
     std::string json() const;
+
+    // Adds the gauges tls_files_refused and tls_certificate_expiry_seconds, if files are configured.
     void collect(Samples& samples) const;
 
   private:
@@ -58,7 +68,10 @@ class IdentityFiles final : private Timer {
     const std::shared_ptr<tls::Identity> identity_ = std::make_shared<tls::Identity>();
     std::string owner_ = "[tls]";
     std::optional<tls::Files> paths_;
-    tls::Files texts_;  // of the context in force
+
+    // Holds the file contents from which the current context was made.
+    tls::Files texts_;
+
     std::string problem_;
     bool valid_ = false;
 };

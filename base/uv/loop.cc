@@ -23,10 +23,9 @@ Instant read_clock() {
 }
 
 Instant read_boot_clock() {
-    timespec now{};
-    ::clock_gettime(CLOCK_BOOTTIME, &now);
-    return Instant(std::chrono::seconds(now.tv_sec) + std::chrono::nanoseconds(now.tv_nsec));
+    return Instant(Duration(clock_nanos(CLOCK_BOOTTIME)));
 }
+
 WallTime read_wall_clock() {
     return {clock_nanos(CLOCK_REALTIME) / 1000};
 }
@@ -58,6 +57,7 @@ std::string end_text(int uv_error) {
 Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrite<char[]>(kReadBuffer)) {
     batch_.text = std::make_unique_for_overwrite<char[]>(kBatchText);
     outbox_.bytes = std::make_unique_for_overwrite<char[]>(kOutboxBytes);
+
     require(uv_loop_init(&loop_) == 0, "an event loop can be made");
     loop_.data = this;
     uv_timer_init(&loop_, &timer_);
@@ -65,7 +65,11 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
     require(uv_async_init(&loop_, &async_,
                           [](uv_async_t* handle) { static_cast<Loop*>(handle->data)->run_tasks(); }) == 0,
             "an async handle can be made");
-    timer_.data = prepare_.data = async_.data = this;
+    timer_.data = this;
+    prepare_.data = this;
+    async_.data = this;
+
+    // libuv runs this callback right before each poll, so it ends the turn.
     uv_prepare_start(&prepare_, [](uv_prepare_t* handle) {
         auto& loop = *static_cast<Loop*>(handle->data);
         // A stream that the hooks blocked or broke is notified afterwards, and may add hooks again.
@@ -80,7 +84,7 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
 Loop::~Loop() {
     delete_deferred();
     {
-        // The lock is held because the posting thread, and all that the tasks use, may be gone.
+        // Tasks that have not run are dropped, because the objects that they use may be gone.
         const std::lock_guard lock(tasks_mutex_);
         tasks_.clear();
     }
@@ -150,20 +154,21 @@ void Loop::arm_timer() {
 
 class Loop::OneShot final : public Timer {
   public:
-    OneShot(Loop& loop, std::function<void()> f) : loop_(loop), f_(std::move(f)) {}
+    OneShot(Loop& loop, std::function<void()> task) : loop_(loop), task_(std::move(task)) {}
 
   private:
     void on_timeout(Instant) override {
+        // `self` keeps this timer alive until its task has run.
         const auto self = std::move(loop_.one_shots_.at(this));
         loop_.one_shots_.erase(this);
-        f_();
+        task_();
     }
     Loop& loop_;
-    std::function<void()> f_;
+    std::function<void()> task_;
 };
 
-void Loop::after(Duration delay, std::function<void()> f) {
-    auto timer = std::make_unique<OneShot>(*this, std::move(f));
+void Loop::after(Duration delay, std::function<void()> task) {
+    auto timer = std::make_unique<OneShot>(*this, std::move(task));
     schedule(*timer, delay);
     one_shots_.emplace(timer.get(), std::move(timer));
 }
@@ -229,7 +234,7 @@ void Loop::flush_batch() {
 void Loop::send_outbox() {
     char* next = outbox_.bytes.get();
     for (TcpStream* const stream : outbox_.streams) {
-        uv_buf_t piece = uv_buf_init(next, std::exchange(stream->deferred_, 0));
+        uv_buf_t piece = uv_buf_init(next, std::exchange(stream->deferred_bytes_, 0));
         next += piece.len;
         stream->send_now({&piece, 1}, piece.len);
     }
@@ -260,7 +265,7 @@ void Loop::notify_streams() {
         if (stream == nullptr) continue;
         stream->notify_pending_ = false;
         to_notify_[i] = nullptr;
-        stream->deliver_notices();
+        stream->notify_owner();
         flush_batch();
     }
     to_notify_.clear();
@@ -280,6 +285,7 @@ void Loop::forget(TcpStream& stream) {
         batch_.text_used = 0;
         batch_.large.clear();
     }
+
     if (!stream.notify_pending_) return;
     stream.notify_pending_ = false;
     for (TcpStream*& entry : to_notify_) {

@@ -1,22 +1,24 @@
-// One event loop: time, deadlines, tasks from other threads, the shared read buffer and the write batch.
+// Wraps one libuv event loop. It provides the time, timers, tasks from other threads, and the buffers that
+// its connections share. A loop runs entirely on the thread that calls run(). Other threads may call only
+// post() and stop().
 //
-// A loop runs entirely on the thread that calls run(). Other threads may call only post() and stop().
+// A "turn" is one iteration of the loop, with one poll. An "event" is one callback from libuv, such as a read
+// or a timer. Every event runs inside a Loop::Event.
 //
-// The write batch. Writes of one event (a read callback, a timer) are coalesced into one system call when the
-// event ends or when another stream writes: a head built here and a body still lying in the read buffer go
-// out together without being copied. Every callback from libuv runs inside a Loop::Event; when it ends, the
-// batch is flushed and the streams that were blocked or broken by it are told.
+// The "write batch" gathers consecutive writes of one stream for a single system call. So a new head, and a
+// body that is still in the read buffer, are sent together without a copy. The batch is flushed when another
+// stream writes, or when the event ends. A stream learns of backpressure and write errors at the event's end.
 //
-// Deferred deletion. An object that may end inside one of its own callbacks stops its work at once, and
-// passes itself to defer_delete(). The loop frees the object when the event ends, so no caller's frame can
-// dangle.
+// The "outbox" holds small batches until the turn's end, for streams that allow it
+// (TcpStream::defer_small_writes()). Many writes in a row cost less than writes between reads: caches stay
+// warm, and a sleeping peer wakes less often. Any write that is not deferred sends the outbox first, so the
+// writes of a loop keep their order.
 //
-// The outbox. A stream may let a small batch wait for the turn's end (TcpStream::defer_small_writes). Many
-// writes in a row cost less than writes between reads: caches stay warm, and a sleeping peer wakes less
-// often. Every other write sends the outbox first, so the writes of a loop keep their order.
+// An object that may end inside one of its own callbacks stops its work at once, and passes itself to
+// defer_delete(). The loop frees the object when the event ends, so no function on the stack can dangle.
 //
-// Memory: each loop has one read buffer (128 KiB), one batch text and one outbox (64 KiB each). Idle
-// connections hold none of them.
+// Each loop has 128 KiB for reads, and 64 KiB each for the batch and the outbox. An idle connection needs no
+// buffer of its own.
 #pragma once
 
 #include <array>
@@ -63,7 +65,8 @@ class TurnEnd {
 // An object that its loop frees after the current event derives from this; see Loop::defer_delete().
 class DeferredDeletable {
   public:
-    // Puts the object into the list that owns it. That is the loop's list, unless the object still has work.
+    // Links the object into the list that owns it. That is the loop's list of objects to delete, or another
+    // owner's list while the object still has work.
     struct Link final : Linked {
         explicit Link(DeferredDeletable& of) : object(of) {}
         DeferredDeletable& object;
@@ -75,16 +78,21 @@ class DeferredDeletable {
 
   private:
     friend class Loop;
+
     // A pooled object overrides this to return to its pool.
     virtual void destroy() { delete this; }
 
     Link owner_link_{*this};
 };
 
-// The process's clock of MonotonicTimeline; the only place besides Loop that reads it.
+// Reads CLOCK_MONOTONIC. Code on a loop should prefer Loop::now(), which caches the value.
 Instant read_clock();
+
+// Reads CLOCK_REALTIME.
 WallTime read_wall_clock();
-// CLOCK_BOOTTIME, which goes on while the machine sleeps. Not comparable with read_clock().
+
+// Reads CLOCK_BOOTTIME, which also advances while the machine is suspended. Never compare the
+// result with read_clock().
 Instant read_boot_clock();
 
 class Loop {
@@ -102,11 +110,15 @@ class Loop {
 
     uv_loop_t* raw() { return &loop_; }
 
-    // Until stop(). Handles that are still open are closed by their owners before the Loop dies.
+    // Runs the loop until stop(). All handles must be closed by their owners before the Loop is destroyed.
     void run();
-    void stop();  // any thread
 
-    // The time of this turn of the loop: read once, when first asked for.
+    // Makes run() return, after the tasks that are already posted. Any thread may call this. A stopped loop
+    // cannot run again.
+    void stop();
+
+    // These two return a cached time. The clock is read at the first call after each poll, and
+    // before timers fire.
     Instant now() {
         if (!now_valid_) refresh_now();
         return now_;
@@ -116,14 +128,19 @@ class Loop {
         return wall_;
     }
 
-    // Counts the turns. What is read in a turn was there when the turn's poll returned.
+    // Returns the number of the current turn. A socket that is read in a turn was already readable when that
+    // turn's poll returned.
     std::uint64_t turn() const { return turn_; }
 
     TimerWheel& timers() { return timers_; }
+
+    // Sets the timer's deadline to now() + `after`, and replaces any earlier deadline.
     void schedule(Timer& timer, Duration after) { timers_.schedule(timer, now() + after); }
+
     void cancel(Timer& timer) { timers_.cancel(timer); }
 
-    // Runs `task` on the loop's thread. Any thread; tasks of one thread keep their order.
+    // Runs `task` later on the loop's thread. Any thread may call this, and the tasks of one thread keep
+    // their order. A task that is posted after stop() may never run.
     void post(std::function<void()> task);
 
     // Runs `hook` once at the end of this turn, inside an Event: after all events and timers, and before the
@@ -134,11 +151,13 @@ class Loop {
     // Takes `object` over, and frees it when the current event ends. Outside an event, that happens before
     // the loop sleeps or is destroyed. This never allocates. The object's timers must be cancelled already.
     void defer_delete(DeferredDeletable& object) { to_delete_.push_back(object.owner_link_); }
+
     // Frees the deferred objects now. None of them may have a function on the stack.
     void delete_deferred();
 
-    // Runs `f` after `delay` on this loop, once. For rare things; connections have their own Timer.
-    void after(Duration delay, std::function<void()> f);
+    // Runs `task` once, after `delay`. This call allocates and cannot be cancelled, so the request path uses
+    // a Timer instead.
+    void after(Duration delay, std::function<void()> task);
 
     // Sends the batch and the outbox now. Call this before freeing memory that was passed to write_stable().
     void flush() {
@@ -146,12 +165,16 @@ class Loop {
         send_outbox();
     }
 
+    // Returns the buffer into which all streams of this loop read. Each read overwrites the previous one.
     std::span<char> read_buffer() { return {read_buffer_.get(), kReadBuffer}; }
+
     TlsLoopState& tls_state();
+
     // Counts the memory and the sockets that the requests of this loop hold.
     Budget& budget() { return budget_; }
 
-    // Scope of one event: the outermost one flushes at its end.
+    // Marks the scope of one event. Scopes may nest. When the outermost scope ends, the loop frees the
+    // deferred objects, flushes the write batch and notifies the streams.
     class Event {
       public:
         explicit Event(Loop& loop) : loop_(loop) { ++loop_.event_depth_; }
@@ -171,6 +194,8 @@ class Loop {
     friend class TurnEnd;
     class OneShot;
 
+    // Holds the unsent writes of `owner`. Each piece points into `text`, into `large`, or to memory that was
+    // passed to write_stable().
     struct Batch {
         TcpStream* owner = nullptr;
         std::array<uv_buf_t, kBatchPieces> pieces{};
@@ -181,8 +206,8 @@ class Loop {
         std::vector<std::unique_ptr<char[]>> large;  // texts that do not fit
     };
 
-    // The writes lie in `bytes` in the order of `streams`. A stream is listed at most once, and knows the
-    // size.
+    // `bytes` holds the deferred writes in the order of `streams`. A stream is listed at most once, and its
+    // deferred_bytes_ is the size of its write.
     struct Outbox {
         std::vector<TcpStream*> streams;
         std::unique_ptr<char[]> bytes;
@@ -222,7 +247,7 @@ class Loop {
     std::unordered_map<Timer*, std::unique_ptr<Timer>> one_shots_;
     std::unique_ptr<char[]> read_buffer_;
     std::unique_ptr<TlsLoopState> tls_state_;  // created on first use
-    std::vector<TurnEnd*> turn_ends_;          // null: gone meanwhile
+    std::vector<TurnEnd*> turn_ends_;          // null once run or destroyed
 
     std::mutex tasks_mutex_;
     std::vector<std::function<void()>> tasks_;
@@ -230,16 +255,20 @@ class Loop {
     std::atomic<bool> stopping_{false};
 };
 
-// An operating-system error number as a short text ("connection refused").
+// Returns a short text such as "connection refused". `uv_error` is a libuv error, which is a negated errno.
 std::string error_text(int uv_error);
+
 // Returns "what: connection refused".
 inline Error os_error(std::string_view what, int uv_error) {
     return Error{error_text(uv_error)}.with_context(what);
 }
+
 // Returns true if this process lacks a descriptor, port or memory. Such an error says nothing about the peer.
 bool is_resource_shortage(int uv_error);
-// Describes a connection's end, with "it" meaning the peer; 0 means EOF. Depending on timing, one close
-// appears as EOF, EPIPE or ECONNRESET, so these share one text.
+
+// Returns why a connection ended; pass 0 for EOF. Depending on timing, the peer's close appears as EOF,
+// EPIPE or ECONNRESET. So all three give "it closed the connection", and the caller's message must name
+// the peer first.
 std::string end_text(int uv_error);
 
 }  // namespace outrider::uv

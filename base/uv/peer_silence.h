@@ -1,8 +1,9 @@
 // Decides from TCP's counters whether the machine at the other end of a connection has vanished. Pure: the
 // caller takes a sample at each kInterval.
 //
-// A live kernel replies to retransmissions, keepalive probes and window probes, however slow its application
-// is. TCP_USER_TIMEOUT does not make that difference: it also ends a connection whose window stays closed.
+// A live kernel replies to retransmissions, keepalive probes and window probes, however slow its
+// application is. TCP_USER_TIMEOUT cannot tell slow from dead: it also ends a connection whose receive
+// window stays closed.
 //
 // Invariant: silence alone is never enough, because probes of a closed window are up to two minutes apart
 // (RFC 9293 section 3.8.6.1).
@@ -23,7 +24,8 @@ class PeerSilence {
         unsigned unacknowledged_tries = 0;
     };
 
-    // Returns true if the peer has vanished. That takes at least 20 s from its last segment.
+    // Records the next sample, and returns true if the peer has vanished. That result comes at least 20 s
+    // after the peer's last segment.
     bool record(Sample sample) {
         silent_intervals_ = sample.segments_received == segments_received_ ? silent_intervals_ + 1 : 0;
         segments_received_ = sample.segments_received;

@@ -31,6 +31,7 @@ bool is_on_this_machine(const SocketAddress& address) {
 }
 }  // namespace
 
+// This timer samples the connection's TCP counters at each PeerSilence::kInterval.
 class TcpStream::PeerWatch final : public Timer {
   public:
     explicit PeerWatch(TcpStream& stream) : stream_(stream) {}
@@ -46,12 +47,17 @@ class TcpStream::PeerWatch final : public Timer {
         socklen_t size = sizeof counters;
         if (stream_.closing() || ::getsockopt(stream_.fd(), IPPROTO_TCP, TCP_INFO, &counters, &size) != 0)
             return;
-        // While the owner does not read, a whole response may wait in the socket, and needs no peer.
+
+        // While the owner does not read, a complete response may wait in the socket. The loss of the peer
+        // must not discard that response.
         set_keepalive(stream_.reading());
         const bool vanished =
             silence_.record({.segments_received = counters.segments_in,
                              .unacknowledged_tries = std::max(counters.retransmits, counters.probes)});
-        if (vanished && stream_.reading()) return fail();
+        if (vanished && stream_.reading()) {
+            fail();
+            return;
+        }
         stream_.loop().schedule(*this, PeerSilence::kInterval);
     }
 

@@ -22,14 +22,19 @@ class Poll {
         ~Handler() = default;
     };
 
-    // Watches nothing yet.
+    // Returns a Poll that watches nothing until watch(). `handler` must outlive the Poll. Fails if libuv
+    // cannot poll `fd`.
     static Result<std::unique_ptr<Poll>> open(Loop& loop, int fd, Handler& handler);
+
     ~Poll();
     Poll(const Poll&) = delete;
     Poll& operator=(const Poll&) = delete;
 
-    // Polling is level-triggered. An error or hang-up is reported once as both readable and writable. After
-    // that, nothing is watched until the next call. A change costs one system call at the end of the turn.
+    // Chooses which callbacks the handler gets. Polling is level-triggered, and a change costs one system
+    // call at the end of the turn.
+    //
+    // A socket error is reported once, as both readable and writable. Nothing is then watched until
+    // the next call.
     void watch(bool readable, bool writable);
 
   private:

@@ -44,8 +44,8 @@ ResolveError error_of(const std::string& name, int status) {
     return error_of(name, failure_of(status), ares_strerror(status));
 }
 
-// RFC 1035 section 2.3.4. Checked here because c-ares' versions report it differently (1.34
-// as if the server had said so). What bytes a label holds is left to the server.
+// Checks the lengths of RFC 1035 section 2.3.4, and leaves the characters to the server. Versions of c-ares
+// report an invalid name differently: 1.34 blames the server.
 bool valid_name(const std::string& name) {
     if (name.empty() || name.size() > kDottedNameMax || name.find('\0') != std::string::npos) return false;
     std::size_t begin = 0;
@@ -103,17 +103,18 @@ const char* to_string(ResolveFailure failure) {
 // There are two c-ares channels: one for /etc/hosts and one for DNS. A single channel would not reveal the
 // source of a result, and only DNS results carry a TTL.
 //
-// Results are queued and delivered once c-ares has returned: it must not be destroyed from within
-// its own callbacks, and our users may do anything in theirs.
+// Results are queued, and delivered after c-ares has returned. A user's callback may destroy the resolver,
+// but c-ares must not be destroyed inside its own callbacks.
 class Resolver::Impl {
   public:
     Impl(uv_loop_t* loop, const ResolverOptions& options) : loop_(loop), lookups_max_(options.lookups_max) {
         static const int library = ares_library_init(ARES_LIB_INIT_ALL);
         require(uv_timer_init(loop, &timer_) == 0, "a libuv timer initialises");
         timer_.data = this;
-        status_ = library;
-        if (status_ == ARES_SUCCESS) status_ = open_channel(&hosts_, "f", options);
-        if (status_ == ARES_SUCCESS) status_ = open_channel(&dns_, "b", options);
+        init_status_ = library;
+        // c-ares calls the hosts file "f", and DNS "b".
+        if (init_status_ == ARES_SUCCESS) init_status_ = open_channel(&hosts_, "f", options);
+        if (init_status_ == ARES_SUCCESS) init_status_ = open_channel(&dns_, "b", options);
     }
 
     void close() {
@@ -132,7 +133,8 @@ class Resolver::Impl {
             deliver_later([callback = std::move(callback), error = *refused] { callback(error); });
             return;
         }
-        ++lookups_;
+
+        ++lookups_in_flight_;
         auto* lookup = new Lookup{this, std::move(name), std::move(callback)};
         const ares_addrinfo_hints hints = address_hints();
         ares_getaddrinfo(hosts_, lookup->name.c_str(), nullptr, &hints, on_hosts, lookup);
@@ -146,7 +148,7 @@ class Resolver::Impl {
         std::function<void(Resolution)> callback;
     };
 
-    // libuv's handle for one of c-ares' sockets. Frees itself when libuv has closed it.
+    // Polls one socket of c-ares. The object is freed when libuv has closed its handle.
     struct Poll {
         uv_poll_t handle;
         Impl* impl;
@@ -165,8 +167,7 @@ class Resolver::Impl {
         if (!options.search_domains) {
             settings.flags = ARES_FLAG_NOSEARCH;
             mask |= ARES_OPT_FLAGS;
-            // 1.18's ares_getaddrinfo does not look at the flag; an empty search list says the
-            // same.
+            // In c-ares 1.18, ares_getaddrinfo() ignores the flag. An empty search list has the same effect.
             mask |= ARES_OPT_DOMAINS;
         }
 #ifdef ARES_OPT_QUERY_CACHE
@@ -192,14 +193,15 @@ class Resolver::Impl {
         return hints;
     }
 
+    // Returns why a look-up cannot start, or nullopt if it can.
     std::optional<ResolveError> refusal(const std::string& name) const {
-        if (status_ != ARES_SUCCESS) {
-            return error_of(name, ResolveFailure::kServerFailure, ares_strerror(status_));
+        if (init_status_ != ARES_SUCCESS) {
+            return error_of(name, ResolveFailure::kServerFailure, ares_strerror(init_status_));
         }
         if (!valid_name(name)) {
             return error_of(name, ResolveFailure::kNotFound, "not a valid name");
         }
-        if (lookups_ >= lookups_max_) {
+        if (lookups_in_flight_ >= lookups_max_) {
             return error_of(name, ResolveFailure::kServerFailure, "too many look-ups in flight");
         }
         return std::nullopt;
@@ -252,7 +254,7 @@ class Resolver::Impl {
 
     static void finish(Lookup& lookup, Resolution result) {
         Impl* impl = lookup.impl;
-        --impl->lookups_;
+        --impl->lookups_in_flight_;
         if (impl->closing_) return;
         impl->deliver_later([callback = std::move(lookup.callback), result = std::move(result)]() mutable {
             callback(std::move(result));
@@ -280,19 +282,20 @@ class Resolver::Impl {
         if (!closing_) arm_timer();
     }
 
-    // One timer for both: results to deliver, and c-ares' next timeout.
+    // Schedules the next process(): at once if results are queued, and otherwise at c-ares' next timeout.
     void arm_timer() {
         if (!results_.empty()) {
             uv_timer_start(&timer_, on_timer, 0, 0);
             return;
         }
+
         timeval storage{};
         const timeval* wait = dns_ == nullptr ? nullptr : ares_timeout(dns_, nullptr, &storage);
         if (wait == nullptr) {
             uv_timer_stop(&timer_);
             return;
         }
-        // Rounded up: waking before c-ares' own clock is there would be a turn for nothing.
+        // The delay is rounded up, because c-ares would do nothing before its deadline.
         const auto ms = static_cast<std::uint64_t>(wait->tv_sec) * 1000 +
                         static_cast<std::uint64_t>(wait->tv_usec) / 1000 + 1;
         uv_timer_start(&timer_, on_timer, ms, 0);
@@ -316,7 +319,7 @@ class Resolver::Impl {
                             (failed || (events & UV_WRITABLE) != 0) ? socket : ARES_SOCKET_BAD);
     }
 
-    // c-ares says what it waits for on a socket; neither = it is about to close it.
+    // c-ares reports which events it needs on a socket. If it needs none, it is about to close the socket.
     static void on_socket_state(void* data, ares_socket_t socket, int readable, int writable) {
         auto* impl = static_cast<Impl*>(data);
         auto found = impl->polls_.find(socket);
@@ -324,7 +327,7 @@ class Resolver::Impl {
             if (found == impl->polls_.end()) return;
             Poll* poll = found->second;
             impl->polls_.erase(found);
-            // Out of epoll before the descriptor's number can be used again.
+            // The socket must leave epoll before its descriptor's number can be reused.
             uv_poll_stop(&poll->handle);
             uv_close(reinterpret_cast<uv_handle_t*>(&poll->handle),
                      [](uv_handle_t* handle) { delete static_cast<Poll*>(handle->data); });
@@ -344,8 +347,8 @@ class Resolver::Impl {
     uv_loop_t* loop_;
     uv_timer_t timer_{};
     std::size_t lookups_max_;
-    std::size_t lookups_ = 0;
-    int status_ = ARES_SUCCESS;  // every look-up reports init errors
+    std::size_t lookups_in_flight_ = 0;
+    int init_status_ = ARES_SUCCESS;  // every look-up reports init errors
     ares_channel hosts_ = nullptr;
     ares_channel dns_ = nullptr;
     std::unordered_map<ares_socket_t, Poll*> polls_;

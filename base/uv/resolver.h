@@ -2,7 +2,7 @@
 // getaddrinfo(3) and libuv's uv_getaddrinfo cannot give, and needs no threads.
 //
 // Contract
-//   * One thread: the loop's. All calls and callbacks happen there.
+//   * All calls and callbacks happen on the loop's thread.
 //   * A callback fires exactly once, never before the call that started it has returned, and never after
 //     close() or the destructor. It may start look-ups, call close() and destroy the resolver.
 //   * Failures are values. A look-up ends after at most about timeout * (2^tries - 1) per server and search
@@ -28,14 +28,17 @@ struct uv_loop_s;
 namespace outrider::uv {
 
 struct ResolverOptions {
-    // "127.0.0.1:5353", "[::1]:53", "10.0.0.10"; empty = the system's. /etc/hosts counts in either
-    // case.
+    // Lists DNS servers such as "10.0.0.10" or "[::1]:53". An empty list means the system's servers.
+    // /etc/hosts is consulted in either case.
     std::vector<std::string> servers;
+
     Duration timeout = std::chrono::seconds(2);  // first try, per server
     int tries = 3;
-    // false: names are taken as they are, whatever the system's search list says.
+
+    // If false, the system's search domains are never appended to a name.
     bool search_domains = true;
-    // Look-ups in flight; one above fails at once with kServerFailure.
+
+    // Limits the look-ups in flight. A further look-up fails with kServerFailure, without a query.
     std::size_t lookups_max = 4096;
 };
 
@@ -51,11 +54,12 @@ const char* to_string(ResolveFailure failure);  // "not found", "timeout", ...
 
 struct ResolveError {
     ResolveFailure failure = ResolveFailure::kServerFailure;
+
     // For example: "ledger.default: not found (Domain name not found)".
     std::string message;
 };
 
-// TTL of what does not come from DNS: /etc/hosts and literal addresses.
+// Results from /etc/hosts and literal addresses have no TTL of their own, and get this one.
 inline constexpr Duration kHostsTtl = std::chrono::seconds(60);
 
 struct ResolvedAddresses {
@@ -73,14 +77,16 @@ class Resolver {
     Resolver(const Resolver&) = delete;
     Resolver& operator=(const Resolver&) = delete;
 
-    // /etc/hosts first, then A and AAAA together. One family alone is enough.
+    // Looks `name` up in /etc/hosts, and otherwise queries its A and AAAA records together. The look-up
+    // succeeds if either family has an address.
     void resolve_addresses(std::string name, std::function<void(Resolution)> callback);
 
-    // Idempotent. Calls made afterwards do nothing, and their callbacks never fire.
+    // Cancels all look-ups without calling their callbacks. Any later call on the resolver does nothing.
     void close();
 
   private:
     class Impl;
+
     // The Impl owns itself until libuv has closed its handles. The pointer is null after close().
     Impl* impl_;
 };

@@ -26,13 +26,15 @@ void block_rotation_signal() {
 }
 
 void release_rotation_signal() {
-    // Unlike SIG_IGN, a handler ends with the exec.
-    if (std::signal(SIGUSR1, [](int) {}) == SIG_IGN) std::signal(SIGUSR1, SIG_IGN);
+    // An empty handler consumes a pending signal. Unlike SIG_IGN, a handler does not survive the exec.
+    const auto previous = std::signal(SIGUSR1, [](int) {});
+    if (previous == SIG_IGN) std::signal(SIGUSR1, SIG_IGN);
     const sigset_t set = rotation_set();
     ::pthread_sigmask(SIG_UNBLOCK, &set, nullptr);
 }
 
-RotationSignal::RotationSignal(Loop& loop, std::function<void()> f) : f_(std::move(f)) {
+RotationSignal::RotationSignal(Loop& loop, std::function<void()> on_signal)
+    : on_signal_(std::move(on_signal)) {
     const sigset_t set = rotation_set();
     fd_ = ::signalfd(-1, &set, SFD_NONBLOCK | SFD_CLOEXEC);
     auto poll = fd_ >= 0 ? Poll::open(loop, fd_, *this) : Error{"no descriptor is left"};
@@ -41,7 +43,7 @@ RotationSignal::RotationSignal(Loop& loop, std::function<void()> f) : f_(std::mo
         return;
     }
     poll_ = std::move(*poll);
-    poll_->watch(true, false);
+    poll_->watch(/*readable=*/true, /*writable=*/false);
 }
 
 RotationSignal::~RotationSignal() {
@@ -51,7 +53,7 @@ RotationSignal::~RotationSignal() {
 
 void RotationSignal::on_readable() {
     signalfd_siginfo info{};
-    if (::read(fd_, &info, sizeof info) > 0) f_();
+    if (::read(fd_, &info, sizeof info) > 0) on_signal_();
 }
 
 }  // namespace outrider::uv

@@ -9,22 +9,25 @@
 
 namespace outrider::uv {
 
-// Call this before any thread starts.
+// Blocks SIGUSR1. Call this before any thread starts, so that all threads inherit the mask.
 void block_rotation_signal();
-// Call this before the exec of a foreign program. That program gets the usual SIGUSR1, and no earlier one.
+
+// Unblocks SIGUSR1, and discards a pending one. Call this before the exec of another program, which would
+// otherwise inherit the blocked signal.
 void release_rotation_signal();
 
-// Calls `f` on the loop's thread for the blocked signal, even if the signal arrived earlier.
+// Calls `on_signal` on the loop's thread for SIGUSR1, even if the signal arrived before this object was
+// created. If the signal cannot be watched, the constructor logs a warning.
 class RotationSignal final : private Poll::Handler {
   public:
-    RotationSignal(Loop& loop, std::function<void()> f);
+    RotationSignal(Loop& loop, std::function<void()> on_signal);
     ~RotationSignal();
 
   private:
     void on_readable() override;
     void on_writable() override {}
 
-    const std::function<void()> f_;
+    const std::function<void()> on_signal_;
     int fd_ = -1;
     std::unique_ptr<Poll> poll_;
 };

@@ -8,7 +8,7 @@
 namespace outrider::uv {
 
 namespace {
-// A busy connection ends in order during this time, so that no request meets the expiry itself.
+// The owner is told this long before the peer's certificate expires, so that a busy connection can drain.
 constexpr std::chrono::microseconds kExpiryNotice = std::chrono::seconds(1);
 // A client closes early, so the server never closes during its next request, even with some clock skew.
 constexpr std::chrono::microseconds kOwnExpiryNotice = std::chrono::seconds(3);
@@ -44,7 +44,8 @@ void TlsLoopState::run() {
         } else {
             next.handshake->resume();
         }
-        loop_.flush();  // the next one overwrites `plain`
+        // The write batch may point into `plain`, which the next handshake overwrites.
+        loop_.flush();
     }
     posted_ = false;
     wake();
@@ -52,16 +53,17 @@ void TlsLoopState::run() {
 
 TcpStream::Secure::Secure(TcpStream& stream, const tls::Options& options, tls::End end)
     : stream_(&stream),
-      shared_(stream.loop_.tls_state()),
+      loop_state_(stream.loop_.tls_state()),
       options_(options),
       end_(end),
-      state_(end == tls::End::kServer ? State::kFirstByte : State::kHandshaking),
+      state_(end == tls::End::kServer ? State::kAwaitingFirstByte : State::kHandshaking),
       ticket_(*this, end == tls::End::kServer),
       peer_(end == tls::End::kServer ? stream.peer().text() : "") {}
 
 void TcpStream::Secure::move_to(TcpStream& stream) {
     stream_ = &stream;
-    if (session() != nullptr && session_->peer_verified()) stream_->loop_.schedule(*this, until_notice());
+    if (session() != nullptr && session_->peer_verified())
+        stream_->loop_.schedule(*this, time_to_expiry_notice());
 }
 
 // ---- input ------------------------------------------------------------------------------------------------
@@ -74,17 +76,25 @@ void TcpStream::Secure::on_connected() {
 
 void TcpStream::Secure::on_bytes(std::string_view data) {
     switch (state_) {
-        case State::kFirstByte:
-            if (data.front() != tls::kHandshakeRecord) return take_plain_text(data);
+        case State::kAwaitingFirstByte:
+            if (data.front() != tls::kHandshakeRecord) {
+                on_plain_client(data);
+                return;
+            }
             state_ = State::kHandshaking;
             [[fallthrough]];
         case State::kHandshaking:
-            if (end_ == tls::End::kServer && !session_) return collect_hello(data);
-            return request_handshake_step(data);
+            if (end_ == tls::End::kServer && !session_) {
+                collect_hello(data);
+                return;
+            }
+            request_handshake_step(data);
+            return;
         case State::kOpen:
             if (session_->peer_closed() || session_->failure()) {
                 stream_->poll_input(false);
-                return stream_->notify_end(0);
+                stream_->notify_end(0);
+                return;
             }
             if (const std::string_view plain = decrypt(data); !plain.empty()) stream_->on_read(plain);
             return;
@@ -96,26 +106,30 @@ void TcpStream::Secure::on_bytes(std::string_view data) {
     }
 }
 
-void TcpStream::Secure::take_plain_text(std::string_view data) {
+void TcpStream::Secure::on_plain_client(std::string_view data) {
     state_ = State::kPlain;
     send_early_output();
-    if (options_.mode == tls::Mode::kOptional) return stream_->on_read(data);
+    if (options_.mode == tls::Mode::kOptional) {
+        stream_->on_read(data);
+        return;
+    }
     failure_ = {tls::FailureKind::kPlainText, "this port speaks TLS, and the client sent plain text"};
     stream_->on_error(UV_EPROTO);
 }
 
 std::string_view TcpStream::Secure::decrypt(std::string_view data) {
-    const std::size_t size = session_->read(data, shared_.plain, shared_.ciphertext, stream_->loop_.now());
+    const std::size_t size =
+        session_->read(data, loop_state_.plain, loop_state_.ciphertext, stream_->loop_.now());
     send_ciphertext();
     // From now on the socket reports EOF. So the owner sees the end like a FIN: after the data, and only
     // while reading.
     if (session_->peer_closed() || session_->failure()) ::shutdown(stream_->fd(), SHUT_RD);
-    return {shared_.plain.data(), size};
+    return {loop_state_.plain.data(), size};
 }
 
 int TcpStream::Secure::on_end(int error) {
-    // A check of the port, which sends no byte, is no failed handshake.
-    if (state_ == State::kFirstByte) state_ = State::kFailed;
+    // A TCP health check closes without sending a byte. That does not count as a failed handshake.
+    if (state_ == State::kAwaitingFirstByte) state_ = State::kFailed;
     if (handshaking()) {
         abort_handshake(
             {tls::FailureKind::kClosed,
@@ -137,21 +151,27 @@ void TcpStream::Secure::collect_hello(std::string_view data) {
     const auto byte = [&](std::size_t at) {
         return std::size_t{static_cast<std::uint8_t>(waiting_input_[at])};
     };
-    if (waiting_input_.size() < std::min(kRecordHead + (byte(3) << 8 | byte(4)), kHandshakeRead)) return;
+    const std::size_t record_length = byte(3) << 8 | byte(4);
+    if (waiting_input_.size() < std::min(kRecordHead + record_length, kHandshakeRead)) return;
     request_handshake_step(std::exchange(waiting_input_, {}));
 }
 
 void TcpStream::Secure::request_handshake_step(std::string_view data) {
-    if (shared_.admission.enter(ticket_, stream_->loop_.turn(), stream_->loop_.now()))
-        return continue_handshake(data);
+    if (loop_state_.admission.enter(ticket_, stream_->loop_.turn(), stream_->loop_.now())) {
+        continue_handshake(data);
+        return;
+    }
     waiting_input_ = data;
     stream_->poll_input(false);
-    shared_.wake();
+    loop_state_.wake();
 }
 
 void TcpStream::Secure::resume() {
     // Under overload, the turn's budget would otherwise go to clients that have already disconnected.
-    if (!session_ && stream_->peer_gone(true)) return stream_->notify_end(0);
+    if (!session_ && stream_->peer_gone(/*fin_counts=*/true)) {
+        stream_->notify_end(0);
+        return;
+    }
     stream_->poll_input(true);
     continue_handshake(std::exchange(waiting_input_, {}));
 }
@@ -160,19 +180,23 @@ void TcpStream::Secure::continue_handshake(std::string_view data) {
     const Instant began = read_clock();
     if (!session_)
         session_ = std::make_unique<tls::Session>(std::move(options_), end_, stream_->loop_.wall());
-    const std::string_view rest = session_->continue_handshake(data, shared_.ciphertext);
+    const std::string_view rest = session_->continue_handshake(data, loop_state_.ciphertext);
     send_ciphertext();
-    shared_.admission.spent(read_clock() - began);
-    if (session_->failure()) return fail(session_->failure());
-    if (session_->established()) open(rest);
+    loop_state_.admission.spent(read_clock() - began);
+    if (session_->failure()) {
+        fail(session_->failure());
+        return;
+    }
+    if (session_->established()) finish_handshake(rest);
 }
 
-void TcpStream::Secure::open(std::string_view rest) {
+void TcpStream::Secure::finish_handshake(std::string_view rest) {
     state_ = State::kOpen;
-    shared_.admission.release(ticket_);
-    shared_.wake();
-    if (session_->peer_verified()) stream_->loop_.schedule(*this, until_notice());
+    loop_state_.admission.release(ticket_);
+    loop_state_.wake();
+    if (session_->peer_verified()) stream_->loop_.schedule(*this, time_to_expiry_notice());
     send_early_output();
+
     const std::string_view plain = decrypt(rest);
     undelivered_ = plain.size();
     if (end_ == tls::End::kClient) {
@@ -181,6 +205,7 @@ void TcpStream::Secure::open(std::string_view rest) {
         stream_->on_secured();
     }
     undelivered_ = 0;
+
     if (stream_->closing_) return;
     if (!stream_->reading_) stream_->poll_input(false);
     if (!plain.empty()) stream_->on_read(plain);
@@ -189,8 +214,8 @@ void TcpStream::Secure::open(std::string_view rest) {
 void TcpStream::Secure::abort_handshake(tls::Failure failure) {
     failure_ = failure;
     state_ = State::kFailed;
-    shared_.admission.release(ticket_);
-    shared_.wake();
+    loop_state_.admission.release(ticket_);
+    loop_state_.wake();
 }
 
 void TcpStream::Secure::fail(tls::Failure failure) {
@@ -201,11 +226,18 @@ void TcpStream::Secure::fail(tls::Failure failure) {
 // ---- output -----------------------------------------------------------------------------------------------
 
 void TcpStream::Secure::send(std::span<uv_buf_t> pieces) {
-    if (state_ == State::kOpen) return encrypt(pieces);
+    if (state_ == State::kOpen) {
+        encrypt(pieces);
+        return;
+    }
     std::size_t bytes = 0;
     for (const uv_buf_t& piece : pieces)
         bytes += piece.len;
-    if (state_ == State::kPlain) return stream_->send_to_socket(pieces, bytes);
+    if (state_ == State::kPlain) {
+        stream_->send_to_socket(pieces, bytes);
+        return;
+    }
+
     if (!holds_output()) return;
     for (const uv_buf_t& piece : pieces)
         early_output_.append(piece.base, piece.len);
@@ -216,20 +248,26 @@ void TcpStream::Secure::send(std::span<uv_buf_t> pieces) {
 }
 
 void TcpStream::Secure::send_early_output() {
-    if (std::string early = std::exchange(early_output_, {}); !early.empty()) {
+    if (!early_output_.empty()) {
+        std::string early = std::exchange(early_output_, {});
         if (end_ == tls::End::kClient) stream_->queued_ -= early.size();
         uv_buf_t piece = uv_buf_init(early.data(), static_cast<unsigned>(early.size()));
         send({&piece, 1});
         stream_->loop_.notify_later(*stream_);
     }
-    if (std::exchange(stream_->shutdown_wanted_, false)) stream_->shutdown_write();
+
+    // A shutdown during the handshake was postponed. shutdown_write() does nothing while the flag is set.
+    if (stream_->shutdown_wanted_) {
+        stream_->shutdown_wanted_ = false;
+        stream_->shutdown_write();
+    }
 }
 
 // Each record has a fixed cost, so small pieces share one. A piece that fills a record, or is the last, is
 // not copied.
 void TcpStream::Secure::encrypt(std::span<uv_buf_t> pieces) {
     constexpr std::size_t kFull = tls::Session::kRecordMax;
-    std::string& record = shared_.record;
+    std::string& record = loop_state_.record;
     bool written = true;
     for (const uv_buf_t& piece : pieces) {
         std::string_view rest(piece.base, piece.len);
@@ -239,11 +277,12 @@ void TcpStream::Secure::encrypt(std::span<uv_buf_t> pieces) {
             const bool complete = record.size() + part.size() == kFull || &piece == &pieces.back();
             if (!complete || !record.empty()) part = record.append(part);
             if (!complete) break;
-            written = session_->write(part, shared_.ciphertext);
+            written = session_->write(part, loop_state_.ciphertext);
             record.clear();
-            if (shared_.ciphertext.size() >= 2 * Loop::kReadBuffer) send_ciphertext();
+            if (loop_state_.ciphertext.size() >= 2 * Loop::kReadBuffer) send_ciphertext();
         }
     }
+
     require(record.empty(), "no plain text is left for another connection's record");
     send_ciphertext();
     if (written) return;
@@ -252,7 +291,7 @@ void TcpStream::Secure::encrypt(std::span<uv_buf_t> pieces) {
 }
 
 void TcpStream::Secure::send_ciphertext() {
-    std::string& bytes = shared_.ciphertext;
+    std::string& bytes = loop_state_.ciphertext;
     uv_buf_t piece = uv_buf_init(bytes.data(), static_cast<unsigned>(bytes.size()));
     if (!bytes.empty() && stream_->write_error_ == 0) stream_->send_to_socket({&piece, 1}, bytes.size());
     bytes.clear();
@@ -262,22 +301,24 @@ void TcpStream::Secure::send_ciphertext() {
 
 void TcpStream::Secure::send_close_notify() {
     if (state_ != State::kOpen) return;
-    session_->close(shared_.ciphertext);
+    session_->close(loop_state_.ciphertext);
     send_ciphertext();
 }
 
 void TcpStream::Secure::on_close(bool reset) {
     stream_->loop_.cancel(*this);
-    const bool owed = handshaking() || (state_ == State::kFirstByte && options_.mode != tls::Mode::kOptional);
+    const bool handshake_unfinished =
+        handshaking() || (state_ == State::kAwaitingFirstByte && options_.mode != tls::Mode::kOptional);
     // A server closes an unfinished handshake only on timeout. A client's owner knows its own reason.
     constexpr tls::Failure kLate{tls::FailureKind::kTimeout, "the handshake did not end in time"};
-    if (owed)
+    if (handshake_unfinished)
         abort_handshake(end_ == tls::End::kServer && stream_->write_error_ == 0 ? kLate : tls::Failure{});
-    if (failure()) shared_.log(failure(), peer_);
+
+    if (failure()) loop_state_.log(failure(), peer_);
     if (!reset && !stream_->blocked()) send_close_notify();
 }
 
-Duration TcpStream::Secure::until_notice() const {
+Duration TcpStream::Secure::time_to_expiry_notice() const {
     const auto until = [&](WallTime time) {
         return std::chrono::microseconds(time.unix_micros - stream_->loop_.wall().unix_micros);
     };
@@ -287,8 +328,11 @@ Duration TcpStream::Secure::until_notice() const {
 }
 
 void TcpStream::Secure::on_timeout(Instant) {
-    const Duration wait = until_notice();
-    if (wait == Duration(0)) return stream_->on_peer_expiring();
+    const Duration wait = time_to_expiry_notice();
+    if (wait == Duration(0)) {
+        stream_->on_peer_expiring();
+        return;
+    }
     stream_->loop_.schedule(*this, wait);
 }
 
@@ -296,7 +340,7 @@ void TcpStream::Secure::on_timeout(Instant) {
 
 void TcpStream::secure(const tls::Options& options) {
     if (options.mode == tls::Mode::kOff) return;
-    tls_ = std::make_unique<Secure>(*this, options, dialled_ ? tls::End::kClient : tls::End::kServer);
+    tls_ = std::make_unique<Secure>(*this, options, is_client_ ? tls::End::kClient : tls::End::kServer);
 }
 
 const tls::Session* TcpStream::open_session() const {

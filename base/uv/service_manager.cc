@@ -40,6 +40,7 @@ int send_datagram(std::string_view path, std::string_view text) {
     if (path.size() >= sizeof to.sun_path) return ENAMETOOLONG;
     path.copy(to.sun_path, path.size());
     if (path.starts_with('@')) to.sun_path[0] = '\0';  // the abstract namespace
+
     const int fd = ::socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0) return errno;
     const auto size = static_cast<socklen_t>(offsetof(sockaddr_un, sun_path) + path.size());
@@ -63,21 +64,22 @@ Result<void> InheritedSockets::take() {
                 "LISTEN_FDS: descriptor " + std::to_string(fd) +
                 " is not a listening stream socket; use ListenStream= and Accept=no in the socket unit"};
         }
+
         ::fcntl(fd, F_SETFD, FD_CLOEXEC);
         ::fcntl(fd, F_SETFL, ::fcntl(fd, F_GETFL) | O_NONBLOCK);
         const SocketAddress address = local_address(fd);
         if (!address.is_unix()) set_client_options(fd);
-        sockets_.push_back(
-            {fd, address, address.ip() == "::" && socket_option(fd, IPPROTO_IPV6, IPV6_V6ONLY) == 0});
+        const bool dual_stack = address.ip() == "::" && socket_option(fd, IPPROTO_IPV6, IPV6_V6ONLY) == 0;
+        sockets_.push_back({.fd = fd, .address = address, .dual_stack = dual_stack});
     }
     return {};
 }
 
 const InheritedSocket* InheritedSockets::find(const SocketAddress& address) const {
-    for (const InheritedSocket& one : sockets_) {
-        if (one.address.text() == address.text() ||
-            (one.dual_stack && address.ip() == "0.0.0.0" && address.port() == one.address.port()))
-            return &one;
+    for (const InheritedSocket& inherited : sockets_) {
+        if (inherited.address.text() == address.text() ||
+            (inherited.dual_stack && address.ip() == "0.0.0.0" && address.port() == inherited.address.port()))
+            return &inherited;
     }
     return nullptr;
 }

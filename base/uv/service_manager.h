@@ -14,15 +14,19 @@
 namespace outrider::uv {
 
 struct InheritedSocket {
-    int fd = -1;  // users take copies: share_socket()
+    // This descriptor is never closed. A listener uses a duplicate from share_socket().
+    int fd = -1;
+
     SocketAddress address;
     bool dual_stack = false;  // [::] that also takes IPv4
 };
 
 class InheritedSockets {
   public:
-    // Takes the descriptors that LISTEN_FDS passes to this process. Each must be a listening stream socket.
+    // Takes the descriptors that LISTEN_FDS passes to this process. Call this once. Fails if one of the
+    // descriptors is not a listening stream socket.
     Result<void> take();
+
     // Returns the socket that is bound to `address`, or null. ListenStream=8080 makes a dual-stack socket,
     // which also stands for 0.0.0.0:8080.
     const InheritedSocket* find(const SocketAddress& address) const;

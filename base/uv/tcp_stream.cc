@@ -7,14 +7,12 @@
 #include <optional>
 #include <utility>
 
-#include <arpa/inet.h>
 #include <linux/sock_diag.h>
 #include <linux/sockios.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <sys/ioctl.h>
-#include <sys/un.h>
 #include <unistd.h>
 
 #include "base/check.h"
@@ -23,84 +21,7 @@
 
 namespace outrider::uv {
 
-namespace {
-constexpr std::string_view kUnix = "unix:";
-}
-
-Result<SocketAddress> SocketAddress::parse(const std::string& ip, std::uint16_t port) {
-    SocketAddress out;
-    if (ip.starts_with(kUnix)) {
-        auto* un = reinterpret_cast<sockaddr_un*>(&out.storage);
-        const std::string path = ip.substr(kUnix.size());
-        if (path.empty() || path.size() >= sizeof un->sun_path)
-            return Error{"'" + path + "' is too long for a socket's path"};
-        un->sun_family = AF_UNIX;
-        std::copy(path.begin(), path.end(), un->sun_path);
-        return out;
-    }
-    auto* v4 = reinterpret_cast<sockaddr_in*>(&out.storage);
-    auto* v6 = reinterpret_cast<sockaddr_in6*>(&out.storage);
-    if (::inet_pton(AF_INET, ip.c_str(), &v4->sin_addr) == 1) {
-        v4->sin_family = AF_INET;
-        v4->sin_port = htons(port);
-        return out;
-    }
-    if (::inet_pton(AF_INET6, ip.c_str(), &v6->sin6_addr) == 1) {
-        v6->sin6_family = AF_INET6;
-        v6->sin6_port = htons(port);
-        return out;
-    }
-    return Error{"'" + ip + "' is not an IP address"};
-}
-
-Result<SocketAddress> SocketAddress::to_connect(const std::string& host, std::uint16_t port) {
-    Result<SocketAddress> address = to_listen(host, port);
-    if (address) address->is_localhost = host == "localhost";
-    return address;
-}
-
-std::string SocketAddress::path() const {
-    const char* const path = reinterpret_cast<const sockaddr_un*>(&storage)->sun_path;
-    return is_unix() ? std::string(path, ::strnlen(path, sizeof sockaddr_un{}.sun_path)) : std::string();
-}
-
-std::string SocketAddress::ip() const {
-    if (is_unix()) return std::string(kUnix);
-    char text[INET6_ADDRSTRLEN] = "";
-    if (storage.ss_family == AF_INET) {
-        ::inet_ntop(AF_INET, &reinterpret_cast<const sockaddr_in*>(&storage)->sin_addr, text, sizeof text);
-    } else if (storage.ss_family == AF_INET6) {
-        const auto& address = reinterpret_cast<const sockaddr_in6*>(&storage)->sin6_addr;
-        if (IN6_IS_ADDR_V4MAPPED(&address)) {
-            ::inet_ntop(AF_INET, &address.s6_addr[12], text, sizeof text);
-        } else {
-            ::inet_ntop(AF_INET6, &address, text, sizeof text);
-        }
-    }
-    return text;
-}
-
-std::uint16_t SocketAddress::port() const {
-    if (is_unix()) return 0;
-    if (storage.ss_family == AF_INET) {
-        return ntohs(reinterpret_cast<const sockaddr_in*>(&storage)->sin_port);
-    }
-    return ntohs(reinterpret_cast<const sockaddr_in6*>(&storage)->sin6_port);
-}
-
-std::string SocketAddress::text() const {
-    if (is_unix()) return std::string(kUnix) + path();
-    const std::string host = ip();
-    const bool v6 = host.find(':') != std::string::npos;
-    return (v6 ? "[" + host + "]:" : host + ":") + std::to_string(port());
-}
-
-socklen_t SocketAddress::size() const {
-    if (is_unix()) return sizeof(sockaddr_un);
-    return storage.ss_family == AF_INET ? sizeof(sockaddr_in) : sizeof(sockaddr_in6);
-}
-
-// The rest of a write that the kernel did not take, in one block with libuv's request.
+// Holds the part of a write that the kernel did not take, in one allocation with libuv's request.
 struct TcpStream::QueuedWrite {
     uv_write_t request;
     TcpStream* stream;
@@ -108,7 +29,8 @@ struct TcpStream::QueuedWrite {
     char data[1];
 };
 
-// libuv discards the writes of a socket that fails to connect, so the output waits here for either address.
+// Holds the second address of "localhost". The output waits in this object until one address connects,
+// because libuv discards the writes of a socket that fails to connect.
 struct TcpStream::Fallback {
     std::optional<SocketAddress> address;  // empty once it is dialled
     std::string output;
@@ -120,7 +42,7 @@ TcpStream::~TcpStream() = default;
 void TcpStream::init_handle() {
     require(uv_tcp_init(loop_.raw(), &tcp_) == 0, "a TCP handle can be made");
     tcp_.data = this;
-    open_ = true;
+    has_handle_ = true;
 }
 
 Result<void> TcpStream::adopt(int fd) {
@@ -134,7 +56,7 @@ Result<void> TcpStream::adopt(int fd) {
     return {};
 }
 
-// A handle of libuv cannot move, and closes its descriptor. So this stream gets a second one.
+// A libuv handle cannot move, and always closes its descriptor. So this stream gets a duplicate descriptor.
 Result<void> TcpStream::take_over(TcpStream& from) {
     loop_.flush();
     if (from.blocked()) return Error{"cannot take over a connection whose peer does not read"};
@@ -149,7 +71,7 @@ Result<void> TcpStream::take_over(TcpStream& from) {
 }
 
 int TcpStream::connect(const SocketAddress& to) {
-    dialled_ = true;
+    is_client_ = true;
     if (to.is_localhost) {
         fallback_ = std::make_unique<Fallback>();
         fallback_->address = *SocketAddress::parse("::1", to.port());
@@ -165,6 +87,7 @@ int TcpStream::dial(const SocketAddress& to) {
         ::close(fd);
         return UV_EMFILE;
     }
+
     // For a Unix socket, connect() succeeds or fails at once.
     const int refused = to.is_unix() && ::connect(fd, to.raw(), to.size()) != 0 ? -errno : 0;
     if (const int error = refused != 0 ? refused : uv_tcp_open(&tcp_, fd); error != 0) {
@@ -172,6 +95,7 @@ int TcpStream::dial(const SocketAddress& to) {
         return error;
     }
     if (to.is_unix()) return notify_connected();
+
     auto* request = new uv_connect_t;
     request->data = this;
     const int error = uv_tcp_connect(request, &tcp_, to.raw(), [](uv_connect_t* done, int status) {
@@ -186,10 +110,19 @@ int TcpStream::dial(const SocketAddress& to) {
 }
 
 void TcpStream::on_dialled(int status) {
-    if (status == UV_ECONNREFUSED && fallback_ && fallback_->address) return dial_fallback();
-    if (status < 0) return on_error(status);
+    if (status == UV_ECONNREFUSED && fallback_ && fallback_->address) {
+        dial_fallback();
+        return;
+    }
+    if (status < 0) {
+        on_error(status);
+        return;
+    }
     uv_tcp_nodelay(&tcp_, 1);
-    if (const std::unique_ptr<Fallback> done = std::move(fallback_); done && !done->output.empty()) {
+
+    // While fallback_ is set, send_to_socket() would buffer the output again.
+    const std::unique_ptr<Fallback> done = std::move(fallback_);
+    if (done && !done->output.empty()) {
         queued_ -= done->output.size();
         uv_buf_t piece = uv_buf_init(done->output.data(), static_cast<unsigned>(done->output.size()));
         send_to_socket({&piece, 1}, piece.len);
@@ -203,7 +136,11 @@ void TcpStream::dial_fallback() {
     uv_close(reinterpret_cast<uv_handle_t*>(&tcp_), [](uv_handle_t* handle) {
         auto* stream = static_cast<TcpStream*>(handle->data);
         const Loop::Event event(stream->loop_);
-        if (stream->closing_) return stream->on_closed();  // close() came meanwhile
+        // If the owner has called close() meanwhile, this callback completes that call.
+        if (stream->closing_) {
+            stream->on_closed();
+            return;
+        }
         const SocketAddress to = *std::exchange(stream->fallback_->address, std::nullopt);
         // On a machine without IPv6, the refusal of 127.0.0.1 stands.
         if (stream->dial(to) != 0) stream->on_error(UV_ECONNREFUSED);
@@ -232,12 +169,15 @@ int TcpStream::notify_connected() {
 }
 
 void TcpStream::socket_connected() {
-    if (tls_) return tls_->on_connected();
+    if (tls_) {
+        tls_->on_connected();
+        return;
+    }
     on_connected();
 }
 
 void TcpStream::start_reading() {
-    if (reading_ || closing_ || !open_) return;
+    if (reading_ || closing_ || !has_handle_) return;
     reading_ = true;
     if (!tls_ || !tls_->handshaking()) poll_input(true);
 }
@@ -253,7 +193,7 @@ void TcpStream::poll_input(bool on) {
             auto* stream = static_cast<TcpStream*>(handle->data);
             const auto scratch = stream->loop_.read_buffer();
             buffer->base = scratch.data();
-            buffer->len = stream->large_ ? stream->large_read_limit() : kRead;
+            buffer->len = stream->receives_large_body_ ? stream->large_read_limit() : kRead;
             if (stream->tls_ && stream->tls_->holds_output()) buffer->len = Secure::kHandshakeRead;
         },
         &TcpStream::read_done);
@@ -270,10 +210,12 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
     if (size == 0 || stream->closing_) return;
     const Loop::Event event(stream->loop_);
     if (size > 0) {
-        // After an early response the owner closes or reuses the stream, unless blocked() is true.
-        if (stream->deferred_ != 0) stream->loop_.send_outbox();
-        // The tail of a large body is a smaller read, so `large_` stays set down to a quarter of kRead.
-        stream->large_ = static_cast<std::size_t>(size) >= (stream->large_ ? kRead / 4 : kRead);
+        // The owner may close or reuse the stream after an early response, unless blocked() is true. So
+        // deferred output is sent first, which makes blocked() accurate.
+        if (stream->deferred_bytes_ != 0) stream->loop_.send_outbox();
+        // The tail of a large body is a smaller read, so the flag stays set down to a quarter of kRead.
+        stream->receives_large_body_ =
+            static_cast<std::size_t>(size) >= (stream->receives_large_body_ ? kRead / 4 : kRead);
         const std::string_view data(buffer->base, static_cast<std::size_t>(size));
         if (stream->tls_) {
             stream->tls_->on_bytes(data);
@@ -282,6 +224,7 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
         }
         return;
     }
+
     if (size == UV_EOF) {
         // libuv also reports EOF for a hang-up after a partial read, and a reset is a hang-up. An until-close
         // body would then look complete, so SO_ERROR is checked.
@@ -297,10 +240,14 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
 void TcpStream::notify_end(int error) {
     reading_ = false;
     if (tls_) error = tls_->on_end(error);
-    if (error == 0) return on_eof();
+    if (error == 0) {
+        on_eof();
+        return;
+    }
     on_error(error);
 }
 
+// Makes the loop's write batch belong to this stream, after sending what another stream has left in it.
 void TcpStream::claim_batch() {
     if (loop_.batch_.owner == this) return;
     loop_.flush_batch();
@@ -317,13 +264,16 @@ void TcpStream::push_piece(const char* data, std::size_t size) {
             return;
         }
     }
-    batch.pieces[batch.piece_count++] = uv_buf_init(const_cast<char*>(data), static_cast<unsigned>(size));
+    batch.pieces[batch.piece_count] = uv_buf_init(const_cast<char*>(data), static_cast<unsigned>(size));
+    ++batch.piece_count;
 }
 
 void TcpStream::write_stable(std::string_view data) {
-    if (data.empty() || closing_ || !open_) return;
-    // A small piece is cheaper copied than carried as an iovec of its own.
-    if (data.size() <= 256) {
+    if (data.empty() || closing_ || !has_handle_) return;
+
+    // Copying a small piece costs less than an iovec of its own.
+    constexpr std::size_t kCopiedBytesMax = 256;
+    if (data.size() <= kCopiedBytesMax) {
         write_copy(data);
         return;
     }
@@ -336,7 +286,7 @@ void TcpStream::write_stable(std::string_view data) {
 }
 
 void TcpStream::write_copy(std::string_view data) {
-    if (data.empty() || closing_ || !open_) return;
+    if (data.empty() || closing_ || !has_handle_) return;
     std::memcpy(reserve(data.size()), data.data(), data.size());
     commit(data.size());
 }
@@ -375,7 +325,10 @@ void TcpStream::send_before(Instant deadline) {
 
 void TcpStream::send_batch(std::span<uv_buf_t> pieces, std::size_t bytes) {
     if (closing_ || bytes == 0 || write_error_ != 0) return;
-    if (tls_) return tls_->send(pieces);
+    if (tls_) {
+        tls_->send(pieces);
+        return;
+    }
     send_to_socket(pieces, bytes);
 }
 
@@ -384,17 +337,22 @@ void TcpStream::send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes) {
         for (const uv_buf_t& piece : pieces)
             fallback_->output.append(piece.base, piece.len);
         queued_ += bytes;
-        return loop_.notify_later(*this);
+        loop_.notify_later(*this);
+        return;
     }
-    const bool urgent = deadline_turn_ == loop_.turn();
+
+    const bool has_deadline = deadline_turn_ == loop_.turn();
     // A second write in one turn is not deferred, so a stream that produces a lot learns of back-pressure.
-    if (defers_ && !urgent && bytes <= kDeferredMax && deferred_ == 0 && queued_ == 0)
-        return defer(pieces, bytes);
+    if (may_defer_ && !has_deadline && bytes <= kDeferredMax && deferred_bytes_ == 0 && queued_ == 0) {
+        defer(pieces, bytes);
+        return;
+    }
     loop_.send_outbox();
     if (write_error_ != 0) return;
-    if (urgent && deadline_ != Instant::max() && read_boot_clock() >= deadline_) {
+    if (has_deadline && deadline_ != Instant::max() && read_boot_clock() >= deadline_) {
         write_error_ = UV_ETIMEDOUT;
-        return loop_.notify_later(*this);
+        loop_.notify_later(*this);
+        return;
     }
     bytes_written_ += bytes;
     send_now(pieces, bytes);
@@ -409,13 +367,13 @@ void TcpStream::defer(std::span<uv_buf_t> pieces, std::size_t bytes) {
         outbox.used += piece.len;
     }
     outbox.streams.push_back(this);
-    deferred_ = static_cast<std::uint16_t>(bytes);
+    deferred_bytes_ = static_cast<std::uint16_t>(bytes);
     bytes_written_ += bytes;
 }
 
 void TcpStream::stop_deferring() {
-    defers_ = false;
-    if (deferred_ != 0) loop_.send_outbox();
+    may_defer_ = false;
+    if (deferred_bytes_ != 0) loop_.send_outbox();
 }
 
 void TcpStream::send_now(std::span<uv_buf_t> pieces, std::size_t bytes) {
@@ -430,16 +388,18 @@ void TcpStream::send_now(std::span<uv_buf_t> pieces, std::size_t bytes) {
         }
         if (result > 0) sent = static_cast<std::size_t>(result);
     }
-    if (sent < bytes) keep(pieces, sent, bytes);
+    if (sent < bytes) queue_unsent(pieces, sent, bytes);
 }
 
-void TcpStream::keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes) {
+// Copies `pieces`, which have `bytes` in all, into libuv's write queue. The first `skip` bytes
+// are sent already.
+void TcpStream::queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes) {
     const std::size_t rest = bytes - skip;
-    auto* kept = static_cast<QueuedWrite*>(std::malloc(offsetof(QueuedWrite, data) + rest));
-    require(kept != nullptr, "memory for a kept write");
-    kept->stream = this;
-    kept->size = rest;
-    char* out = kept->data;
+    auto* write = static_cast<QueuedWrite*>(std::malloc(offsetof(QueuedWrite, data) + rest));
+    require(write != nullptr, "memory for a kept write");
+    write->stream = this;
+    write->size = rest;
+    char* out = write->data;
     for (const uv_buf_t& piece : pieces) {
         if (skip >= piece.len) {
             skip -= piece.len;
@@ -449,8 +409,9 @@ void TcpStream::keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t b
         out += piece.len - skip;
         skip = 0;
     }
-    uv_buf_t buffer = uv_buf_init(kept->data, static_cast<unsigned>(rest));
-    const int error = uv_write(&kept->request, reinterpret_cast<uv_stream_t*>(&tcp_), &buffer, 1,
+
+    uv_buf_t buffer = uv_buf_init(write->data, static_cast<unsigned>(rest));
+    const int error = uv_write(&write->request, reinterpret_cast<uv_stream_t*>(&tcp_), &buffer, 1,
                                [](uv_write_t* request, int status) {
                                    auto* done = reinterpret_cast<QueuedWrite*>(request);
                                    TcpStream* stream = done->stream;
@@ -467,7 +428,7 @@ void TcpStream::keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t b
                                    }
                                });
     if (error != 0) {
-        std::free(kept);
+        std::free(write);
         write_error_ = error;
     } else {
         set_queued(queued_ + rest);
@@ -481,11 +442,12 @@ void TcpStream::set_queued(std::size_t bytes) {
     const auto excess = [](std::size_t all) {
         return static_cast<std::int64_t>(all - std::min(all, 2 * kLargeRead));
     };
-    if (!dialled_) loop_.budget().add_bytes(excess(bytes) - excess(queued_));
+    if (!is_client_) loop_.budget().add_bytes(excess(bytes) - excess(queued_));
     queued_ = bytes;
 }
 
-void TcpStream::deliver_notices() {
+// Tells the owner of a write error, or of a change of blocked(). The loop calls this at the end of an event.
+void TcpStream::notify_owner() {
     if (closing_) return;
     if (write_error_ != 0) {
         if (!write_error_notified_) {
@@ -494,24 +456,27 @@ void TcpStream::deliver_notices() {
         }
         return;
     }
+
     if (queued_ != 0 && !blocked_notified_) {
         blocked_notified_ = true;
         drained_pending_ = false;
         on_blocked();
     } else if (queued_ == 0 && (blocked_notified_ || drained_pending_)) {
-        blocked_notified_ = drained_pending_ = false;
+        blocked_notified_ = false;
+        drained_pending_ = false;
         if (shutdown_wanted_) finish_shutdown();
         on_drained();
     }
 }
 
 void TcpStream::keep_alive() {
+    constexpr unsigned kIdleSeconds = 60;
     peer_watch_.reset();
-    if (open_ && !closing_) uv_tcp_keepalive(&tcp_, 1, 60);
+    if (has_handle_ && !closing_) uv_tcp_keepalive(&tcp_, 1, kIdleSeconds);
 }
 
 void TcpStream::shutdown_write() {
-    if (closing_ || shutdown_wanted_ || !open_) return;
+    if (closing_ || shutdown_wanted_ || !has_handle_) return;
     stop_deferring();
     if (loop_.batch_.owner == this) loop_.flush_batch();
     shutdown_wanted_ = true;
@@ -531,9 +496,10 @@ void TcpStream::close(bool reset) {
     loop_.forget(*this);
     closing_ = true;
     reading_ = false;
-    if (!open_) {
+    if (!has_handle_) {
         init_handle();  // on_closed() needs a handle
     }
+
     const auto closed = [](uv_handle_t* handle) {
         auto* stream = static_cast<TcpStream*>(handle->data);
         const Loop::Event event(stream->loop_);
@@ -557,6 +523,7 @@ std::size_t TcpStream::read_limit_for_sink() const {
 }
 
 bool TcpStream::end_arrived() {
+    // Any deadline keeps this turn's output out of the outbox.
     send_before(Instant::max());
     char byte = 0;
     const ssize_t got = ::recv(fd(), &byte, 1, MSG_PEEK | MSG_DONTWAIT);
@@ -570,7 +537,7 @@ std::size_t TcpStream::unread() const {
 }
 
 bool TcpStream::peer_gone(bool fin_counts) const {
-    // POLLERR and POLLHUP come unasked.
+    // poll() always reports POLLERR and POLLHUP.
     pollfd poll{fd(), static_cast<short>(fin_counts ? POLLRDHUP : 0), 0};
     return ::poll(&poll, 1, 0) > 0;
 }
@@ -578,7 +545,7 @@ bool TcpStream::peer_gone(bool fin_counts) const {
 std::size_t TcpStream::unsent() const {
     int in_kernel = 0;
     if (::ioctl(fd(), SIOCOUTQ, &in_kernel) != 0) in_kernel = 0;
-    return deferred_ + kept() + static_cast<std::size_t>(in_kernel);
+    return deferred_bytes_ + kept() + static_cast<std::size_t>(in_kernel);
 }
 
 int TcpStream::fd() const {

@@ -1,12 +1,13 @@
 // A TCP or Unix socket connection on a loop. It reads into the loop's shared buffer, writes by the end of the
 // turn (base/uv/loop.h), and queues only what the kernel does not accept.
 //
-// Derive from this class. Create the object with new, and delete it in on_closed(), the only callback after
-// close(). Callbacks arrive inside a Loop::Event.
+// The "owner" is the class that derives from TcpStream. Create the object with new, and delete it in
+// on_closed(), the only callback after close(). Callbacks arrive inside a Loop::Event. Errors of type int are
+// libuv's, which are negative.
 //
 // Invariants:
 //   * data handed to on_read() is valid until on_read()'s event ends
-//   * at most one read's worth of output is kept per stream when the producer pauses on on_blocked()
+//   * if the producer pauses at on_blocked(), a stream queues at most the output of one read
 //   * on_blocked() and on_drained() alternate
 //   * after secure() the owner still reads and writes plain text, but the byte counts refer to ciphertext
 #pragma once
@@ -24,31 +25,9 @@
 #include "base/result.h"
 #include "base/tls/session.h"
 #include "base/uv/loop.h"
+#include "base/uv/socket_address.h"
 
 namespace outrider::uv {
-
-// A numeric address with a port, or the path of a Unix socket, as the kernel has it.
-struct SocketAddress {
-    sockaddr_storage storage{};
-    // The address is "localhost": after a refusal, TcpStream::connect() tries the same port of ::1.
-    bool is_localhost = false;
-
-    // `ip` may also be "unix:/path"; the port is then ignored.
-    static Result<SocketAddress> parse(const std::string& ip, std::uint16_t port);
-    // Takes a literal address, or "localhost", which is 127.0.0.1 (config/text/syntax.h).
-    static Result<SocketAddress> to_listen(const std::string& host, std::uint16_t port) {
-        return parse(host == "localhost" ? "127.0.0.1" : host, port);
-    }
-    // Takes the same hosts, and sets is_localhost.
-    static Result<SocketAddress> to_connect(const std::string& host, std::uint16_t port);
-    bool is_unix() const { return storage.ss_family == AF_UNIX; }
-    std::string path() const;  // of a Unix socket
-    std::string ip() const;    // no brackets; or "unix:"
-    std::uint16_t port() const;
-    std::string text() const;  // "ip:port", "[ip6]:port", "unix:/path"
-    const sockaddr* raw() const { return reinterpret_cast<const sockaddr*>(&storage); }
-    socklen_t size() const;
-};
 
 class TcpStream {
   public:
@@ -62,87 +41,124 @@ class TcpStream {
 
     // Takes over a connected, non-blocking socket. On failure the socket is closed.
     Result<void> adopt(int fd);
-    // 0: on_connected() or on_error() follows. Otherwise libuv's number of the error, and neither follows.
+
+    // Starts to connect, without a timeout. Returns 0 if on_connected() or on_error() will follow. Otherwise
+    // it returns the error, no callback follows, and the caller must call close().
     int connect(const SocketAddress& to);
-    // Takes the socket and its TLS state from a stream with no queued output, and closes that stream
-    // unnoticed by the peer. On failure the caller closes both. The caller must start reading again.
+
+    // Moves the socket and its TLS state from `from` to this stream, and closes `from`. The peer notices
+    // nothing. The caller must then call start_reading().
+    //
+    // Fails if `from` has queued output, or if no descriptor is free. The caller must then
+    // close both streams.
     Result<void> take_over(TcpStream& from);
 
-    // Call this right after adopt() or connect(); Mode::kOff changes nothing. After the handshake a client
-    // gets on_connected(), and a server on_secured(). Output waits until then. A failure arrives as
-    // on_error(). The owner enforces the handshake timeout.
+    // Enables TLS, unless the mode is tls::Mode::kOff. Call this right after adopt() or connect(). After the
+    // handshake a client gets on_connected(), and a server on_secured(). Output waits until then. A failure
+    // arrives as on_error(). The owner enforces the handshake timeout.
     void secure(const tls::Options& options);
-    // Null in plain text, and until the handshake has ended.
+
+    // Returns null on a plain connection, and until the handshake has succeeded.
     const tls::Session* tls_session() const { return tls_ ? open_session() : nullptr; }
     bool secured() const { return tls_session() != nullptr; }
+
+    // Returns the protocol that ALPN has selected, or kNone.
     tls::Protocol protocol() const { return secured() ? tls_session()->protocol() : tls::Protocol::kNone; }
-    // Empty unless the peer's certificate names one (base/tls/caller.h).
+
+    // Returns the identity in the peer's certificate (base/tls/caller.h), or an empty view if there is none.
     std::string_view caller() const { return secured() ? tls_session()->caller() : std::string_view(); }
+
+    // Returns whether the peer's certificate has expired since the handshake.
     bool peer_expired() const {
         return secured() && loop_.wall().unix_micros >= tls_session()->peer_expiry().unix_micros;
     }
-    // After FailureKind::kPlainText the owner may respond in plain text, but gets no input.
+
+    // Returns why TLS failed; the result converts to false if it did not. After FailureKind::kPlainText the
+    // owner may respond in plain text, but gets no input.
     tls::Failure tls_failure() const;
-    // The peer refused the handshake and read nothing. A TLS 1.3 client learns that after on_connected().
+
+    // Returns whether the peer refused the handshake, and so has read none of the output. A TLS 1.3 client
+    // learns of a refusal only after on_connected().
     bool tls_refused() const { return tls_failure().kind == tls::FailureKind::kAlert; }
-    // For on_eof(): no close_notify arrived, so an attacker on the network may have forged the FIN.
+
+    // Call this in on_eof(). Returns true if TLS ended without close_notify, so an attacker on the network
+    // may have forged the FIN.
     bool eof_unauthenticated() const { return secured() && !tls_session()->peer_closed(); }
 
+    // A new stream does not read. Reading also stops by itself at EOF, and after a read error.
     void start_reading();
     void stop_reading();
     bool reading() const { return reading_; }
 
-    // `data` must stay as it is until the current event ends (it lies in the read buffer, or is static).
+    // Writes `data`, without a copy unless it is small. The bytes must stay valid and unchanged until the
+    // current event ends, or until Loop::flush(). The read buffer and static data meet that rule.
+    //
+    // No write calls back: on_blocked() or on_write_error() follows later. A write after close() is dropped.
     void write_stable(std::string_view data);
+
+    // Writes a copy of `data`.
     void write_copy(std::string_view data);
-    // Room for `size` bytes of text that the caller fills now; commit() says how many it used.
+
+    // These two write in place. reserve() returns room for `size` bytes, and commit() says how many of them
+    // the caller has filled. No other write may happen on this loop between the two calls.
     char* reserve(std::size_t size);
     void commit(std::size_t size);
 
-    // Lets small output wait in the loop's outbox until the turn's end (base/uv/loop.h). The output counts as
-    // written, but blocked() and write errors show only when it is sent. Output with a deadline never waits.
-    void defer_small_writes() { defers_ = true; }
+    // Lets output of up to kDeferredMax bytes wait in the loop's outbox until the turn's end
+    // (base/uv/loop.h). The output counts as written, but blocked() and write errors show only when it is
+    // sent. Output with a deadline (send_before()) never waits.
+    void defer_small_writes() { may_defer_ = true; }
     static constexpr std::size_t kDeferredMax = 8 * 1024;
 
-    // Output of this turn of the loop is not sent at or after `deadline` (CLOCK_BOOTTIME): the stream fails
-    // with a write error instead. The clock is read right before the system call, because the process may be
-    // paused at any moment. The earliest deadline of a turn counts.
+    // Sets a deadline, on read_boot_clock(), for the output of the current turn. Late output is not sent: the
+    // owner gets on_write_error(UV_ETIMEDOUT) instead. The clock is read right before the system call,
+    // because the process may be paused at any moment. The earliest deadline of a turn counts.
     void send_before(Instant deadline);
 
-    // kLargeRead is only for a sink that accepts at least half of it at once, because the rest must be
-    // queued.
+    // These are the two sizes of a read. kLargeRead pays only if the stream that forwards the data (the sink)
+    // can send at least half of it at once, because the rest must be queued.
     static constexpr std::size_t kRead = 64 * 1024;
     static constexpr std::size_t kLargeRead = Loop::kReadBuffer;
-    // Returns how much a source may read for this sink now. It is a system call, so use it only for large
-    // bodies.
+
+    // Returns how much another stream should read if this stream is its sink: kRead or kLargeRead. This makes
+    // a system call, so use it only for large bodies.
     std::size_t read_limit_for_sink() const;
 
     // Returns the bytes received and not yet read (a system call). With TLS it counts only the plain text
     // that arrived with the handshake.
     std::size_t unread() const;
-    // Returns true if the connection is broken or, with `fin_counts`, the peer has sent FIN. A stream that is
-    // not reading learns of neither otherwise. This is a system call.
+
+    // Returns true if the connection is broken. With `fin_counts`, a FIN from the peer also gives true. This
+    // makes a system call, and serves a stream that gets no callbacks because it is not reading.
     bool peer_gone(bool fin_counts) const;
 
-    // Bytes kept because the kernel did not take them.
+    // Returns the size of the writes that are queued because they could not be sent at once. A queued write
+    // counts in full until its last byte is sent.
     std::size_t queued() const { return queued_; }
     bool blocked() const { return queued_ != 0; }
-    // Returns how many kept bytes the kernel has not taken yet. Makes no system call.
+
+    // Returns how many bytes in libuv's write queue the kernel has not taken yet. Unlike queued(), this
+    // number falls with each partial write. It needs no system call.
     std::size_t kept() const {
         return uv_stream_get_write_queue_size(reinterpret_cast<const uv_stream_t*>(&tcp_));
     }
+
     // Returns true if a FIN, a reset or unsolicited bytes are waiting on a connection that should be idle.
     // This is a system call. The output of this turn is not deferred, because the result soon gets stale.
     bool end_arrived();
 
-    // Returns the unacknowledged bytes, in our queue and in the kernel. This system call is not for every
-    // exchange.
+    // Returns how many written bytes the peer has not acknowledged, in this process and in the kernel. This
+    // makes a system call, so do not call it for every request.
     std::size_t unsent() const;
+
+    // Returns the total size of the output that was sent, queued or deferred. The write batch does
+    // not count yet.
     std::uint64_t bytes_written() const { return bytes_written_; }
 
     // Enables TCP keepalive after a minute of silence, to detect a vanished peer. Use it for connections that
     // may be idle for long.
     void keep_alive();
+
     // Call this after connect(), instead of keep_alive(). If the peer's machine vanishes while the stream
     // reads, on_error(kPeerVanished) follows (peer_silence.h). Loopback and Unix sockets need no watch, and
     // get none.
@@ -152,30 +168,57 @@ class TcpStream {
     // Sends what is batched and queued, then FIN. Reading goes on.
     void shutdown_write();
 
-    // Closes the stream: nothing more is sent, and on_closed() follows. `reset` sends RST instead of FIN, so
-    // the peer cannot mistake a truncated body for a complete one.
+    // Closes the stream; on_closed() follows in a later event. Queued output is discarded, and a second
+    // call does nothing.
+    //
+    // Without `reset`, the write batch is flushed first. With `reset`, the peer gets RST instead of FIN, so
+    // it cannot mistake a truncated body for a complete one.
     void close(bool reset = false);
+
     bool closing() const { return closing_; }
 
+    // Returns -1 if the stream has no socket.
     int fd() const;
+
     SocketAddress peer() const;
     SocketAddress local() const;
 
   protected:
     virtual ~TcpStream();
 
+    // Reports that connect() has succeeded, including any TLS handshake.
     virtual void on_connected() {}
+
+    // Reports that the TLS handshake of an accepted connection has succeeded.
     virtual void on_secured() {}
-    // The peer's certificate, or a client's own, is about to expire. Accept no new work, and close when idle.
+
+    // Reports that the peer's certificate, or a client's own, is about to expire. The owner should accept no
+    // new work, and close when idle.
     virtual void on_peer_expiring() {}
+
+    // Delivers input, which is never empty.
     virtual void on_read(std::string_view data) = 0;
-    virtual void on_eof() = 0;                                         // the peer sent FIN
-    virtual void on_error(int uv_error) = 0;                           // the owner must call close()
-    virtual void on_write_error(int os_error) { on_error(os_error); }  // writing failed; reading may continue
-    virtual void on_blocked() {}                                       // output is queued: stop producing
-    virtual void on_drained() {}                                       // everything kept has left
-    virtual void on_closed() = 0;                                      // last call; delete this
-    // Limits the next read (at most Loop::kReadBuffer) after reads that were full or nearly full.
+
+    // Reports that the peer has sent FIN. The owner may still write.
+    virtual void on_eof() = 0;
+
+    // Reports that connecting, reading or TLS has failed. The owner must call close().
+    virtual void on_error(int uv_error) = 0;
+
+    // Reports once that a write has failed. All later output is dropped, but reading may continue.
+    virtual void on_write_error(int os_error) { on_error(os_error); }
+
+    // Reports that output is queued. The owner should stop producing until on_drained().
+    virtual void on_blocked() {}
+
+    // Reports that the kernel has taken all queued output.
+    virtual void on_drained() {}
+
+    // This is the last callback. The owner may now delete the object.
+    virtual void on_closed() = 0;
+
+    // Returns the size of the next read, at most kLargeRead. The stream asks only while it receives
+    // a large body.
     virtual std::size_t large_read_limit() { return kRead; }
 
   private:
@@ -200,9 +243,9 @@ class TcpStream {
     void defer(std::span<uv_buf_t> pieces, std::size_t bytes);
     void stop_deferring();
     void send_now(std::span<uv_buf_t> pieces, std::size_t bytes);
-    void keep(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes);
+    void queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes);
     void set_queued(std::size_t bytes);
-    void deliver_notices();
+    void notify_owner();
     void finish_shutdown();
     static void read_done(uv_stream_t* stream, ssize_t size, const uv_buf_t* buffer);
 
@@ -216,10 +259,10 @@ class TcpStream {
     Instant deadline_ = Instant::max();  // see send_before()
     std::uint64_t deadline_turn_ = 0;
     int write_error_ = 0;
-    std::uint16_t deferred_ = 0;  // bytes in the outbox
-    bool defers_ = false;
-    bool open_ = false;
-    bool dialled_ = false;
+    std::uint16_t deferred_bytes_ = 0;  // in the loop's outbox
+    bool may_defer_ = false;
+    bool has_handle_ = false;
+    bool is_client_ = false;  // connect() was called
     bool reading_ = false;
     bool closing_ = false;
     bool shutdown_wanted_ = false;
@@ -227,8 +270,9 @@ class TcpStream {
     bool drained_pending_ = false;
     bool notify_pending_ = false;
     bool write_error_notified_ = false;
+
     // The stream carries large bodies: one read was full, and no read since was small.
-    bool large_ = false;
+    bool receives_large_body_ = false;
 };
 
 }  // namespace outrider::uv

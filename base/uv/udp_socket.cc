@@ -17,8 +17,9 @@ struct UdpSocket::Handle {
     bool ipv6 = true;
     std::array<char, kReadMax> buffer{};
 
+    // Returns 0, or a libuv error.
     int open(const std::string& only, std::uint16_t port) {
-        // Machines without IPv6 have no such sockets.
+        // A machine without IPv6 cannot create an IPv6 socket, and gets an IPv4 one.
         ipv6 = (only.empty() || only.find(':') != std::string::npos) &&
                uv_udp_init_ex(loop->raw(), &udp, AF_INET6) == 0;
         if (!ipv6) {
@@ -29,7 +30,9 @@ struct UdpSocket::Handle {
             const int off = 0;
             ::setsockopt(fd(), IPPROTO_IPV6, IPV6_V6ONLY, &off, sizeof off);
         }
-        const auto local = SocketAddress::parse(!only.empty() ? only : ipv6 ? "::" : "0.0.0.0", port);
+
+        const char* const wildcard = ipv6 ? "::" : "0.0.0.0";
+        const auto local = SocketAddress::parse(only.empty() ? wildcard : only, port);
         if (!local) return UV_EINVAL;
         if (const int error = uv_udp_bind(&udp, local->raw(), 0); error != 0) return error;
         // libuv reads at most 32 datagrams in a turn.
@@ -70,6 +73,8 @@ Result<std::unique_ptr<UdpSocket>> UdpSocket::open(Loop& loop, std::uint16_t por
     handle->on_datagram = std::move(on_datagram);
     const int error = handle->open(only, port);
     if (error == 0) return std::unique_ptr<UdpSocket>(new UdpSocket(handle));
+
+    // libuv must close a handle that it has initialized.
     if (handle->udp.data == nullptr) {
         delete handle;
     } else {
