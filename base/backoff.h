@@ -1,6 +1,7 @@
-// Exponential backoff: the delay doubles after each consecutive failure. Pure.
-// Its upper half is random, so clients that failed together do not retry together, and the delay is never
-// zero ("equal jitter": Brooker, "Exponential backoff and jitter").
+// Computes exponential backoff: the delay doubles after each consecutive failure.
+//
+// The upper half of the delay is random, so clients that failed together do not retry together. This is the
+// "equal jitter" of Brooker, "Exponential backoff and jitter".
 #pragma once
 
 #include <algorithm>
@@ -10,11 +11,13 @@
 
 namespace outrider {
 
-// `failures` counts the consecutive failures before this one. The delay lies between 50% and 100% of
-// min(delay_max, first x 2^failures).
+// Returns a delay between 50% and 100% of min(delay_max, first * 2^failures). `failures` counts the
+// consecutive failures before the latest one, so it is 0 for the first retry.
 inline Duration backoff(unsigned failures, Duration first, Duration delay_max, Random& random) {
-    const Duration whole = std::min(delay_max, first * (std::int64_t{1} << std::min(failures, 20U)));
-    return uniform(whole / 2, whole, random);
+    constexpr unsigned kDoublingsMax = 20;
+    const Duration ceiling =
+        std::min(delay_max, first * (std::int64_t{1} << std::min(failures, kDoublingsMax)));
+    return uniform(ceiling / 2, ceiling, random);
 }
 
 }  // namespace outrider

@@ -8,21 +8,22 @@ namespace outrider {
 
 std::size_t utf8_sequence(std::string_view s) {
     const auto at = [&](std::size_t i) { return static_cast<unsigned char>(s[i]); };
-    const auto tail = [&](std::size_t i) { return i < s.size() && (at(i) & 0xC0) == 0x80; };
+    const auto is_continuation = [&](std::size_t i) { return i < s.size() && (at(i) & 0xC0) == 0x80; };
     if (s.empty()) return 0;
-    const unsigned char b = at(0);
-    if (b < 0x80) return 1;
-    if (b >= 0xC2 && b <= 0xDF) return tail(1) ? 2 : 0;
-    if (b >= 0xE0 && b <= 0xEF) {
-        if (!tail(1) || !tail(2)) return 0;
-        if (b == 0xE0 && at(1) < 0xA0) return 0;
-        if (b == 0xED && at(1) > 0x9F) return 0;
+
+    const unsigned char lead = at(0);
+    if (lead < 0x80) return 1;
+    if (lead >= 0xC2 && lead <= 0xDF) return is_continuation(1) ? 2 : 0;
+    if (lead >= 0xE0 && lead <= 0xEF) {
+        if (!is_continuation(1) || !is_continuation(2)) return 0;
+        if (lead == 0xE0 && at(1) < 0xA0) return 0;  // overlong
+        if (lead == 0xED && at(1) > 0x9F) return 0;  // a surrogate
         return 3;
     }
-    if (b >= 0xF0 && b <= 0xF4) {
-        if (!tail(1) || !tail(2) || !tail(3)) return 0;
-        if (b == 0xF0 && at(1) < 0x90) return 0;
-        if (b == 0xF4 && at(1) > 0x8F) return 0;
+    if (lead >= 0xF0 && lead <= 0xF4) {
+        if (!is_continuation(1) || !is_continuation(2) || !is_continuation(3)) return 0;
+        if (lead == 0xF0 && at(1) < 0x90) return 0;  // overlong
+        if (lead == 0xF4 && at(1) > 0x8F) return 0;  // above U+10FFFF
         return 4;
     }
     return 0;
@@ -79,7 +80,7 @@ std::string json_escaped(std::string_view s) {
 }
 
 std::optional<std::string> percent_decoded(std::string_view s) {
-    const auto digit = [](char c) {
+    const auto hex_value = [](char c) {
         if (ascii_digit(c)) return c - '0';
         const char lower = ascii_lower(c);
         return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
@@ -91,8 +92,8 @@ std::optional<std::string> percent_decoded(std::string_view s) {
             continue;
         }
         if (i + 2 >= s.size()) return std::nullopt;
-        const int high = digit(s[i + 1]);
-        const int low = digit(s[i + 2]);
+        const int high = hex_value(s[i + 1]);
+        const int low = hex_value(s[i + 2]);
         if (high < 0 || low < 0) return std::nullopt;
         out += static_cast<char>(high * 16 + low);
         i += 2;

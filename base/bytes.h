@@ -1,5 +1,4 @@
-// ASCII and byte helpers for protocol text. HTTP's names are ASCII and compare without case
-// (RFC 9110 section 5.1); nothing here looks at the locale.
+// Helps to parse and write protocol text: ASCII, UTF-8, lists and escapes. No function depends on the locale.
 #pragma once
 
 #include <cstddef>
@@ -21,6 +20,7 @@ inline constexpr bool ascii_digit(char c) {
     return c >= '0' && c <= '9';
 }
 
+// Compares without regard to ASCII letter case, as HTTP compares field names (RFC 9110 section 5.1).
 inline constexpr bool iequals(std::string_view a, std::string_view b) {
     if (a.size() != b.size()) return false;
     for (std::size_t i = 0; i < a.size(); ++i) {
@@ -29,7 +29,7 @@ inline constexpr bool iequals(std::string_view a, std::string_view b) {
     return true;
 }
 
-// Strips optional white space as HTTP means it: space and tab (RFC 9110 section 5.6.3).
+// Strips HTTP's optional white space (OWS), which is space and tab, from both ends (RFC 9110 section 5.6.3).
 inline constexpr std::string_view trim_ows(std::string_view s) {
     while (!s.empty() && (s.front() == ' ' || s.front() == '\t'))
         s.remove_prefix(1);
@@ -38,23 +38,28 @@ inline constexpr std::string_view trim_ows(std::string_view s) {
     return s;
 }
 
-// Returns the text before the first separator, or all of it, and removes it and the separator from `rest`.
+// Returns the text before the first `separator`, and advances `rest` past that separator. Without a
+// separator, the function returns all of `rest` and leaves it empty.
 inline constexpr std::string_view take_until(std::string_view& rest, char separator) {
     const std::string_view piece = rest.substr(0, rest.find(separator));
     rest.remove_prefix(piece.size() < rest.size() ? piece.size() + 1 : piece.size());
     return piece;
 }
 
-// Accepts decimal digits only: no sign, white space or suffix. Returns nullopt above 2^63-1.
+// Parses decimal digits. Returns nullopt for an empty text, for any other character, and above 2^63-1.
 std::optional<std::uint64_t> parse_decimal(std::string_view s);
 
+// Changes only ASCII letters.
 std::string to_lower(std::string_view s);
+
+// Concatenates `parts`, with `separator` between them.
 std::string joined(const std::vector<std::string>& parts, std::string_view separator);
 
 // Decodes %XX escapes (RFC 3986 section 2.1). Returns nullopt if a '%' lacks its two hex digits.
 std::optional<std::string> percent_decoded(std::string_view s);
 
-// Calls f(element) for each comma-separated element, trimmed, empty ones skipped (RFC 9110 section 5.6.1).
+// Calls f(element) for each element of a comma-separated list (RFC 9110 section 5.6.1). Elements are trimmed,
+// and empty ones are skipped. Quotes do not protect a comma.
 template <typename F>
 void for_each_list_element(std::string_view list, F&& f) {
     while (!list.empty()) {
@@ -63,11 +68,12 @@ void for_each_list_element(std::string_view list, F&& f) {
     }
 }
 
-// Returns the length of the well-formed UTF-8 sequence that starts s (Unicode table 3-7), or 0.
+// Returns the size in bytes of the first character of `s`. Returns 0 if `s` is empty, or does not begin with
+// well-formed UTF-8 (Unicode table 3-7).
 std::size_t utf8_sequence(std::string_view s);
 
-// Appends s as the inside of a JSON string: quotes, backslashes and control bytes escaped, bytes that
-// are not UTF-8 replaced by U+FFFD.
+// These two escape `s` for a JSON string, without adding the enclosing quotes. Each byte of invalid
+// UTF-8 becomes U+FFFD.
 void append_json_escaped(std::string& out, std::string_view s);
 std::string json_escaped(std::string_view s);
 

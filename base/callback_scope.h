@@ -1,5 +1,8 @@
-// Ties callbacks to the lifetime of their receiver, for services that cannot cancel a callback themselves: a
-// resolver, a store, or Loop::post(). The receiver has the scope as a member. Only one thread may use it.
+// Keeps a callback from reaching an object that is gone. Use a scope with services that cannot cancel their
+// callbacks, such as a resolver, a store or Loop::post().
+//
+// The object that receives the callbacks has the scope as a member. The callbacks must run on
+// that object's thread.
 #pragma once
 
 #include <memory>
@@ -20,6 +23,8 @@ class CallbackScope {
             if (!token.expired()) f(std::forward<decltype(arguments)>(arguments)...);
         };
     }
+
+    // Disables all wrapped callbacks for good, including those that are wrapped later.
     void cancel() { token_.reset(); }
 
   private:

@@ -1,14 +1,16 @@
-// Programmer errors: a broken invariant ends the process with a sentence, in every build type.
+// Catches programming errors: a broken invariant aborts the process with a message, in every build type.
 //
-// Never for outside input: what a peer, a file or an operator can cause is an operating error (result.h).
+// Never use require() on outside input. A failure that a peer, a file or an operator can cause is an Error
+// (result.h). For an invariant that concerns only one request, see expect.h.
 #pragma once
 
 namespace outrider {
 
+// Flushes the log, writes `sentence` and its location to stderr, and aborts.
 [[noreturn]] void require_failed(const char* sentence, const char* file, int line);
 
-// One condition each. The sentence says what must hold, not what failed.
-
+// Aborts the process unless `condition` holds. Check one condition in each call. `sentence` says what must
+// hold, not what failed.
 inline void require(bool condition, const char* sentence, const char* file = __builtin_FILE(),
                     int line = __builtin_LINE()) {
     if (!condition) [[unlikely]] {

@@ -1,4 +1,4 @@
-// std::ranges::contains, which the standard library has only from C++23 on.
+// Replaces std::ranges::contains, which the standard library has only from C++23 on.
 #pragma once
 
 #include <functional>

@@ -1,4 +1,5 @@
-// Lets the request path skip its debug lines with one load, before it builds their arguments.
+// Lets the request path find out with one atomic load whether debug logging is on. The caller can then avoid
+// building the arguments of log_debug().
 #pragma once
 
 #include <atomic>
@@ -8,7 +9,7 @@ namespace outrider {
 // Only set_log_level() writes this.
 inline std::atomic<bool> debug_log_flag{false};
 
-// True if log_debug() writes its line.
+// Returns whether the log level is debug or trace. Any thread may call this.
 inline bool debug_log_enabled() {
     return debug_log_flag.load(std::memory_order_relaxed);
 }

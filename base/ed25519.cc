@@ -19,11 +19,13 @@ using Octets = std::vector<unsigned char>;
 using Key = std::unique_ptr<EVP_PKEY, decltype(&EVP_PKEY_free)>;
 using Context = std::unique_ptr<EVP_MD_CTX, decltype(&EVP_MD_CTX_free)>;
 
-struct Form {
+// Describes how a key or a signature is written: a prefix, and then `bytes` bytes in hexadecimal.
+struct TextFormat {
     std::string_view prefix;
     std::size_t bytes;
 
     std::string write(const Octets& raw) const { return fmt::format("{}{:02x}", prefix, fmt::join(raw, "")); }
+
     // Returns no bytes if the text has another form.
     Octets read(std::string_view text) const {
         Octets raw;
@@ -34,9 +36,12 @@ struct Form {
         return raw;
     }
 };
-constexpr Form kPrivate{"ed25519-private:", 32}, kPublic{"ed25519:", 32}, kSignature{"", 64};
 
-Key load(std::string_view private_key) {
+constexpr TextFormat kPrivate{.prefix = "ed25519-private:", .bytes = 32};
+constexpr TextFormat kPublic{.prefix = "ed25519:", .bytes = 32};
+constexpr TextFormat kSignature{.prefix = "", .bytes = 64};
+
+Key load_private_key(std::string_view private_key) {
     const Octets raw = kPrivate.read(private_key);
     Key key(EVP_PKEY_new_raw_private_key(EVP_PKEY_ED25519, nullptr, raw.data(), raw.size()), EVP_PKEY_free);
     require(key != nullptr, "a private key is checked before its use");
@@ -62,16 +67,17 @@ bool is_public_key(std::string_view text) {
 std::string public_key_of(std::string_view private_key) {
     std::size_t size = kPublic.bytes;
     Octets raw(size);
-    require(EVP_PKEY_get_raw_public_key(load(private_key).get(), raw.data(), &size) == 1,
+    require(EVP_PKEY_get_raw_public_key(load_private_key(private_key).get(), raw.data(), &size) == 1,
             "OpenSSL must derive a public key");
     return kPublic.write(raw);
 }
 
 std::string sign(std::string_view private_key, std::string_view message) {
-    const Key key = load(private_key);
+    const Key key = load_private_key(private_key);
     const Context context(EVP_MD_CTX_new(), EVP_MD_CTX_free);
     std::size_t size = kSignature.bytes;
-    Octets raw(size), input(message.begin(), message.end());
+    Octets raw(size);
+    const Octets input(message.begin(), message.end());
     require(EVP_DigestSignInit(context.get(), nullptr, nullptr, nullptr, key.get()) == 1 &&
                 EVP_DigestSign(context.get(), raw.data(), &size, input.data(), input.size()) == 1,
             "OpenSSL must sign");
@@ -79,9 +85,11 @@ std::string sign(std::string_view private_key, std::string_view message) {
 }
 
 bool verify(std::string_view public_key, std::string_view message, std::string_view signature) {
-    const Octets point = kPublic.read(public_key), raw = kSignature.read(signature);
-    if (point.empty() || raw.empty()) return false;
-    const Key key(EVP_PKEY_new_raw_public_key(EVP_PKEY_ED25519, nullptr, point.data(), point.size()),
+    const Octets raw_key = kPublic.read(public_key);
+    const Octets raw = kSignature.read(signature);
+    if (raw_key.empty() || raw.empty()) return false;
+
+    const Key key(EVP_PKEY_new_raw_public_key(EVP_PKEY_ED25519, nullptr, raw_key.data(), raw_key.size()),
                   EVP_PKEY_free);
     const Context context(EVP_MD_CTX_new(), EVP_MD_CTX_free);
     const Octets input(message.begin(), message.end());

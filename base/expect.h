@@ -11,14 +11,17 @@
 
 namespace outrider {
 
-// The default is true, so that no test can overlook a broken invariant.
+// Chooses whether a failed expect() aborts the process. The default is true, so that no test can overlook
+// a broken invariant.
 void set_expect_aborts(bool aborts);
-// True if this program was built with a sanitizer.
+
+// Returns whether this program was built with a sanitizer.
 bool is_sanitized_build();
 
 // Counts the failed calls of expect() in this process.
 std::uint64_t expect_failures();
 
+// Aborts, or else counts the failure. The 1st, 2nd, 4th, 8th failure and so on are logged.
 void expect_failed(const char* sentence, const char* file, int line);
 
 // Returns `condition`. The sentence says what must hold, not what failed.

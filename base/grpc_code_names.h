@@ -1,4 +1,5 @@
-// The names of gRPC's status codes, by their number. The configuration and the proxy both need them.
+// Lists the names of gRPC's status codes, indexed by the code. The configuration and the proxy
+// share this list.
 #pragma once
 
 #include <array>

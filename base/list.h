@@ -1,6 +1,7 @@
-// An intrusive doubly linked list. It never allocates, and a destroyed object unlinks itself.
+// An intrusive doubly linked list. The list neither allocates nor owns its elements, and an element that is
+// destroyed unlinks itself.
 //
-// An object is in at most one list. Adding an object removes it from its current list.
+// An element is in at most one list. Adding an element removes it from its current list.
 #pragma once
 
 namespace outrider {
@@ -13,10 +14,13 @@ class Linked {
     Linked& operator=(const Linked&) = delete;
 
     bool in_list() const { return next_ != this; }
+
+    // Does nothing if the element is in no list.
     void leave_list() {
         previous_->next_ = next_;
         next_->previous_ = previous_;
-        previous_ = next_ = this;
+        previous_ = this;
+        next_ = this;
     }
 
   protected:
@@ -30,22 +34,27 @@ class Linked {
         leave_list();
         previous_ = other.previous_;
         next_ = &other;
-        previous_->next_ = other.previous_ = this;
+        previous_->next_ = this;
+        other.previous_ = this;
     }
 
-    Linked* previous_ = this;  // circular: no null checks
+    // The list is circular, and an unlinked element points to itself. So no pointer is ever null.
+    Linked* previous_ = this;
     Linked* next_ = this;
 };
 
+// `T` must derive from Linked.
 template <typename T>
 class List {
   public:
-    bool empty() const { return !ends_.in_list(); }
-    // Null when the list is empty.
-    T* front() { return empty() ? nullptr : static_cast<T*>(ends_.next_); }
-    T* back() { return empty() ? nullptr : static_cast<T*>(ends_.previous_); }
-    void push_front(T& object) { static_cast<Linked&>(object).put_before(*ends_.next_); }
-    void push_back(T& object) { static_cast<Linked&>(object).put_before(ends_); }
+    bool empty() const { return !sentinel_.in_list(); }
+
+    // These two return null if the list is empty.
+    T* front() { return empty() ? nullptr : static_cast<T*>(sentinel_.next_); }
+    T* back() { return empty() ? nullptr : static_cast<T*>(sentinel_.previous_); }
+
+    void push_front(T& object) { static_cast<Linked&>(object).put_before(*sentinel_.next_); }
+    void push_back(T& object) { static_cast<Linked&>(object).put_before(sentinel_); }
 
     // The current element must stay linked until the iterator advances.
     class Iterator {
@@ -61,12 +70,12 @@ class List {
       private:
         Linked* at_;
     };
-    Iterator begin() { return Iterator(ends_.next_); }
-    Iterator end() { return Iterator(&ends_); }
+    Iterator begin() { return Iterator(sentinel_.next_); }
+    Iterator end() { return Iterator(&sentinel_); }
 
   private:
-    struct Ends final : Linked {};
-    Ends ends_;
+    struct Sentinel final : Linked {};
+    Sentinel sentinel_;
 };
 
 }  // namespace outrider

@@ -6,6 +6,7 @@
 
 namespace outrider {
 
+// Writes sizeof(T) bytes to `out`, which need not be aligned.
 template <typename T>
 void store_little(char* out, T value) {
 #pragma GCC unroll 8
@@ -13,6 +14,7 @@ void store_little(char* out, T value) {
         out[i] = static_cast<char>(static_cast<unsigned char>(value >> (8 * i)));
 }
 
+// Reads sizeof(T) bytes from `in`, which need not be aligned.
 template <typename T>
 T load_little(const char* in) {
     T value = 0;

@@ -22,7 +22,7 @@ namespace outrider {
 
 namespace {
 
-constexpr std::size_t kWaitingMax = 256 * 1024;  // bytes queued for stderr
+constexpr std::size_t kQueuedBytesMax = 256 * 1024;  // bytes queued for stderr
 constexpr std::chrono::seconds kFlushTimeout{2};
 
 // Hands lines to a writer thread, so that logging never blocks on the reader of stderr.
@@ -34,12 +34,12 @@ class StderrSink final : public spdlog::sinks::base_sink<std::mutex> {
         std::unique_lock lock(mutex_);
         for (;;) {
             written_.notify_all();
-            wake_.wait(lock, [this] { return !waiting_.empty(); });
-            lines.swap(waiting_);
+            wake_.wait(lock, [this] { return !queued_.empty(); });
+            lines.swap(queued_);
             writing_ = true;
             lock.unlock();
             write_out(lines);
-            std::string().swap(lines);
+            std::string().swap(lines);  // frees the buffer
             lock.lock();
             writing_ = false;
         }
@@ -47,7 +47,7 @@ class StderrSink final : public spdlog::sinks::base_sink<std::mutex> {
 
     void wait_until_written() {
         std::unique_lock lock(mutex_);
-        written_.wait_for(lock, kFlushTimeout, [this] { return waiting_.empty() && !writing_; });
+        written_.wait_for(lock, kFlushTimeout, [this] { return queued_.empty() && !writing_; });
     }
 
     std::uint64_t dropped() const { return dropped_.load(std::memory_order_relaxed); }
@@ -56,11 +56,11 @@ class StderrSink final : public spdlog::sinks::base_sink<std::mutex> {
     void sink_it_(const spdlog::details::log_msg& message) override {
         spdlog::memory_buf_t line;
         formatter_->format(message, line);
-        if (waiting_.size() + line.size() > kWaitingMax) {
+        if (queued_.size() + line.size() > kQueuedBytesMax) {
             dropped_.fetch_add(1, std::memory_order_relaxed);
             return;
         }
-        waiting_.append(line.data(), line.size());
+        queued_.append(line.data(), line.size());
         wake_.notify_one();
     }
     void flush_() override {}
@@ -83,7 +83,7 @@ class StderrSink final : public spdlog::sinks::base_sink<std::mutex> {
 
     std::condition_variable wake_;
     std::condition_variable written_;
-    std::string waiting_;
+    std::string queued_;
     bool writing_ = false;
     std::atomic<std::uint64_t> dropped_{0};
 };
@@ -111,16 +111,17 @@ std::string log_level() {
 void write_log(LogLevel level, fmt::string_view format, fmt::format_args args) {
     constexpr spdlog::level::level_enum kLevels[] = {spdlog::level::debug, spdlog::level::info,
                                                      spdlog::level::warn, spdlog::level::err};
-    const auto at = kLevels[static_cast<std::size_t>(level)];
-    if (spdlog::should_log(at)) spdlog::log(at, "{}", fmt::vformat(format, args));
+    const auto spdlog_level = kLevels[static_cast<std::size_t>(level)];
+    if (spdlog::should_log(spdlog_level)) spdlog::log(spdlog_level, "{}", fmt::vformat(format, args));
 }
 
 void init_log() {
     stderr_sink = new std::shared_ptr<StderrSink>(std::make_shared<StderrSink>());
     auto logger = std::make_shared<spdlog::logger>("outrider", *stderr_sink);
-    // Milliseconds, UTC: the same time stamp as the access log's.
+    // The time stamp is in UTC and has milliseconds, like that of the access log.
     logger->set_pattern("%Y-%m-%dT%H:%M:%S.%eZ %l %v", spdlog::pattern_time_type::utc);
     spdlog::set_default_logger(std::move(logger));
+
     // The thread blocks all signals, which belong to the main loop. A closed pipe is then a write(2) error.
     sigset_t all;
     sigset_t before;
@@ -128,6 +129,7 @@ void init_log() {
     ::pthread_sigmask(SIG_SETMASK, &all, &before);
     std::thread([] { (*stderr_sink)->run(); }).detach();
     ::pthread_sigmask(SIG_SETMASK, &before, nullptr);
+
     std::atexit(flush_log);
 }
 
@@ -144,9 +146,10 @@ ssize_t write_lines_if_ready(int fd, std::string_view bytes) {
         const std::size_t end = bytes.rfind('\n', PIPE_BUF - 1);
         bytes = bytes.substr(0, end == std::string_view::npos ? PIPE_BUF : end + 1);
     }
+
     // A writable pipe accepts PIPE_BUF bytes without blocking (pipe(7)), unless another thread writes first.
-    static std::mutex turn;
-    const std::lock_guard lock(turn);
+    static std::mutex write_mutex;
+    const std::lock_guard lock(write_mutex);
     pollfd poll{fd, POLLOUT, 0};
     const int ready = ::poll(&poll, 1, 0);
     if (ready > 0) return ::write(fd, bytes.data(), bytes.size());

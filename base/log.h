@@ -19,11 +19,14 @@
 
 namespace outrider {
 
-// trace | debug | info | warning | error | off
+// Sets the level of the whole process: "trace", "debug", "info", "warning", "error" or "off". An unknown name
+// is an error, and changes nothing.
 Result<void> set_log_level(const std::string& level);
+
 std::string log_level();
 
-// Starts logging to stderr, one line per message: 2026-01-31T12:00:00.123Z level message
+// Starts the thread that writes to stderr. Call this once. Each message becomes one line:
+// "2026-01-31T12:00:00.123Z level message".
 void init_log();
 
 // Waits up to two seconds until all logged lines are written. exit() calls this; _exit() does not.
@@ -32,11 +35,16 @@ void flush_log();
 // Counts the lines that were dropped because stderr was blocked or failed.
 std::uint64_t dropped_log_lines();
 
-// Writes the leading whole lines of `bytes` that fit in PIPE_BUF. Returns -1 with EAGAIN instead of blocking
-// on a pipe, socket or terminal. The process's logs may share one pipe, so a mutex covers poll and write.
+// Writes as many whole lines of `bytes` as fit in PIPE_BUF, or the start of a longer line. Returns the number
+// of bytes written, or -1 with errno. The error is EAGAIN if a pipe, socket or terminal would block.
+//
+// Any thread may call this. The process's logs may share one pipe, so a mutex covers the poll and the write.
 ssize_t write_lines_if_ready(int fd, std::string_view bytes);
 
 enum class LogLevel : std::uint8_t { kDebug, kInfo, kWarning, kError };
+
+// Formats and logs a message, if `level` is enabled. Prefer the functions below, which check the format
+// string at compile time.
 void write_log(LogLevel level, fmt::string_view format, fmt::format_args args);
 
 template <typename... Args>

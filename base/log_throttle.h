@@ -14,6 +14,7 @@ namespace outrider {
 class LogThrottle {
   public:
     static constexpr Duration kRepeatAfter = std::chrono::minutes(1);
+
     // Bounds the distinct problems per interval, because a problem's text may come from another process.
     static constexpr std::size_t kProblemsMax = 8;
 

@@ -19,14 +19,16 @@ std::string_view take_last_segment(std::string_view& path) {
     return segment;
 }
 
-// Returns the size of the start of `path` that matches the whole pattern. That start may end inside a
-// segment.
+// Returns how many leading bytes of `path` match the whole pattern, or nullopt for a mismatch. The match may
+// end inside a segment.
 std::optional<std::size_t> matched_size(std::string_view pattern, std::string_view path, bool any_case) {
     std::size_t size = 0;
     for (std::size_t at = 0; at < pattern.size();) {
         if (size == path.size()) return std::nullopt;
         const char wanted = pattern[at];
-        if (wanted == '{' && at > 0 && pattern[at - 1] == '/' && is_id_segment(segment_from(pattern, at))) {
+        const bool at_id =
+            wanted == '{' && at > 0 && pattern[at - 1] == '/' && is_id_segment(segment_from(pattern, at));
+        if (at_id) {
             if (path[size] == '/') return std::nullopt;
             at += segment_from(pattern, at).size();
             size += segment_from(path, size).size();
@@ -66,6 +68,7 @@ bool path_matches(std::string_view exact, std::string_view prefix, std::string_v
         pattern = without_last_slash(pattern);
         path = without_last_slash(path);
     }
+
     const auto may_end_at = [&](std::size_t size) {
         return size == path.size() || (exact.empty() && (pattern.back() == '/' || path[size] == '/'));
     };
@@ -85,9 +88,9 @@ std::string with_ids_from(std::string_view pattern, std::string_view path) {
     std::string out;
     while (!pattern.empty()) {
         const bool is_last = pattern.find('/') == std::string_view::npos;
-        const std::string_view own = take_until(pattern, '/');
-        const std::string_view other = take_until(path, '/');
-        out += is_id_segment(own) && !other.empty() ? other : own;
+        const std::string_view pattern_segment = take_until(pattern, '/');
+        const std::string_view path_segment = take_until(path, '/');
+        out += is_id_segment(pattern_segment) && !path_segment.empty() ? path_segment : pattern_segment;
         if (!is_last) out += '/';
     }
     return out;
@@ -98,12 +101,14 @@ std::string spelling_of_route(std::string_view exact, std::string_view prefix, s
     return with_ids_from(prefix, path).append(path.substr(prefix_size(prefix, path)));
 }
 
+// Segments are compared from the end, because `location` may have more or fewer leading segments than `path`.
 std::string spelling_of_redirect(std::string_view path, std::string_view location) {
     location = location.substr(0, location.find_first_of("?#"));
     std::string_view from = without_last_slash(path);
     std::string_view to = without_last_slash(location);
     std::string out(from);
-    bool same_end = false;
+    bool suffix_matches = false;
+
     while (!from.empty()) {
         const std::size_t end = from.size();
         const std::string_view segment = take_last_segment(to);
@@ -111,9 +116,10 @@ std::string spelling_of_redirect(std::string_view path, std::string_view locatio
         if (relative_start || segment == "." || segment == "..") break;
         if (segment.empty() || !iequals(take_last_segment(from), segment)) return std::string(path);
         segment.copy(&out[end - segment.size()], segment.size());
-        same_end = true;
+        suffix_matches = true;
     }
-    if (!same_end) return std::string(path);
+
+    if (!suffix_matches) return std::string(path);
     if (location.ends_with('/')) out += '/';
     return out;
 }

@@ -1,11 +1,12 @@
 // Matches paths against a route's `path` or `path_prefix`. Routing, validation and the guardrails share these
 // functions, so they cannot disagree about what a route matches.
 //
-// A segment `{name}` of a pattern is an id, as in OpenAPI's path templates. It matches any one segment that
-// is not empty. The name has letters, digits, '_' and '-', and no meaning. All other text matches itself.
+// A pattern's segment of the form `{name}` is called an id, and works as in OpenAPI's path templates. An id
+// matches any one segment that is not empty. The name is only for the reader, and consists of letters,
+// digits, '_' and '-'. All other text matches itself.
 //
-// A pattern may stand in the place of a path. Only an id then matches its ids, so a match means that each
-// path of that pattern matches.
+// A caller may also pass a second pattern as the `path`, to compare two routes. A match then means that the
+// first pattern covers every path of the second.
 #pragma once
 
 #include <cstddef>
@@ -21,31 +22,37 @@ struct PathTolerance {
 };
 inline constexpr PathTolerance kAnySpelling{.letter_case = true, .last_slash = true};
 
+// Returns whether `segment`, which has no slashes, is an id such as "{order}".
 bool is_id_segment(std::string_view segment);
+
 std::size_t count_ids(std::string_view pattern);
 
-// The path "/" stays as it is.
+// Removes one trailing slash. The path "/" stays as it is.
 inline std::string_view without_last_slash(std::string_view path) {
     return path.size() > 1 && path.back() == '/' ? path.substr(0, path.size() - 1) : path;
 }
 
-// Returns whether `path` meets a route's `path` and `path_prefix`, of which at most one is not empty. A
-// prefix matches whole segments: "/pay" matches "/pay" and "/pay/x", but not "/payments".
+// Returns whether `path` matches a route whose `path` setting is `exact`, and whose `path_prefix` is
+// `prefix`. At least one of the two is empty. If both are empty, every path matches.
+//
+// A prefix matches whole segments: "/pay" matches "/pay" and "/pay/x", but not "/payments".
 bool path_matches(std::string_view exact, std::string_view prefix, std::string_view path,
                   PathTolerance ignored = {});
 
-// Returns how many bytes of `path` the prefix stands for. The prefix must match in some spelling.
+// Returns how many leading bytes of `path` the prefix matches. `path` must match with kAnySpelling.
 std::size_t prefix_size(std::string_view prefix, std::string_view path);
 
-// Replaces each id with the segment that `path` has in its place, unless that segment is missing or empty.
+// Fills each id of `pattern` with the corresponding segment of `path`: "/orders/{id}" and "/Orders/7" give
+// "/orders/7". An id stays if that segment is missing or empty.
 std::string with_ids_from(std::string_view pattern, std::string_view path);
 
-// Returns the spelling of `path` that matches without tolerance. Ids and the text below a prefix stay as they
-// are. The route must match in some spelling.
+// Returns `path` with the letter case and the trailing slash of the route's pattern. The values of ids, and
+// the text after a prefix, are unchanged. `path` must match with kAnySpelling.
 std::string spelling_of_route(std::string_view exact, std::string_view prefix, std::string_view path);
 
-// Returns the spelling of `path` that a redirect to `location` asks for, or `path` if the redirect leads
-// elsewhere. A Location may be relative, or have an origin and a proxy's prefix before the whole path.
+// Returns `path` with the letter case and the trailing slash that a redirect to `location` asks for. Returns
+// `path` unchanged if the redirect leads to another resource. `location` may be relative, or may have an
+// origin and a proxy's prefix before the path.
 std::string spelling_of_redirect(std::string_view path, std::string_view location);
 
 }  // namespace outrider

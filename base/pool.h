@@ -1,6 +1,6 @@
 // A pool recycles objects, so that a request allocates nothing. Each pool belongs to one thread.
 //
-// AddressSanitizer cannot detect the use of a pooled object, so OUTRIDER_POOLS=OFF disables pooling.
+// AddressSanitizer cannot detect a use after give(), so the CMake option OUTRIDER_POOLS=OFF disables pooling.
 #pragma once
 
 #include <cstddef>
@@ -21,7 +21,8 @@ class Pool {
             delete object;
     }
 
-    // `make` creates an object when the pool is empty.
+    // Returns an object that the caller then owns. If the pool is empty, `make` creates the object with new.
+    // A recycled object is not reset: it has the state in which it was given back.
     template <typename Make>
     T* take(Make&& make) {
         if (free_.empty()) return make();
@@ -29,6 +30,8 @@ class Pool {
         free_.pop_back();
         return object;
     }
+
+    // Takes ownership of `object`, and may delete it at once.
     void give(T* object) {
 #ifndef OUTRIDER_NO_POOLS
         if (free_.size() < kKeptMax) {

@@ -15,25 +15,27 @@ struct Character {
     bool safe = false;
 };
 
-// Terminals also obey the C1 controls. The others are Unicode's Bidi_Control, and its two line separators.
+// Matches the C0 and C1 controls, which terminals obey, Unicode's Bidi_Control, and its two line separators.
 bool controls_display(std::uint32_t code) {
     return code < 0x20 || (code >= 0x7f && code <= 0x9f) || code == 0x61c || code == 0x200e ||
            code == 0x200f || (code >= 0x2028 && code <= 0x202e) || (code >= 0x2066 && code <= 0x2069);
 }
 
+// Removes and decodes the first character of `text`, which must not be empty.
 Character take_character(std::string_view& text) {
     std::uint32_t code = static_cast<unsigned char>(text.front());
     const std::size_t size = code < 0x80 ? 1 : utf8_sequence(text);
     if (size > 1) code &= 0x7fU >> size;
     for (std::size_t i = 1; i < size; ++i)
         code = code << 6 | (static_cast<unsigned char>(text[i]) & 0x3fU);
-    const Character out{text.substr(0, std::max<std::size_t>(size, 1)), code,
-                        size != 0 && !controls_display(code)};
+    const Character out{.bytes = text.substr(0, std::max<std::size_t>(size, 1)),
+                        .code = code,
+                        .safe = size != 0 && !controls_display(code)};
     text.remove_prefix(out.bytes.size());
     return out;
 }
 
-void append_shown(std::string& out, const Character& character) {
+void append_printable(std::string& out, const Character& character) {
     if (character.safe) {
         out += character.bytes;
         return;
@@ -48,7 +50,7 @@ std::string printable_text(std::string_view bytes, std::size_t bytes_max) {
     std::string out;
     while (!bytes.empty()) {
         const std::size_t before = out.size();
-        append_shown(out, take_character(bytes));
+        append_printable(out, take_character(bytes));
         if (out.size() > bytes_max) return out.substr(0, before) + "...";
     }
     return out;
@@ -60,7 +62,7 @@ std::string printable_lines(std::string_view bytes) {
         Character character = take_character(bytes);
         character.safe |= character.code == '\n' || character.code == '\t' ||
                           (character.code == '\r' && bytes.starts_with('\n'));
-        append_shown(out, character);
+        append_printable(out, character);
     }
     return out;
 }

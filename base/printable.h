@@ -1,4 +1,6 @@
-// Makes text from outside safe to show, in a terminal or on a page. Pure.
+// Escapes untrusted text, so that it is safe to show in a terminal or on a page.
+//
+// A character is unsafe if it is a control character, or if it reorders or breaks a line.
 #pragma once
 
 #include <string>
@@ -6,14 +8,14 @@
 
 namespace outrider {
 
-// Writes \xNN for each byte of invalid UTF-8, of a control character, and of a character that reorders or
-// breaks a line. If the result would exceed `bytes_max`, it is cut between two characters and gets "...".
+// Replaces each byte of an unsafe character, and of invalid UTF-8, with \xNN. A result above `bytes_max` is
+// cut between two characters, and then "..." is appended.
 std::string printable_text(std::string_view bytes, std::size_t bytes_max = std::string::npos);
 
 // Escapes like printable_text(), but keeps tabs and line ends, as in the text of a file.
 std::string printable_lines(std::string_view bytes);
 
-// Writes the same characters of valid JSON as \uNNNN, so the JSON keeps its meaning.
+// Replaces the unsafe characters in the strings of valid JSON with \uNNNN, so the JSON keeps its meaning.
 std::string printable_json(std::string_view json);
 
 }  // namespace outrider

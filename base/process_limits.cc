@@ -46,9 +46,11 @@ void keep_lowest(std::optional<T>& lowest, const std::optional<T>& other) {
 // A line of /proc/self/cgroup is "ID:CONTROLLERS:PATH". The line of cgroup v2 names no controller.
 std::string group_path(const std::string& groups, const std::string& controller) {
     std::istringstream lines(groups);
-    for (std::string id, controllers, path; std::getline(lines, id, ':') &&
-                                            std::getline(lines, controllers, ':') &&
-                                            std::getline(lines, path);) {
+    std::string id;
+    std::string controllers;
+    std::string path;
+    while (std::getline(lines, id, ':') && std::getline(lines, controllers, ':') &&
+           std::getline(lines, path)) {
         if (("," + controllers + ",").find("," + controller + ",") != std::string::npos) return path;
     }
     return {};
@@ -58,9 +60,11 @@ std::string group_path(const std::string& groups, const std::string& controller)
 void visit_groups(const std::string& groups, const std::string& controller,
                   const std::function<void(const std::string& directory)>& visit) {
     const std::string root = controller.empty() ? "/sys/fs/cgroup" : "/sys/fs/cgroup/" + controller;
-    for (std::string path = group_path(groups, controller); path.size() > 1 && path.front() == '/';
-         path.resize(path.rfind('/')))
+    std::string path = group_path(groups, controller);
+    while (path.size() > 1 && path.front() == '/') {
         visit(root + path + "/");
+        path.resize(path.rfind('/'));
+    }
     visit(root + "/");
 }
 
@@ -69,16 +73,20 @@ void visit_groups(const std::string& groups, const std::string& controller,
 CgroupLimits read_cgroup_limits(const ReadFile& read) {
     const std::string groups = read("/proc/self/cgroup");
     CgroupLimits out;
-    visit_groups(groups, "", [&](const std::string& at) {
-        keep_lowest(out.processors, parse_quota(read(at + "cpu.max")));
-        keep_lowest(out.memory, parse_memory(read(at + "memory.max")));
+
+    // cgroup v2 has one hierarchy.
+    visit_groups(groups, "", [&](const std::string& directory) {
+        keep_lowest(out.processors, parse_quota(read(directory + "cpu.max")));
+        keep_lowest(out.memory, parse_memory(read(directory + "memory.max")));
     });
-    visit_groups(groups, "cpu", [&](const std::string& at) {
-        keep_lowest(out.processors,
-                    parse_quota(read(at + "cpu.cfs_quota_us") + " " + read(at + "cpu.cfs_period_us")));
+
+    // cgroup v1 has a hierarchy for each controller.
+    visit_groups(groups, "cpu", [&](const std::string& directory) {
+        keep_lowest(out.processors, parse_quota(read(directory + "cpu.cfs_quota_us") + " " +
+                                                read(directory + "cpu.cfs_period_us")));
     });
-    visit_groups(groups, "memory", [&](const std::string& at) {
-        keep_lowest(out.memory, parse_memory(read(at + "memory.limit_in_bytes")));
+    visit_groups(groups, "memory", [&](const std::string& directory) {
+        keep_lowest(out.memory, parse_memory(read(directory + "memory.limit_in_bytes")));
     });
     return out;
 }
@@ -100,9 +108,10 @@ Bytes memory_in_use() {
     std::istringstream pages(read_text("/proc/self/statm"));
     std::uint64_t mapped = 0;
     std::uint64_t resident = 0;
-    std::uint64_t of_files = 0;
-    pages >> mapped >> resident >> of_files;
-    return {(resident - std::min(resident, of_files)) * static_cast<std::uint64_t>(::sysconf(_SC_PAGESIZE))};
+    std::uint64_t file_backed = 0;
+    pages >> mapped >> resident >> file_backed;
+    return {(resident - std::min(resident, file_backed)) *
+            static_cast<std::uint64_t>(::sysconf(_SC_PAGESIZE))};
 }
 
 }  // namespace outrider

@@ -1,7 +1,7 @@
 // Reads how many CPUs and how much memory the kernel grants this process.
 //
-// A limit may stand on the process's own control group (a systemd unit), on the root of the hierarchy (a
-// container), or anywhere between. The lowest one counts. Both cgroup v1 and v2 are understood.
+// A limit may be set on the process's own control group (a systemd unit), on the root of the hierarchy (a
+// container), or anywhere between. The lowest limit counts. Both cgroup v1 and v2 are understood.
 #pragma once
 
 #include <functional>
@@ -12,6 +12,7 @@
 
 namespace outrider {
 
+// A member has no value if no control group limits that resource.
 struct CgroupLimits {
     std::optional<unsigned> processors;  // the quota, rounded up
     std::optional<Bytes> memory;
@@ -19,13 +20,18 @@ struct CgroupLimits {
 
 // Returns a file's text, or an empty text if the file cannot be read.
 using ReadFile = std::function<std::string(const std::string& path)>;
+
+// Reads the limits from /proc and /sys/fs/cgroup through `read`, which a test can replace.
 CgroupLimits read_cgroup_limits(const ReadFile& read);
 
 // Returns the CPUs that both the affinity and the quota allow, at least 1.
 unsigned processor_count();
-// The limit is read once, so that all defaults of a process follow the same value.
+
+// Returns the memory limit of the control groups, or nullopt if there is none. The limit is read once, so
+// that all defaults of a process follow the same value.
 std::optional<Bytes> memory_limit();
-// Returns the memory that this process uses and the kernel cannot reclaim.
+
+// Returns the resident memory of this process, without file-backed pages, which the kernel can reclaim.
 Bytes memory_in_use();
 
 }  // namespace outrider

@@ -1,14 +1,13 @@
-// A small pseudo-random generator for decisions inside pure cores: load balancing, jitter,
-// sampling.
+// A small pseudo-random generator for load balancing, jitter and sampling.
 //
-// xoshiro256** 1.0 by David Blackman and Sebastiano Vigna (public domain, prng.di.unimi.it): 256
-// bits of state, period 2^256 - 1, about a nanosecond a number. The state is filled from the seed
-// by splitmix64, as its authors advise, so every seed is good, 0 too.
+// The algorithm is xoshiro256** 1.0 by David Blackman and Sebastiano Vigna (public domain, prng.di.unimi.it).
+// As its authors advise, splitmix64 expands the seed into the state, so even 0 is a good seed.
 //
-// The same seed gives the same sequence on every machine and build: a failing simulation replays
-// from its seed. It is predictable from its output, so it must never make a secret (tokens, ids
-// that grant anything). There is no seeding from the operating system here on purpose: the shell
-// does that and hands the seed in. Not for use from two threads at once; give each worker its own.
+// One seed gives the same sequence on every machine and build, so a failed simulation can be replayed.
+// Production code gets its seeds from uv::random_seed().
+//
+// The output is predictable, so never use it for a secret or a token. A generator is not thread-safe: give
+// each worker its own.
 #pragma once
 
 #include <array>
@@ -19,17 +18,16 @@
 
 namespace outrider {
 
-// splitmix64's step function: spreads every bit of x over the whole word. A bijection; mix64(0) ==
-// 0.
+// Spreads every bit of `x` over the whole word, as splitmix64 does. The function is a bijection, and maps
+// 0 to 0.
 inline constexpr std::uint64_t mix64(std::uint64_t x) {
     x = (x ^ (x >> 30)) * 0xbf58476d1ce4e5b9ULL;
     x = (x ^ (x >> 27)) * 0x94d049bb133111ebULL;
     return x ^ (x >> 31);
 }
 
-// The upper 64 bits of a * b. With a random over its whole range, the result is in [0, b) with a
-// bias of at most b / 2^64 (Lemire, "Fast random integer generation in an interval", without the
-// rejection).
+// Returns the upper 64 bits of a * b. That maps a uniformly random `a` to [0, b), with a bias of at most b /
+// 2^64. See Lemire, "Fast random integer generation in an interval"; the rejection step is left out.
 inline constexpr std::uint64_t scale64(std::uint64_t a, std::uint64_t b) {
     __extension__ using Wide = unsigned __int128;
     return static_cast<std::uint64_t>((static_cast<Wide>(a) * b) >> 64);
@@ -44,7 +42,7 @@ class Random {
         }
     }
 
-    // All 64 bits are random.
+    // Returns 64 random bits.
     constexpr std::uint64_t next() {
         const std::uint64_t result = std::rotl(state_[1] * 5, 7) * 9;
         const std::uint64_t shifted = state_[1] << 17;
@@ -57,10 +55,10 @@ class Random {
         return result;
     }
 
-    // Uniform in [0, bound); 0 when bound is 0.
+    // Returns a uniformly distributed number in [0, bound), or 0 if `bound` is 0.
     constexpr std::uint64_t below(std::uint64_t bound) { return scale64(next(), bound); }
 
-    // Uniform in [0, 1), 53 bits.
+    // Returns a uniformly distributed number in [0, 1), with 53 random bits.
     constexpr double unit() { return static_cast<double>(next() >> 11) * 0x1.0p-53; }
 
   private:

@@ -1,4 +1,5 @@
-// Shared ownership within one thread: the reference count is not atomic, so no other thread may copy a Ref.
+// Ref is an intrusive smart pointer for shared ownership within one thread. The reference count is not
+// atomic, so no other thread may copy or destroy a Ref.
 #pragma once
 
 #include <cstdint>
@@ -6,6 +7,7 @@
 
 namespace outrider {
 
+// An object that Refs point to derives from this class.
 class RefCounted {
   public:
     RefCounted() = default;
@@ -27,7 +29,10 @@ template <typename T>
 class Ref {
   public:
     Ref() = default;
+
+    // Adds a reference to `object`, which may be null or may have other references already.
     explicit Ref(T* object) : object_(object) { retain(); }
+
     Ref(const Ref& other) : object_(other.object_) { retain(); }
     Ref(Ref&& other) noexcept : object_(std::exchange(other.object_, nullptr)) {}
     Ref& operator=(Ref other) noexcept {
@@ -40,10 +45,13 @@ class Ref {
     T* operator->() const { return object_; }
     T& operator*() const { return *object_; }
     explicit operator bool() const { return object_ != nullptr; }
-    // True when no other Ref points to the object.
+
+    // Returns whether this is the object's only reference. A null Ref returns false.
     bool is_unique() const { return object_ != nullptr && static_cast<RefCounted*>(object_)->refs_ == 1; }
-    // The object may hold this very reference.
+
+    // Drops the reference. The Ref becomes null first, so it may be a member of the object that is freed.
     void reset() { const Ref last = std::move(*this); }
+
     friend bool operator==(const Ref&, const Ref&) = default;
 
   private:
@@ -51,9 +59,12 @@ class Ref {
         if (object_ != nullptr) ++static_cast<RefCounted*>(object_)->refs_;
     }
     void release() {
-        if (object_ != nullptr && --static_cast<RefCounted*>(object_)->refs_ == 0)
-            static_cast<RefCounted*>(object_)->on_unused();
+        if (object_ == nullptr) return;
+        RefCounted& counted = *object_;
+        --counted.refs_;
+        if (counted.refs_ == 0) counted.on_unused();
     }
+
     T* object_ = nullptr;
 };
 

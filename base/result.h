@@ -1,7 +1,8 @@
-// The value of an operation that can fail for reasons outside this program.
+// Result<T> holds the value of an operation, or the Error with which the operation failed. It stands in for
+// std::expected, which C++20 lacks.
 //
-// Operating errors (a bad file, a refused connection) travel as values; errors of the programmer are
-// caught by require() in check.h. std::expected is not in this toolchain's C++20, hence this small type.
+// Use it for failures that come from outside the program, such as a bad file or a refused connection.
+// Programming errors are caught by require() (check.h).
 #pragma once
 
 #include <cstdint>
@@ -46,6 +47,7 @@ inline Error errno_error(std::string_view what, int number) {
     return Error{std::generic_category().message(number)}.with_context(what);
 }
 
+// Converts to true on success. Reading the value of a failure, or the error of a success, aborts the process.
 template <typename T>
 class [[nodiscard]] Result {
   public:
@@ -81,6 +83,7 @@ class [[nodiscard]] Result {
     std::variant<T, Error> state_;
 };
 
+// This is the result of an operation without a value. `return {};` reports success.
 template <>
 class [[nodiscard]] Result<void> {
   public:
@@ -99,7 +102,7 @@ class [[nodiscard]] Result<void> {
     bool ok_ = true;
 };
 
-// Returns an empty string for a success, as CLI11's checks do.
+// Returns the error's message, or an empty string for a success. CLI11's validators use that convention.
 template <typename T>
 std::string error_message(const Result<T>& result) {
     return result ? std::string() : result.error().message;

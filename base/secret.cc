@@ -2,11 +2,13 @@
 
 #include <algorithm>
 
+#include "base/contains.h"
+
 namespace outrider {
 namespace {
 
 void add_spelling(std::vector<std::string>& spellings, std::string_view spelling) {
-    if (std::ranges::find(spellings, spelling) == spellings.end()) spellings.emplace_back(spelling);
+    if (!contains(spellings, spelling)) spellings.emplace_back(spelling);
 }
 
 }  // namespace

@@ -1,7 +1,7 @@
 #include "base/sha256.h"
 
 #include <algorithm>
-#include <utility>
+#include <vector>
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -15,7 +15,7 @@
 namespace outrider {
 namespace {
 
-// Fetched once: OpenSSL 3 looks an algorithm up by name whenever it is not given a fetched one.
+// The algorithm is fetched once. Otherwise OpenSSL 3 would look it up by name in each call.
 const EVP_MD* sha256() {
     static const EVP_MD* const md = EVP_MD_fetch(nullptr, "SHA256", nullptr);
     require(md != nullptr, "OpenSSL must have SHA-256");
@@ -39,7 +39,9 @@ void Sha256::add(std::string_view bytes) {
 }
 
 Sha256::Digest Sha256::finish() {
-    require(!std::exchange(finished_, true), "Sha256::finish() is called once");
+    require(!finished_, "Sha256::finish() is called once");
+    finished_ = true;
+
     Digest digest;
     require(SHA256_Final(digest.data(), &context_) == 1, "SHA-256 must end");
     return digest;
@@ -58,7 +60,7 @@ Sha256::Digest hmac_sha256(std::string_view key, std::string_view text) {
 
 std::string proofs_of(std::span<const std::string> secrets, std::string_view text) {
     std::vector<std::string> spellings = spellings_to_offer(secrets);
-    // A receiver reads only kProofsMax proofs, so a further spelling needs a free place.
+    // A receiver reads only kProofsMax proofs, so additional spellings beyond that number are dropped.
     spellings.resize(std::min(spellings.size(), std::max(secrets.size(), kProofsMax)));
     std::string out;
     for (const std::string& secret : spellings) {
@@ -69,10 +71,10 @@ std::string proofs_of(std::span<const std::string> secrets, std::string_view tex
     return out;
 }
 
-bool share_a_proof(std::string_view said, std::string_view known) {
-    for (std::size_t i = 0; i < kProofsMax && !said.empty(); ++i) {
-        const std::string_view one = take_until(said, ',');
-        for (std::string_view rest = known; !rest.empty();) {
+bool share_a_proof(std::string_view presented, std::string_view expected) {
+    for (std::size_t i = 0; i < kProofsMax && !presented.empty(); ++i) {
+        const std::string_view one = take_until(presented, ',');
+        for (std::string_view rest = expected; !rest.empty();) {
             const std::string_view other = take_until(rest, ',');
             if (one.size() == other.size() && CRYPTO_memcmp(one.data(), other.data(), one.size()) == 0)
                 return true;

@@ -1,4 +1,5 @@
-// Computes SHA-256 (FIPS 180-4) incrementally, with OpenSSL.
+// Computes SHA-256 (FIPS 180-4) and HMACs with OpenSSL. A "proof" is an HMAC with which a process shows that
+// it knows a shared secret.
 #pragma once
 
 #include <array>
@@ -11,6 +12,7 @@
 
 namespace outrider {
 
+// Hashes the concatenation of all bytes that are passed to add().
 class Sha256 {
   public:
     static constexpr std::size_t kBytes = 32;
@@ -19,20 +21,27 @@ class Sha256 {
     Sha256();
 
     void add(std::string_view bytes);
-    Digest finish();  // once; nothing may follow
+
+    // Returns the digest. A later call of add() or finish() aborts the process.
+    Digest finish();
 
   private:
     SHA256_CTX context_;
     bool finished_ = false;
 };
 
-// HMAC-SHA256 (RFC 2104).
+// Returns the HMAC-SHA256 of `text` (RFC 2104).
 Sha256::Digest hmac_sha256(std::string_view key, std::string_view text);
 
+// share_a_proof() reads at most this many of the proofs that a peer presents.
 inline constexpr std::size_t kProofsMax = 4;
-// Returns one HMAC of `text` for each secret, in hexadecimal and separated by commas.
+
+// Returns the proofs of `text` in hexadecimal, separated by commas. There is one proof for each bare secret.
+// Proofs for the written spellings (secret.h) follow, as far as kProofsMax allows.
 std::string proofs_of(std::span<const std::string> secrets, std::string_view text);
-// Returns true if two such lists have an HMAC in common. It compares each pair in constant time.
-bool share_a_proof(std::string_view said, std::string_view known);
+
+// Returns whether a peer's list `presented` and our own list `expected` have a proof in common. Both have the
+// format of proofs_of(). Each pair is compared in constant time.
+bool share_a_proof(std::string_view presented, std::string_view expected);
 
 }  // namespace outrider

@@ -1,4 +1,5 @@
-// Runs tasks in order on one thread, for file I/O that must not block the log or the loop.
+// Runs tasks in order on one background thread. It is meant for file I/O that must block neither an event
+// loop nor the thread of a write-ahead log.
 #pragma once
 
 #include <condition_variable>
@@ -13,7 +14,8 @@ namespace outrider {
 class TaskThread {
   public:
     TaskThread() : thread_([this] { run(); }) {}
-    // Runs the queued tasks first.
+
+    // Blocks until all queued tasks have run.
     ~TaskThread() {
         {
             const std::lock_guard lock(mutex_);
@@ -22,10 +24,11 @@ class TaskThread {
         wake_.notify_one();
         thread_.join();
     }
+
     TaskThread(const TaskThread&) = delete;
     TaskThread& operator=(const TaskThread&) = delete;
 
-    // Any thread.
+    // Queues `task`. Any thread may call this. The queue has no limit, so the caller must bound its tasks.
     void submit(std::function<void()> task) {
         {
             const std::lock_guard lock(mutex_);
@@ -52,7 +55,9 @@ class TaskThread {
     std::condition_variable wake_;
     std::deque<std::function<void()>> tasks_;
     bool stopping_ = false;
-    std::thread thread_;  // last: it uses the others
+
+    // The thread is declared last, because it starts at once and uses the other members.
+    std::thread thread_;
 };
 
 }  // namespace outrider

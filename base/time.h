@@ -1,5 +1,5 @@
-// Time as the cores see it: values that come in as arguments. There is no now() here on purpose;
-// the only clock source is base/uv (Loop::now()).
+// Defines the types for time. There is no now() on purpose: code takes the time as an argument, so that tests
+// and simulators control it. Only base/uv reads a clock (Loop::now()).
 #pragma once
 
 #include <chrono>
@@ -9,7 +9,7 @@ namespace outrider {
 
 using Duration = std::chrono::nanoseconds;
 
-// The process's monotonic time line. It has no now(): an Instant can only be handed in.
+// This is the std::chrono clock type of Instant. It stands for monotonic time, and has no now().
 struct MonotonicTimeline {
     using duration = Duration;
     using rep = duration::rep;
@@ -19,7 +19,7 @@ struct MonotonicTimeline {
 };
 using Instant = MonotonicTimeline::time_point;
 
-// Wall-clock time, for logs and Date headers only; never for a deadline.
+// Holds calendar time, as in logs, Date fields and certificates. It can jump, so never use it for a timeout.
 struct WallTime {
     std::int64_t unix_micros = 0;
     std::int64_t unix_seconds() const { return unix_micros / 1'000'000; }
@@ -34,6 +34,8 @@ inline double nanos_of(Duration d) {
 inline Duration duration_of_nanos(double nanos) {
     return Duration(static_cast<Duration::rep>(nanos));
 }
+
+// Rounds toward zero.
 inline std::int64_t millis_of(Duration d) {
     return std::chrono::duration_cast<std::chrono::milliseconds>(d).count();
 }

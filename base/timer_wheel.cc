@@ -7,7 +7,9 @@ namespace outrider {
 
 namespace {
 constexpr Duration kTick = std::chrono::milliseconds(1);
-}
+// Later deadlines are clamped, so that rounding them up cannot overflow.
+constexpr Duration kWheelHorizon = std::chrono::hours(24 * 3650);
+}  // namespace
 
 void Timer::unlink() {
     if (wheel_ == nullptr) return;
@@ -15,20 +17,22 @@ void Timer::unlink() {
     if (prev_ != nullptr) {
         prev_->next_ = next_;
     } else {
-        // First of its slot. The slot follows from slot_tick_, but finding the level again would repeat
-        // link(); searching the five candidate heads is as cheap and cannot disagree.
+        // This timer heads a slot, but does not know the level. slot_tick_ gives one candidate slot
+        // in each level.
         for (unsigned level = 0; level < TimerWheel::kLevels; ++level) {
             const unsigned slot = static_cast<unsigned>(slot_tick_ >> (level * TimerWheel::kSlotBits)) &
                                   (TimerWheel::kSlots - 1);
-            auto& l = wheel_->levels_[level];
-            if (l.heads[slot] != this) continue;
-            l.heads[slot] = next_;
-            if (next_ == nullptr) l.occupied &= ~(std::uint64_t{1} << slot);
+            auto& slots = wheel_->levels_[level];
+            if (slots.heads[slot] != this) continue;
+            slots.heads[slot] = next_;
+            if (next_ == nullptr) slots.occupied &= ~(std::uint64_t{1} << slot);
             break;
         }
     }
+
     --wheel_->linked_;
-    prev_ = next_ = nullptr;
+    prev_ = nullptr;
+    next_ = nullptr;
     wheel_ = nullptr;
 }
 
@@ -39,7 +43,8 @@ TimerWheel::~TimerWheel() {
         for (Timer* head : level.heads) {
             while (head != nullptr) {
                 Timer* next = head->next_;
-                head->prev_ = head->next_ = nullptr;
+                head->prev_ = nullptr;
+                head->next_ = nullptr;
                 head->wheel_ = nullptr;
                 head = next;
             }
@@ -53,7 +58,7 @@ std::uint64_t TimerWheel::tick_of(Instant at) const {
 
 std::uint64_t TimerWheel::tick_not_before(Instant at) const {
     if (at <= start_) return 0;
-    if (at - start_ > std::chrono::hours(24 * 3650)) return tick_of(start_ + std::chrono::hours(24 * 3650));
+    if (at - start_ > kWheelHorizon) return tick_of(start_ + kWheelHorizon);
     return static_cast<std::uint64_t>((at - start_ + kTick - Duration(1)) / kTick);
 }
 
@@ -61,6 +66,7 @@ void TimerWheel::schedule(Timer& timer, Instant deadline) {
     timer.deadline_ = deadline;
     if (deadline == Instant::max()) return;
     if (timer.wheel_ != nullptr) {
+        // The timer can stay in a slot that the wheel reaches in time.
         if (timer.slot_tick_ <= std::max(tick_not_before(deadline), current_ + 1)) return;
         timer.unlink();
     }
@@ -72,9 +78,9 @@ void TimerWheel::place(Timer& timer) {
 }
 
 void TimerWheel::link(Timer& timer, std::uint64_t tick) {
-    // The highest six-bit digit in which the tick differs from the current one says the level.
-    const std::uint64_t differs = tick ^ current_;
-    unsigned level = static_cast<unsigned>(63 - std::countl_zero(differs | 1)) / kSlotBits;
+    // The highest six-bit digit in which the tick differing_bits from the current one says the level.
+    const std::uint64_t differing_bits = tick ^ current_;
+    unsigned level = static_cast<unsigned>(63 - std::countl_zero(differing_bits | 1)) / kSlotBits;
     if (level >= kLevels) {
         // Only the top level wraps: its slots cover the next 63 spans. Later deadlines are placed again then.
         level = kLevels - 1;
@@ -82,15 +88,16 @@ void TimerWheel::link(Timer& timer, std::uint64_t tick) {
         if ((tick >> (kSlotBits * level)) - now_span >= kSlots)
             tick = (now_span + kSlots - 1) << (kSlotBits * level);
     }
+
     const unsigned slot = static_cast<unsigned>(tick >> (level * kSlotBits)) & (kSlots - 1);
-    Level& l = levels_[level];
+    Level& slots = levels_[level];
     timer.slot_tick_ = tick;
     timer.wheel_ = this;
     timer.prev_ = nullptr;
-    timer.next_ = l.heads[slot];
+    timer.next_ = slots.heads[slot];
     if (timer.next_ != nullptr) timer.next_->prev_ = &timer;
-    l.heads[slot] = &timer;
-    l.occupied |= std::uint64_t{1} << slot;
+    slots.heads[slot] = &timer;
+    slots.occupied |= std::uint64_t{1} << slot;
     ++linked_;
 }
 
@@ -148,7 +155,7 @@ void TimerWheel::advance(Instant now) {
             return;
         }
         current_ = tick_of(*next);
-        // From the top down: a slot whose span begins at this tick spreads into the levels below.
+        // If a slot's span begins at this tick, its timers move to lower levels. So the top level goes first.
         for (unsigned level = kLevels - 1; level > 0; --level) {
             const std::uint64_t mask = (std::uint64_t{1} << (level * kSlotBits)) - 1;
             if ((current_ & mask) == 0) cascade(level);

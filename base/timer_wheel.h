@@ -1,15 +1,16 @@
-// Deadlines of many objects on one loop, at the cost of a store for the common case.
-//
-// A connection moves its deadline with every request but almost never reaches it. So schedule() with a
-// later deadline only writes the new value; the node stays in its old slot and is put further down when that
-// slot comes up. cancel() is a store as well. Hierarchical wheel after Varghese and Lauck, "Hashed and
+// Keeps the timers of one loop in a hierarchical timing wheel. See Varghese and Lauck, "Hashed and
 // Hierarchical Timing Wheels" (1987), scheme 7.
 //
-// Pure: time comes in as arguments; the shell arms one timer for next_wakeup().
+// A connection postpones its deadline with every request, but almost never reaches it. So postponing or
+// cancelling a timer only overwrites its deadline. The timer stays linked in its old slot, and is moved or
+// dropped when the wheel reaches that slot.
+//
+// The wheel reads no clock. The loop sleeps until next_wakeup(), and then calls advance().
+//
 // Invariants:
-//   * a node never fires early, and at most one tick (1 ms) late if advance() is called in time
-//   * a linked node's slot is never later than its deadline
-//   * a Timer that is destroyed is no longer linked
+//   * a timer never fires early, and at most one tick (1 ms) late if advance() is called in time
+//   * a linked timer's slot is never later than its deadline
+//   * destroying a timer unlinks it
 #pragma once
 
 #include <array>
@@ -22,7 +23,8 @@ namespace outrider {
 
 class TimerWheel;
 
-// An object with a deadline derives from Timer. Each Timer has one deadline.
+// A Timer has one deadline, and fires once. A class with one deadline may derive from Timer. A class with
+// several has a MemberTimer (member_timer.h) for each.
 class Timer {
   public:
     Timer() = default;
@@ -32,16 +34,19 @@ class Timer {
     virtual ~Timer() { unlink(); }
 
     bool scheduled() const { return deadline_ != Instant::max(); }
+
+    // Returns Instant::max() if the timer is not scheduled.
     Instant deadline() const { return deadline_; }
 
   protected:
+    // Runs when the deadline has passed. The timer is then no longer scheduled, and may be scheduled again.
     virtual void on_timeout(Instant now) = 0;
 
   private:
     friend class TimerWheel;
     void unlink();
 
-    Timer* prev_ = nullptr;  // null when not linked
+    Timer* prev_ = nullptr;  // null at a slot's head
     Timer* next_ = nullptr;
     TimerWheel* wheel_ = nullptr;  // null when not linked
     std::uint64_t slot_tick_ = 0;  // when its slot is visited
@@ -50,23 +55,32 @@ class Timer {
 
 class TimerWheel {
   public:
+    // `start` is the current time, from which the wheel counts its ticks.
     explicit TimerWheel(Instant start);
+
     TimerWheel(const TimerWheel&) = delete;
     TimerWheel& operator=(const TimerWheel&) = delete;
     ~TimerWheel();
 
+    // Sets or replaces the timer's deadline. A past deadline fires at the next tick, never within this call.
+    // Instant::max() cancels the timer.
     void schedule(Timer& timer, Instant deadline);
+
+    // Does nothing if the timer is not scheduled.
     void cancel(Timer& timer) { timer.deadline_ = Instant::max(); }
 
     // Fires everything due at `now`. Timers may be scheduled, cancelled and destroyed from on_timeout().
     void advance(Instant now);
 
-    // Returns when to call advance() next, or nullopt if no node is linked. It may be early, never late.
+    // Returns when to call advance() next, or nullopt if no timer is linked. The time may be early, but
+    // is never late.
     std::optional<Instant> next_wakeup() const;
 
   private:
     friend class Timer;
-    // Five levels cover 64^5 ms = 12 days. Later deadlines are placed again then.
+
+    // Five levels cover 64^5 ms, or 12 days. A later timer waits in the farthest slot, and is
+    // then placed again.
     static constexpr unsigned kLevels = 5;
     static constexpr unsigned kSlotBits = 6;
     static constexpr unsigned kSlots = 1u << kSlotBits;
@@ -80,7 +94,10 @@ class TimerWheel {
     std::uint64_t tick_not_before(Instant at) const;
     void link(Timer& timer, std::uint64_t tick);
     void place(Timer& timer);
+
+    // Moves the timers of the level's current slot to the slots of their deadlines, and drops cancelled ones.
     void cascade(unsigned level);
+
     void fire_current(Instant now);
 
     Instant start_;

@@ -33,6 +33,9 @@ constexpr std::array<Unit, 9> kByteUnits{{{"B", 1},
                                           {"TB", 1'000'000'000'000}}};
 constexpr std::uint64_t kBytesMax = 1ull << 62;
 
+// With this many digits, a fraction's numerator times any unit stays below 2^64.
+constexpr std::size_t kFractionDigitsMax = 5;
+
 // Reads "<decimal>[.<decimal>]<unit>" as a whole number of the smallest unit.
 template <std::size_t N>
 std::optional<std::uint64_t> parse_with_unit(std::string_view text, const std::array<Unit, N>& units,
@@ -42,6 +45,7 @@ std::optional<std::uint64_t> parse_with_unit(std::string_view text, const std::a
         ++digits;
     const auto whole = parse_decimal(text.substr(0, digits));
     if (!whole) return std::nullopt;
+
     std::string_view rest = text.substr(digits);
     std::string_view fraction;
     if (!rest.empty() && rest.front() == '.') {
@@ -50,21 +54,23 @@ std::optional<std::uint64_t> parse_with_unit(std::string_view text, const std::a
         while (n < rest.size() && ascii_digit(rest[n]))
             ++n;
         fraction = rest.substr(0, n);
-        if (fraction.empty() || fraction.size() > 5) return std::nullopt;
+        if (fraction.empty() || fraction.size() > kFractionDigitsMax) return std::nullopt;
         rest.remove_prefix(n);
     }
+
     if (rest.empty() && fraction.empty() && *whole == 0) return 0;
     for (const Unit& unit : units) {
         if (unit.suffix != rest) continue;
         if (*whole > max / unit.factor) return std::nullopt;
         std::uint64_t value = *whole * unit.factor;
+
         std::uint64_t numerator = 0;
         std::uint64_t denominator = 1;
         for (const char c : fraction) {
             numerator = numerator * 10 + static_cast<std::uint64_t>(c - '0');
             denominator *= 10;
         }
-        // Five digits at most, so that this product stays below 2^64 for every unit.
+        // The fraction must come to a whole number of the smallest unit.
         if (numerator * unit.factor % denominator != 0) return std::nullopt;
         value += numerator * unit.factor / denominator;
         if (value > max) return std::nullopt;
@@ -74,7 +80,7 @@ std::optional<std::uint64_t> parse_with_unit(std::string_view text, const std::a
 }
 
 template <std::size_t N>
-std::string shortest(std::uint64_t value, const std::array<Unit, N>& units, std::string_view zero) {
+std::string format_with_unit(std::uint64_t value, const std::array<Unit, N>& units, std::string_view zero) {
     if (value == 0) return std::string(zero);
     const Unit* best = &units[0];
     for (const Unit& unit : units) {
@@ -105,11 +111,11 @@ Result<Bytes> parse_bytes(std::string_view text) {
 }
 
 std::string to_string(Duration d) {
-    return shortest(static_cast<std::uint64_t>(d.count()), kDurationUnits, "0s");
+    return format_with_unit(static_cast<std::uint64_t>(d.count()), kDurationUnits, "0s");
 }
 
 std::string to_string(Bytes b) {
-    return shortest(b.value, kByteUnits, "0B");
+    return format_with_unit(b.value, kByteUnits, "0B");
 }
 
 std::string with_commas(std::uint64_t number) {

@@ -1,4 +1,4 @@
-// Durations and sizes as people write them in the configuration, and back.
+// Parses and formats durations and sizes as people write them in the configuration.
 #pragma once
 
 #include <cstdint>
@@ -10,22 +10,25 @@
 
 namespace outrider {
 
-// A count of bytes; a type of its own so that it cannot be swapped with a count of something else.
+// A count of bytes has its own type, so that it cannot be swapped with another number by mistake.
 struct Bytes {
     std::uint64_t value = 0;
     friend constexpr auto operator<=>(const Bytes&, const Bytes&) = default;
 };
 
-// "250ms", "1.5s", "2m", "24h", "10us", "1d", "0s"; a unit is required (a bare "0" is accepted too).
-// Range: 0 to 10 years.
+// Parses a duration from 0 to 10 years, such as "250ms" or "1.5s". The units are ns, us, ms, s, m, h and d;
+// only "0" needs none. A fraction has at most five digits. An error quotes the text and gives examples.
 Result<Duration> parse_duration(std::string_view text);
 
-// "512B", "64KiB", "1MiB", "2GiB", "1KB" (1000), "0"; only 0 needs no unit. Range: 0 to 2^62.
+// Parses a size from 0 to 2^62 bytes in the same way, such as "512B" or "1.5MiB". KiB, MiB, GiB and TiB are
+// powers of 1024, and KB, MB, GB and TB are powers of 1000. A fraction of a byte is an error.
 Result<Bytes> parse_bytes(std::string_view text);
 
-// The shortest exact form that the parsers above read back ("1500ms", "64KiB").
+// These two use the largest unit that gives a whole number, as in "1500ms" and "64KiB". The parsers above
+// read the result back exactly. The duration must not be negative.
 std::string to_string(Duration d);
 std::string to_string(Bytes b);
+
 // Writes 3200 as "3,200".
 std::string with_commas(std::uint64_t number);
 

@@ -10,7 +10,7 @@ namespace {
 
 // These are the characters of a path segment (RFC 3986 section 3.3), without ';' and '+'.
 bool needs_no_escape(char c) {
-    return ascii_digit(c) || (ascii_lower(c) >= 'a' && ascii_lower(c) <= 'z') ||
+    return ascii_digit(c) || ascii_letter(c) ||
            (c != '\0' && std::string_view("-._~!$&'()*,=:@").find(c) != std::string_view::npos);
 }
 
@@ -23,12 +23,14 @@ Result<std::string> normalize_escapes(std::string_view path) {
             out += path[i];
             continue;
         }
+
         const auto byte = percent_decoded(path.substr(i, 3));
         if (!byte || byte->size() != 1)
             return Error{"The path contains a '%' without two hexadecimal digits."};
         const char c = byte->front();
         if (c == '/' || c == '\\' || c == '\0')
             return Error{"The path contains an escaped slash, backslash or zero byte."};
+
         if (needs_no_escape(c)) {
             out += c;
         } else {
@@ -43,10 +45,10 @@ Result<std::string> normalize_escapes(std::string_view path) {
 }  // namespace
 
 bool is_plain_path(std::string_view path) {
-    char before = '\0';
+    char previous = '\0';
     for (const char c : path) {
-        if (c == '%' || c == '\\' || c == ';' || (before == '/' && (c == '/' || c == '.'))) return false;
-        before = c;
+        if (c == '%' || c == '\\' || c == ';' || (previous == '/' && (c == '/' || c == '.'))) return false;
+        previous = c;
     }
     return true;
 }
@@ -74,9 +76,10 @@ Result<std::string> normal_path(std::string_view path) {
 std::optional<std::string_view> path_segment(std::string_view path, std::uint32_t number) {
     while (!path.empty()) {
         path.remove_prefix(1);  // '/'
-        const std::string_view first = path.substr(0, path.find('/'));
-        if (--number == 0) return first;
-        path.remove_prefix(first.size());
+        const std::string_view segment = path.substr(0, path.find('/'));
+        if (number == 1) return segment;
+        --number;
+        path.remove_prefix(segment.size());
     }
     return {};
 }

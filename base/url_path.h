@@ -18,14 +18,16 @@
 
 namespace outrider {
 
-// A cheap check: true means that the path is normal, and that all servers read it alike. A few such paths
-// also give false.
+// Returns true only if `path` is already normal, and all servers interpret it alike. The check is cheap and
+// conservative: a few harmless paths, such as "/.well-known", give false.
 bool is_plain_path(std::string_view path);
 
-// `path` begins with '/' and has no query. The result is never longer. An error is a full sentence.
+// Returns the normal form, which is never longer than `path`. `path` must begin with '/' and have no query.
+// For a rejected path, the error is a full sentence that the client may see.
 Result<std::string> normal_path(std::string_view path);
 
-// Returns a segment as it is spelt, or nothing if the path has fewer. The first segment has the number 1.
+// Returns the segment with this `number`, counted from 1, without decoding it. Returns nullopt if the path
+// has fewer segments.
 std::optional<std::string_view> path_segment(std::string_view path, std::uint32_t number);
 
 }  // namespace outrider

@@ -10,7 +10,8 @@
 
 namespace outrider::json {
 
-// Follows the keys through nested objects. Returns the value at their end, or null.
+// Follows the keys through nested objects. Returns the value of the last key, or JSON's null if a
+// key is absent.
 template <typename Json, typename... Keys>
 const Json& at(const Json& object, const char* key, Keys... inner_keys) {
     static const Json null;
@@ -23,7 +24,7 @@ const Json& at(const Json& object, const char* key, Keys... inner_keys) {
     }
 }
 
-// Returns an array's element, or null.
+// Returns the element at `index`, or JSON's null if `array` is too short or is no array.
 template <typename Json>
 const Json& element(const Json& array, std::size_t index) {
     static const Json null;
@@ -37,6 +38,7 @@ const Json& items_of(const Json& value) {
     return value.is_array() ? value : empty;
 }
 
+// Returns an empty string unless `value` is a string.
 template <typename Json>
 std::string text_of(const Json& value) {
     return value.is_string() ? value.template get<std::string>() : std::string();
@@ -50,13 +52,14 @@ std::string printable_text_of(const Json& value, std::size_t bytes_max) {
     return text;
 }
 
+// Returns nullopt unless `value` is a boolean.
 template <typename Json>
 std::optional<bool> flag_of(const Json& value) {
     if (!value.is_boolean()) return std::nullopt;
     return value.template get<bool>();
 }
 
-// Returns nullopt also for a negative number, and for a fraction.
+// Returns nullopt unless `value` is a non-negative integer.
 template <typename Json>
 std::optional<std::uint64_t> unsigned_of(const Json& value) {
     if (!value.is_number_unsigned()) return std::nullopt;

@@ -37,7 +37,7 @@ BodyValue value_at(JsonMember node, std::string_view pointer) {
     return {BodyValue::Kind::kFound, std::string(string)};
 }
 
-// curl labels every body as a form, so the label alone does not decide.
+// curl sends a form's Content-Type by default, even with JSON. So the body's first character counts too.
 bool is_form(const EncodedBody& body) {
     const std::string_view type = trim_ows(body.content_type.substr(0, body.content_type.find(';')));
     const std::string_view text = trim_json(body.bytes);
@@ -54,6 +54,7 @@ std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const
     if (body.bytes.empty()) return for_all(absent_value());
     if (!body.content_encoding.empty() && !iequals(body.content_encoding, "identity"))
         return for_all(unreadable_value("the body is compressed"));
+
     std::string_view text = body.bytes;
     BodyValue payload;
     if (is_form(body)) {
@@ -63,16 +64,18 @@ std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const
             return for_all(unreadable_value("the body is a form without the field payload"));
         text = payload.text;
     }
+
     // RFC 8259 section 8.1 lets a parser ignore a byte order mark.
     if (text.starts_with("\xef\xbb\xbf")) text.remove_prefix(3);
-    // A lone surrogate's replacement has the same size, so the second parse fits too.
+    // The reader may parse again after with_plain_values(), which does not lengthen the text.
     JsonReader reader(text.size(), kBodyDepthMax);
-    const std::string_view held = reader.hold(trim_json(text));
-    const std::optional<dom::element> root = reader.parse(held);
+    const std::string_view padded = reader.hold(trim_json(text));
+    const std::optional<dom::element> root = reader.parse(padded);
     if (!root) return for_all(unreadable_value("the body is not JSON (" + reader.error() + ")"));
+
     std::vector<BodyValue> values;
     for (const std::string_view pointer : pointers)
-        values.push_back(value_at({*root, held, 1}, pointer));
+        values.push_back(value_at({.element = *root, .text = padded, .count = 1}, pointer));
     return values;
 }
 
@@ -96,13 +99,12 @@ std::string form_decoded(std::string_view text) {
 BodyValue form_value(std::string_view form, std::string_view name) {
     BodyValue value = absent_value();
     while (!form.empty()) {
-        const std::string_view field = form.substr(0, form.find('&'));
-        form.remove_prefix(std::min(field.size() + 1, form.size()));
-        const std::string_view spelt = field.substr(0, field.find('='));
-        if (spelt.size() < name.size() || form_decoded(spelt) != name) continue;
+        const std::string_view field = take_until(form, '&');
+        const std::string_view encoded_name = field.substr(0, field.find('='));
+        if (encoded_name.size() < name.size() || form_decoded(encoded_name) != name) continue;
         if (value.kind == BodyValue::Kind::kFound) return repeated_value();
         value = {BodyValue::Kind::kFound,
-                 form_decoded(field.substr(std::min(spelt.size() + 1, field.size())))};
+                 form_decoded(field.substr(std::min(encoded_name.size() + 1, field.size())))};
     }
     return value;
 }

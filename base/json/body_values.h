@@ -21,34 +21,46 @@
 
 namespace outrider {
 
+// Holds the result of looking for one value.
 struct BodyValue {
     enum class Kind : std::uint8_t {
         kFound,
-        kAbsent,      // also null
-        kUnreadable,  // the request has no key
-        kMalformed,   // the request is refused
+        // The value is missing, or is JSON's null.
+        kAbsent,
+        // The body cannot be parsed, or the value is neither a string nor a number. The request has no key.
+        kUnreadable,
+        // The value is ambiguous, for example because its name is repeated. The request is refused.
+        kMalformed,
     };
     Kind kind = Kind::kAbsent;
-    // This is the value if it was found. Otherwise it is a predicate that says why not: "is absent".
+
+    // With kFound, this is the value. Otherwise it is the reason as the end of a sentence, such
+    // as "is absent".
     std::string text;
+
     friend bool operator==(const BodyValue&, const BodyValue&) = default;
 };
 
+// Refers to a request's body as it was received, and to the two header fields that describe the body.
 struct EncodedBody {
     std::string_view bytes;
     std::string_view content_type{};
     std::string_view content_encoding{};
 };
 
-// Returns one value for each pointer. Each pointer must be valid and not empty.
+// Returns one result for each pointer, in the same order. Each pointer must be valid and not empty.
 std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const std::string_view> pointers);
 
-// Estimates the bytes that read_body_values() uses until it returns. Many small values take the most.
+// Estimates how many bytes read_body_values() needs while it runs, so that the caller can reserve them. A
+// body with many small values needs the most.
 std::size_t memory_to_read(std::string_view body);
 
-// Decodes a name or a value of a form or a query. Invalid escapes stay as they are.
+// Decodes a name or a value of a form or a query: '+' becomes a space, and %XX a byte. If any escape is
+// invalid, all escapes stay as they are.
 std::string form_decoded(std::string_view text);
-// Returns the decoded value of the one field `name` in a form or a query.
+
+// Returns the decoded value of the field `name` in a form or a query. The result is kAbsent if the field is
+// missing, and kMalformed if it is repeated.
 BodyValue form_value(std::string_view form, std::string_view name);
 
 }  // namespace outrider

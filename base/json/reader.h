@@ -1,5 +1,5 @@
-// Validates and parses untrusted JSON, within bounds on size and depth. Only .cc files of this folder include
-// it, because simdjson's header is large.
+// Validates and parses untrusted JSON with simdjson, within bounds on size and depth. simdjson's header is
+// slow to compile, so include this file only where a body is parsed.
 #pragma once
 
 #include <algorithm>
@@ -19,16 +19,19 @@ namespace outrider {
 
 namespace dom = simdjson::dom;
 
+// To parse a text, copy it with hold(), and pass the copy to parse(). A reader reuses its buffers.
 class JsonReader {
   public:
-    // The parser wants room for a few bytes at least; the caller has checked the size.
+    // `bytes_max` limits the size of a text, and `depth_max` its nesting. A tiny `bytes_max` is raised to
+    // simdjson's minimum, so the caller must check the size too.
     JsonReader(std::size_t bytes_max, std::size_t depth_max)
         : parser_(std::max<std::size_t>(bytes_max, simdjson::SIMDJSON_PADDING)) {
-        const auto code = parser_.allocate(std::min<std::size_t>(bytes_max, 4096), depth_max);
+        const auto code = parser_.allocate(std::min<std::size_t>(bytes_max, kInitialCapacity), depth_max);
         require(code == simdjson::SUCCESS, "cannot allocate the JSON parser");
     }
 
-    // Copies the text into the padded buffer. The view is valid until the next call.
+    // Copies `text` into a buffer with the padding that simdjson needs. Returns the copy, which is valid
+    // until the next hold().
     std::string_view hold(std::string_view text) {
         const std::size_t needed = text.size() + simdjson::SIMDJSON_PADDING;
         if (buffer_.size() < needed) buffer_.resize(needed);
@@ -36,24 +39,34 @@ class JsonReader {
         std::memset(buffer_.data() + text.size(), ' ', simdjson::SIMDJSON_PADDING);
         return {buffer_.data(), text.size()};
     }
-    // Parses a part of the text that hold() returned. The element is valid until the next call.
+
+    // Parses all or part of the text that hold() returned. Returns nullopt if that text is not one JSON
+    // value. The element is valid until the next parse().
+    //
+    // If the text exceeds simdjson's limits, the element has the values of with_plain_values() (slices.h).
     std::optional<dom::element> parse(std::string_view held, NonFinite non_finite = NonFinite::kRefused) {
         if (held.substr(0, 3) == "\xef\xbb\xbf") {
             error_ = "it begins with a byte order mark";
             return std::nullopt;
         }
         dom::element element;
-        simdjson::error_code code = parser_.parse(held.data(), held.size(), false).get(element);
-        // The codes for values beyond simdjson's limits differ between its versions, so every error counts.
+        simdjson::error_code code =
+            parser_.parse(held.data(), held.size(), /*realloc_if_needed=*/false).get(element);
+        // simdjson's versions report values beyond their limits with different codes, so any error gets
+        // a second try.
         if (code != simdjson::SUCCESS) code = parser_.parse(with_plain_values(held, non_finite)).get(element);
         if (code == simdjson::SUCCESS) return element;
-        error_ = sentence(code);
+        error_ = describe_error(code);
         return std::nullopt;
     }
+
+    // Says why parse() last failed, in a clause such as "it is empty".
     const std::string& error() const { return error_; }
 
   private:
-    static std::string sentence(simdjson::error_code code) {
+    static constexpr std::size_t kInitialCapacity = 4096;
+
+    static std::string describe_error(simdjson::error_code code) {
         switch (code) {
             case simdjson::EMPTY:
                 return "it is empty";
@@ -77,13 +90,16 @@ class JsonReader {
     std::string error_;
 };
 
-// A named member of an object, as DOM and as text. `count` is the number of occurrences of the name.
+// Holds a value that was looked up, both parsed and as raw text. `count` says how often its name occurs in
+// the object. If `count` is 0, the value is absent, and `element` must not be used.
 struct JsonMember {
     dom::element element;
     std::string_view text;
     std::size_t count = 0;
 };
 
+// Looks up all `names` in one pass, and returns the members in the order of `names`. `text` is the trimmed
+// raw text of `object`. For a repeated name, the result has the last value.
 template <std::size_t N>
 std::array<JsonMember, N> find_members(dom::object object, std::string_view text,
                                        const std::array<std::string_view, N>& names) {
@@ -103,7 +119,9 @@ std::array<JsonMember, N> find_members(dom::object object, std::string_view text
 
 // Returns an object's member by its name, or an array's element by its decimal index.
 JsonMember child_of(const JsonMember& parent, std::string_view token);
-// Follows a valid JSON pointer (RFC 6901). It stops at a name that is absent or repeated, as `count` shows.
+
+// Follows a valid JSON pointer (RFC 6901) from `node`, whose `count` must be 1. The result's `count` is 0 if
+// a name on the way is absent, and above 1 if a name is repeated.
 JsonMember member_at(JsonMember node, std::string_view pointer);
 
 // Removes the white space outside strings. Every string of the text must be closed.

@@ -21,6 +21,7 @@ std::size_t string_end(std::string_view text) {
     return text.size();
 }
 
+// Returns the offset just past the value that `text` begins with.
 std::size_t value_end(std::string_view text) {
     if (text.empty()) return 0;
     if (text[0] == '"') return string_end(text);
@@ -32,8 +33,9 @@ std::size_t value_end(std::string_view text) {
             i += string_end(text.substr(i)) - 1;
         } else if (c == '[' || c == '{') {
             ++depth;
-        } else if ((c == ']' || c == '}') && --depth == 0) {
-            return i + 1;
+        } else if (c == ']' || c == '}') {
+            --depth;
+            if (depth == 0) return i + 1;
         }
     }
     return text.size();
@@ -41,19 +43,21 @@ std::size_t value_end(std::string_view text) {
 
 constexpr std::size_t kEscapeSize = 6;  // of "\ud83d"
 
-// True for a surrogate escape. After the 'd', a high surrogate has a digit 8 to b, and a low one c to f.
-bool is_half(std::string_view text, std::string_view digits) {
+// Returns whether `text` begins with an escape \uDxxx whose second digit is one of `digits`. That digit is 8
+// to b in a high surrogate, and c to f in a low one.
+bool starts_with_surrogate(std::string_view text, std::string_view digits) {
     return text.size() >= kEscapeSize && text[0] == '\\' && text[1] == 'u' && ascii_lower(text[2]) == 'd' &&
            digits.find(ascii_lower(text[3])) != std::string_view::npos &&
            text.substr(4, 2).find_first_not_of("0123456789abcdefABCDEF") == std::string_view::npos;
 }
 
+// Appends a JSON string, with U+FFFD in place of each lone surrogate.
 void add_plain_string(std::string& out, std::string_view text) {
     while (!text.empty()) {
         std::size_t size = text[0] == '\\' ? 2 : 1;
-        if (is_half(text, "89ab") && is_half(text.substr(kEscapeSize), "cdef")) {
+        if (starts_with_surrogate(text, "89ab") && starts_with_surrogate(text.substr(kEscapeSize), "cdef")) {
             size = 2 * kEscapeSize;
-        } else if (is_half(text, "89abcdef")) {
+        } else if (starts_with_surrogate(text, "89abcdef")) {
             out += "\\ufffd";
             text.remove_prefix(kEscapeSize);
             continue;
@@ -116,7 +120,7 @@ std::string_view JsonSlices::take() {
 }
 
 std::string_view JsonSlices::next() {
-    if (keyed_) name_ = take();
+    if (is_object_) name_ = take();
     return take();
 }
 

@@ -1,7 +1,8 @@
-// Locates the children of a JSON array or object in its text, which must already be validated. simdjson's DOM
-// gives the children's values; this gives their raw text in the same order, for forwarding unchanged.
-// (simdjson's on-demand parser has raw text too, but does not validate what it skips, and has no SIMD without
-// -march.)
+// Finds the raw text of each child of a JSON array or object, so that a child can be forwarded unchanged. The
+// children come in the same order as their parsed values in simdjson's DOM.
+//
+// simdjson's on-demand parser offers raw text too. But that parser does not validate what it skips, and has
+// no SIMD without -march.
 #pragma once
 
 #include <cstdint>
@@ -10,35 +11,44 @@
 
 namespace outrider {
 
+// Strips JSON's white space from both ends.
 std::string_view trim_json(std::string_view text);
 
 // Python writes NaN, Infinity and -Infinity into JSON, although RFC 8259 has no such values.
 enum class NonFinite : std::uint8_t { kRefused, kAccepted };
 
-// Returns the same structure with values that simdjson accepts. JSON bounds neither numbers nor escapes (RFC
-// 8259 sections 6 and 8.2), but simdjson refuses lone surrogates and numbers beyond 64 bits or a double. So
-// long digit runs are truncated, and lone surrogates replaced. Malformed text stays malformed. Numbers of up
-// to 18 digits and surrogate pairs are unchanged. An accepted non-finite number becomes null.
+// Returns `text` with the same structure, but only with values that simdjson accepts. Malformed
+// text stays malformed.
+//
+// JSON allows lone surrogates and numbers of any size (RFC 8259 sections 6 and 8.2), but simdjson refuses
+// them. So these values change:
+//   * a run of digits is cut to 18 digits, or to 2 in an exponent
+//   * a lone surrogate becomes U+FFFD
+//   * with NonFinite::kAccepted, a non-finite number becomes null
 std::string with_plain_values(std::string_view text, NonFinite non_finite = NonFinite::kRefused);
 
 class JsonSlices {
   public:
-    // `container`: trimmed, begins with [ or {.
+    // `container` must be valid JSON that begins with '[' or '{'. All returned views point into that text.
     explicit JsonSlices(std::string_view container)
-        : rest_(container.substr(1)), keyed_(container[0] == '{') {}
+        : rest_(container.substr(1)), is_object_(container[0] == '{') {}
 
     // Returns the next element, or the value of the next member. Call it once per child.
     std::string_view next();
+
     // Returns the name, in its quotes, of the member whose value next() returned last.
     std::string_view name() const { return name_; }
 
   private:
-    std::string_view take();  // consumes one value of rest_
-    void skip_to_value();     // whitespace, commas and colons
+    // Removes one name or value from rest_, and returns it.
+    std::string_view take();
+
+    // Skips white space, commas and colons.
+    void skip_to_value();
 
     std::string_view rest_;
     std::string_view name_;
-    bool keyed_;
+    bool is_object_;
 };
 
 }  // namespace outrider

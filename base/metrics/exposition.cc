@@ -14,14 +14,14 @@ namespace {
 constexpr std::string_view kTextType = "text/plain; version=0.0.4; charset=utf-8";
 constexpr std::string_view kOpenMetricsType = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-// One element of Accept: its range, its weight in thousandths, its version parameter.
+// Holds one element of an Accept field. `weight` is the parameter q in thousandths.
 struct MediaRange {
     std::string_view type;
     int weight = 1000;
     std::string_view version;
 };
 
-// qvalue = ( "0" [ "." 0*3DIGIT ] ) / ( "1" [ "." 0*3("0") ] ); anything else counts as 0.
+// Returns a qvalue (RFC 9110 section 12.4.2) in thousandths. A malformed value counts as 0.
 int parse_weight(std::string_view q) {
     if (q.empty() || (q[0] != '0' && q[0] != '1')) return 0;
     int weight = (q[0] - '0') * 1000;
@@ -54,21 +54,21 @@ MediaRange parse_range(std::string_view element) {
     return range;
 }
 
-void append_escaped(std::string& out, std::string_view s, bool quotes) {
+void append_escaped(std::string& out, std::string_view s, bool escape_quotes) {
     while (!s.empty()) {
         const char c = s.front();
         if (c == '\\') {
             out += "\\\\";
         } else if (c == '\n') {
             out += "\\n";
-        } else if (c == '"' && quotes) {
+        } else if (c == '"' && escape_quotes) {
             out += "\\\"";
         } else if (const std::size_t n = utf8_sequence(s); n != 0) {
             out.append(s.substr(0, n));
             s.remove_prefix(n);
             continue;
         } else {
-            out += "\xEF\xBF\xBD";
+            out += "\xEF\xBF\xBD";  // U+FFFD
         }
         s.remove_prefix(1);
     }
@@ -89,19 +89,20 @@ constexpr std::string_view kind_text(MetricKind kind) {
 }  // namespace
 
 Exposition negotiate(std::string_view accept) {
-    int open_metrics = 0;
+    int open_metrics_weight = 0;
     std::optional<int> text;
     for_each_list_element(accept, [&](std::string_view element) {
         const MediaRange range = parse_range(element);
         if (iequals(range.type, "application/openmetrics-text")) {
             if (range.version.empty() || range.version == "1.0.0") {
-                open_metrics = std::max(open_metrics, range.weight);
+                open_metrics_weight = std::max(open_metrics_weight, range.weight);
             }
         } else if (iequals(range.type, "text/plain")) {
             text = std::max(text.value_or(0), range.weight);
         }
     });
-    if (open_metrics > 0 && open_metrics >= text.value_or(0)) {
+
+    if (open_metrics_weight > 0 && open_metrics_weight >= text.value_or(0)) {
         return {ExpositionFormat::kOpenMetrics, kOpenMetricsType};
     }
     return {ExpositionFormat::kText, kTextType};
@@ -113,10 +114,11 @@ void ExpositionWriter::family(std::string_view name, std::string_view help, Metr
         require(name.ends_with(kTotal), "a counter's name ends in _total");
     }
     name_ = name;
-    const bool open = format_ == ExpositionFormat::kOpenMetrics;
-    if (open && kind == MetricKind::kCounter) name.remove_suffix(kTotal.size());
+
+    const bool is_open_metrics = format_ == ExpositionFormat::kOpenMetrics;
+    if (is_open_metrics && kind == MetricKind::kCounter) name.remove_suffix(kTotal.size());
     out_.append("# HELP ").append(name).append(" ");
-    append_escaped(out_, help, open);
+    append_escaped(out_, help, is_open_metrics);
     out_.append("\n# TYPE ").append(name).append(" ").append(kind_text(kind)).append("\n");
 }
 
@@ -125,11 +127,12 @@ void ExpositionWriter::sample(std::string_view suffix, const LabelNames& names, 
                               std::string_view number) {
     require(names.size() == values.size(), "each label has a value");
     out_.append(name_).append(suffix);
+
     char separator = '{';
     const auto label = [&](std::string_view name, std::string_view value) {
         out_ += separator;
         out_.append(name).append("=\"");
-        append_escaped(out_, value, true);
+        append_escaped(out_, value, /*escape_quotes=*/true);
         out_ += '"';
         separator = ',';
     };
@@ -148,10 +151,10 @@ std::string ExpositionWriter::finish() && {
 std::string number_text(double value) {
     if (std::isnan(value)) return "NaN";
     if (std::isinf(value)) return value > 0 ? "+Inf" : "-Inf";
-    constexpr double kExact = 9007199254740992.0;  // 2^53
+    constexpr double kExactIntegerMax = 9007199254740992.0;  // 2^53
     char text[40];
     std::to_chars_result end{};
-    if (std::abs(value) <= kExact && std::trunc(value) == value) {
+    if (std::abs(value) <= kExactIntegerMax && std::trunc(value) == value) {
         end = std::to_chars(text, text + sizeof text, static_cast<std::int64_t>(value));
     } else {
         end = std::to_chars(text, text + sizeof text, value);

@@ -1,8 +1,8 @@
 // Formats the body of GET /metrics: Prometheus text 0.0.4 and OpenMetrics 1.0.0.
 //
-// Pure: strings in, strings out. Only this file knows how the formats differ: OpenMetrics names a counter's
-// family without "_total", escapes quotes in HELP, and ends with "# EOF". Histogram bounds are written alike
-// in both ("1.0"), so negotiating another format never starts new series.
+// Only this file knows how the formats differ. OpenMetrics names a counter's family without "_total", escapes
+// quotes in HELP, and ends with "# EOF". Histogram bounds are written alike in both ("1.0"), so a change of
+// format never starts new series.
 #pragma once
 
 #include <cstdint>
@@ -28,24 +28,26 @@ enum class MetricKind : std::uint8_t { kCounter, kGauge, kHistogram };
 using LabelNames = std::vector<std::string>;
 using LabelValues = std::vector<std::string>;
 
-// Writes families one after the other. Call family(), then its samples, then the next family.
-// Names are written as given (no prefix is added); bytes of label values that are not UTF-8 become
-// U+FFFD.
+// Builds one response body. For each metric family, call family() and then sample() for each series. Names
+// get no prefix. In label values, each byte of invalid UTF-8 becomes U+FFFD.
 class ExpositionWriter {
   public:
     explicit ExpositionWriter(ExpositionFormat format) : format_(format) {}
 
-    // A counter's name ends in "_total" (required).
+    // Begins a family with its HELP and TYPE lines. A counter's name must end in "_total".
     void family(std::string_view name, std::string_view help, MetricKind kind);
 
-    // A sample of the current family: name + suffix, the labels, and last the label extra_name when
-    // not empty.
+    // Writes one sample of the current family. `suffix`, such as "_bucket", follows the family's name.
+    // `names` and `values` must have the same size. Unless `extra_name` is empty, it adds a last label,
+    // such as "le".
     void sample(std::string_view suffix, const LabelNames& names, const LabelValues& values,
                 std::string_view extra_name, std::string_view extra_value, std::string_view number);
+
     void sample(const LabelNames& names, const LabelValues& values, std::string_view number) {
         sample({}, names, values, {}, {}, number);
     }
 
+    // Returns the whole body.
     std::string finish() &&;
 
   private:
@@ -54,10 +56,11 @@ class ExpositionWriter {
     std::string out_;
 };
 
-// Whole numbers without exponent up to 2^53, else the shortest form that reads back; NaN, +Inf,
-// -Inf.
+// Formats a sample's value. Whole numbers up to 2^53 have no exponent. Other values get the shortest text
+// that parses back exactly, or "NaN", "+Inf" or "-Inf".
 std::string number_text(double value);
-// Nanoseconds as exact decimal seconds: 1500000 -> "0.0015".
+
+// Formats nanoseconds as exact decimal seconds: 1500000 becomes "0.0015".
 std::string seconds_text(std::uint64_t nanoseconds);
 
 }  // namespace outrider

@@ -9,14 +9,16 @@
 namespace outrider {
 namespace {
 
+constexpr std::align_val_t kCacheLine{64};
+
 template <typename Scale>
-constexpr bool bounds_double() {
+constexpr bool each_bound_doubles() {
     for (std::size_t i = 1; i < Scale::kBounds.size(); ++i) {
         if (Scale::kBounds[i].limit < 2 * Scale::kBounds[i - 1].limit) return false;
     }
     return true;
 }
-static_assert(bounds_double<DurationScale>() && bounds_double<SizeScale>(),
+static_assert(each_bound_doubles<DurationScale>() && each_bound_doubles<SizeScale>(),
               "BasicHistogram::bucket_of relies on it");
 
 std::string sum_text(const Histogram&, std::uint64_t nanoseconds) {
@@ -64,7 +66,7 @@ void render_child(ExpositionWriter& out, const LabelNames& names, const LabelVal
 
 void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
                   const std::vector<StatusCounters*>& cells) {
-    const auto code = [&](int status) {
+    const auto render_status = [&](int status) {
         std::uint64_t sum = 0;
         for (const StatusCounters* cell : cells)
             sum += cell->value(status);
@@ -72,9 +74,9 @@ void render_child(ExpositionWriter& out, const LabelNames& names, const LabelVal
             out.sample({}, names, values, "code", std::to_string(status), std::to_string(sum));
         }
     };
-    code(0);
-    for (int status = 100; status <= StatusCounters::kStatusMax; ++status)
-        code(status);
+    render_status(0);
+    for (int status = StatusCounters::kStatusMin; status <= StatusCounters::kStatusMax; ++status)
+        render_status(status);
 }
 
 void render_child(ExpositionWriter& out, const LabelNames& names, const LabelValues& values,
@@ -96,13 +98,14 @@ StatusCounters::~StatusCounters() {
 
 StatusCounters::Page* StatusCounters::new_page(std::size_t index) {
     auto* page = new Page();
-    pages_[index].store(page, std::memory_order_release);  // the reader sees its zeroes
+    // The release order ensures that a scrape sees the page initialized.
+    pages_[index].store(page, std::memory_order_release);
     return page;
 }
 
 std::uint64_t StatusCounters::value(int status) const {
-    const auto i = static_cast<std::size_t>(static_cast<unsigned>(status) - 100u);
-    if (i >= kCodes) return none_.value();
+    const std::size_t i = index_of(status);
+    if (i >= kCodes) return no_status_.value();
     const Page* page = pages_[i / kPageCodes].load(std::memory_order_acquire);
     return page == nullptr ? 0 : (*page)[i % kPageCodes].value();
 }
@@ -116,8 +119,8 @@ void Samples::counter(std::string_view name, std::string_view help, double value
 }
 
 void Samples::add(std::string_view name, std::string_view help, MetricKind kind, Sample sample) {
-    auto [at, made] = families_.try_emplace(Registry::full_name(name));
-    if (made) {
+    auto [at, inserted] = families_.try_emplace(Registry::full_name(name));
+    if (inserted) {
         at->second.help = help;
         at->second.kind = kind;
     }
@@ -140,14 +143,14 @@ void Samples::render(const std::string& name, const Family& family, ExpositionWr
 namespace metrics_detail {
 
 void CellArena::Free::operator()(std::byte* block) const {
-    ::operator delete(block, std::align_val_t{64});
+    ::operator delete(block, kCacheLine);
 }
 
 void* CellArena::take(std::size_t bytes) {
     bytes = (bytes + 7) / 8 * 8;
     require(bytes <= kBlockBytes, "a cell fits a block");
     if (bytes > left_) {
-        blocks_.emplace_back(static_cast<std::byte*>(::operator new(kBlockBytes, std::align_val_t{64})));
+        blocks_.emplace_back(static_cast<std::byte*>(::operator new(kBlockBytes, kCacheLine)));
         left_ = kBlockBytes;
     }
     std::byte* const at = blocks_.back().get() + (kBlockBytes - left_);
@@ -155,7 +158,7 @@ void* CellArena::take(std::size_t bytes) {
     return at;
 }
 
-bool FamilyBase::full(std::size_t children) {
+bool FamilyBase::is_full(std::size_t children) {
     if (children < Registry::kChildrenMax) return false;
     if (!warned_) {
         warned_ = true;
@@ -181,8 +184,10 @@ template <typename Cell>
 typename Family<Cell>::PerShard& Family<Cell>::child(LabelValues values) {
     const auto found = children_.find(values);
     if (found != children_.end()) return found->second;
+
     const LabelValues other(values.size(), "other");
-    if (values != other && full(children_.size())) return child(other);
+    if (values != other && is_full(children_.size())) return child(other);
+
     PerShard cells;
     for (metrics_detail::CellArena& shard : shards_) {
         cells.push_back(new (shard.take(sizeof(Cell))) Cell());
@@ -226,12 +231,14 @@ Family<Cell>& Registry::family(std::string_view name, std::string_view help, Met
     if (kind == MetricKind::kCounter) {
         require(full.ends_with("_total"), "a counter's name ends in _total");
     }
+
     auto& slot = families_[full];
     if (!slot) {
         metrics_detail::FamilyInfo info{full, std::string(help), kind, std::move(labels)};
         slot = std::make_unique<Family<Cell>>(std::move(info), shards_);
         return static_cast<Family<Cell>&>(*slot);
     }
+
     auto* same = dynamic_cast<Family<Cell>*>(slot.get());
     require(same != nullptr, "a metric name keeps its kind");
     require(same->info().labels == labels, "a metric name keeps its labels");
@@ -273,6 +280,8 @@ std::string Registry::render(ExpositionFormat format) const {
     Samples samples;
     for (const auto& collector : collectors_)
         collector(samples);
+
+    // Both maps are sorted by name, so merging them keeps the output sorted.
     ExpositionWriter out(format);
     auto sampled = samples.families_.begin();
     const auto end = samples.families_.end();

@@ -1,7 +1,13 @@
-// Metrics: workers count on the hot path, and a scrape reads the sums.
+// Keeps the Prometheus metrics, which workers update on the request path without locks.
 //
-// Every worker writes its own cells (a "shard"), and the main thread sums the shards for /metrics. A cell has
-// one writer, so an increment is a plain load, add and store: no lock prefix, no shared cache line.
+// Terms:
+//   * a family is a metric's name with its label names
+//   * a child is one combination of label values in a family
+//   * a cell is one thread's part of a child, such as a Counter
+//   * a shard is all cells of one thread
+//
+// The main thread sums the shards for /metrics. A cell has one writer, so an increment needs no locked
+// instruction, and writes no shared cache line.
 //
 // Invariants:
 //   * a cell is written by the thread that owns its shard, and read by any
@@ -31,7 +37,7 @@
 
 namespace outrider {
 
-// Only ever grows.
+// A counter only grows. Only one thread may call add(): concurrent calls would lose counts.
 class Counter {
   public:
     void add(std::uint64_t n = 1) {
@@ -43,6 +49,7 @@ class Counter {
     std::atomic<std::uint64_t> value_{0};
 };
 
+// A gauge can rise and fall. Only one thread may change it. A scrape shows the sum over all shards.
 class Gauge {
   public:
     void add(std::int64_t n) { set(value() + n); }
@@ -59,7 +66,8 @@ struct HistogramBound {
     std::uint64_t limit;
     std::string_view le;
 };
-// Durations from 50 us to 60 s in steps of 1, 2.5, 5 (3 a decade), in nanoseconds; shown in seconds.
+
+// These buckets cover 50 us to 60 s. The limits are in nanoseconds, and the labels in seconds.
 struct DurationScale {
     static constexpr std::array<HistogramBound, 19> kBounds{{{50'000, "5e-05"},
                                                              {100'000, "0.0001"},
@@ -81,7 +89,8 @@ struct DurationScale {
                                                              {30'000'000'000, "30.0"},
                                                              {60'000'000'000, "60.0"}}};
 };
-// Counts from 1 to 1,000 in steps of 1, 2, 5.
+
+// These buckets cover counts from 1 to 1,000.
 struct SizeScale {
     static constexpr std::array<HistogramBound, 10> kBounds{{{1, "1.0"},
                                                              {2, "2.0"},
@@ -95,20 +104,24 @@ struct SizeScale {
                                                              {1000, "1000.0"}}};
 };
 
+// Counts values in the fixed buckets of `Scale`, and in a last bucket for +Inf.
 template <typename Scale>
 class BasicHistogram {
   public:
     static constexpr const auto& kBounds = Scale::kBounds;
 
-    // First i with value <= kBounds[i], kBounds.size() for +Inf. Neighbours differ by a factor of 2 or
-    // more, so at most one bound lies among the numbers of one bit width: a table by width and one
-    // comparison find it.
+    // Returns the index of the first bound that is at least `value`, or kBounds.size() for +Inf.
+    //
+    // Each bound is at least twice the previous one, so no two bounds have the same bit width. A lookup by
+    // width and one comparison therefore replace a search.
     static constexpr std::size_t bucket_of(std::uint64_t value) {
         const std::size_t first = kFirstOfWidth[static_cast<std::size_t>(std::bit_width(value))];
         return first + static_cast<std::size_t>(value > kLimits[first]);
     }
 
-    std::uint64_t bucket(std::size_t i) const { return buckets_[i].value(); }  // not cumulative
+    // Returns the count of this bucket alone, without the buckets below.
+    std::uint64_t bucket(std::size_t i) const { return buckets_[i].value(); }
+
     std::uint64_t sum() const { return sum_.value(); }
     std::uint64_t count() const {
         std::uint64_t count = 0;
@@ -124,7 +137,7 @@ class BasicHistogram {
     }
 
   private:
-    // kBounds and one limit that nothing exceeds.
+    // Holds the limits of kBounds, followed by a limit for +Inf.
     static constexpr auto kLimits = [] {
         std::array<std::uint64_t, Scale::kBounds.size() + 1> limits{};
         for (std::size_t i = 0; i < Scale::kBounds.size(); ++i)
@@ -132,6 +145,8 @@ class BasicHistogram {
         limits.back() = ~std::uint64_t{0};
         return limits;
     }();
+
+    // Maps a bit width to the bucket of the smallest value with that width.
     static constexpr auto kFirstOfWidth = [] {
         std::array<std::uint8_t, 65> first{};
         for (std::size_t width = 1; width <= 64; ++width) {
@@ -149,7 +164,7 @@ class BasicHistogram {
 
 class Histogram : public BasicHistogram<DurationScale> {
   public:
-    // Below zero counts as zero.
+    // A negative duration counts as zero.
     void observe(Duration d) { add(d.count() > 0 ? static_cast<std::uint64_t>(d.count()) : 0); }
 };
 
@@ -158,9 +173,8 @@ class SizeHistogram : public BasicHistogram<SizeScale> {
     void observe(std::uint64_t size) { add(size); }
 };
 
-// One counter for each status code, rendered as the label `code`; codes never seen cost and show
-// nothing. Pages of 16 codes are allocated by the writer when a code of theirs first occurs (a few
-// times in a process's life).
+// Holds one counter for each HTTP status, rendered with the label `code`. A status that never occurred is
+// omitted. The counters are allocated on first use, in pages of 16.
 class StatusCounters {
   public:
     StatusCounters() = default;
@@ -168,13 +182,14 @@ class StatusCounters {
     StatusCounters(const StatusCounters&) = delete;
     StatusCounters& operator=(const StatusCounters&) = delete;
 
+    static constexpr int kStatusMin = 100;
     static constexpr int kStatusMax = 999;
 
-    // Anything outside 100 to 999 (0: no status was ever sent) counts as code "0".
+    // Pass 0 if no response was sent. Every status outside 100 to 999 counts as code "0".
     void add(int status) {
-        const auto i = static_cast<std::size_t>(static_cast<unsigned>(status) - 100u);
+        const std::size_t i = index_of(status);
         if (i >= kCodes) [[unlikely]] {
-            none_.add();
+            no_status_.add();
             return;
         }
         Page* page = pages_[i / kPageCodes].load(std::memory_order_relaxed);
@@ -185,13 +200,16 @@ class StatusCounters {
     std::uint64_t value(int status) const;
 
   private:
-    static constexpr std::size_t kCodes = kStatusMax - 99;
+    static constexpr std::size_t kCodes = kStatusMax - kStatusMin + 1;
     static constexpr std::size_t kPageCodes = 16;
     using Page = std::array<Counter, kPageCodes>;
+
+    // A status below kStatusMin wraps around, so each invalid status gives kCodes or more.
+    static std::size_t index_of(int status) { return static_cast<unsigned>(status) - unsigned{kStatusMin}; }
     Page* new_page(std::size_t index);
 
     std::array<std::atomic<Page*>, (kCodes + kPageCodes - 1) / kPageCodes> pages_{};
-    Counter none_;
+    Counter no_status_;
 };
 
 // Holds one counter per gRPC status code (17), rendered as the label `grpc_code`. Unseen codes are omitted.
@@ -199,9 +217,9 @@ struct GrpcCounters {
     std::array<Counter, 17> by_code;
 };
 
-// Collects the values that live elsewhere at a scrape (process_*, build_info, a core's
-// state). Names as for Registry. A name that several collectors use is one family, with the first
-// one's help and kind.
+// Receives the values that collectors (Registry::collect()) compute during a scrape, such as the process's
+// memory. Names follow the rules of Registry. Samples with the same name form one family, which has the help
+// text and the kind of its first sample.
 class Samples {
   public:
     using Labels = std::vector<std::pair<std::string, std::string>>;
@@ -226,11 +244,12 @@ class Samples {
 
 namespace metrics_detail {
 
-// Memory for the cells of one shard: what one thread writes shares cache lines with nothing another
-// thread writes.
+// Allocates the cells of one shard, so that cells of different threads never share a cache line.
 class CellArena {
   public:
-    void* take(std::size_t bytes);  // aligned to 8
+    // Returns memory that is aligned to 8 bytes, and lives as long as the arena. `bytes` is
+    // at most kBlockBytes.
+    void* take(std::size_t bytes);
 
   private:
     static constexpr std::size_t kBlockBytes = 4096;
@@ -259,7 +278,7 @@ class FamilyBase {
 
   protected:
     // Returns true if one more child would exceed the bound, and logs a warning the first time.
-    bool full(std::size_t children);
+    bool is_full(std::size_t children);
 
   private:
     FamilyInfo info_;
@@ -276,7 +295,8 @@ class Family : public metrics_detail::FamilyBase {
         : FamilyBase(std::move(info)), shards_(shards) {}
     ~Family() override;
 
-    // The cell of these label values (in the order of the label names) that `shard` writes.
+    // Returns the cell that `shard` writes for these label values, and creates the child on first use.
+    // `values` has one value for each label name, in the same order.
     Cell& at(std::initializer_list<std::string_view> values, unsigned shard);
 
     std::size_t children() const { return children_.size(); }
@@ -289,35 +309,38 @@ class Family : public metrics_detail::FamilyBase {
     std::map<LabelValues, PerShard> children_;
 };
 
+// Owns all families and their cells.
 class Registry {
   public:
     static constexpr std::size_t kChildrenMax = 10'000;
 
-    // shards: one for each thread that counts (the workers, and the main thread when it counts
-    // too).
+    // `shards` is the number of threads that update metrics, and must be at least 1.
     explicit Registry(unsigned shards);
 
-    // The family of that name, made on first use; asking again with another kind or other labels is
-    // a programmer's error. Names come without "outrider_", which is put before all but process_*;
-    // a counter's ends in _total.
+    // These functions return the family `name`, and create it on first use. Pass the name without its prefix
+    // (see full_name()). A counter's name must end in "_total". Asking for an existing name with another kind
+    // or other labels aborts the process.
     Family<Counter>& counter(std::string_view name, std::string_view help, LabelNames labels = {});
     Family<Gauge>& gauge(std::string_view name, std::string_view help, LabelNames labels = {});
     Family<Histogram>& histogram(std::string_view name, std::string_view help, LabelNames labels = {});
     Family<SizeHistogram>& size_histogram(std::string_view name, std::string_view help,
                                           LabelNames labels = {});
-    // A counter family with the label `code` after those given.
+
+    // These two add the label `code` or `grpc_code` after `labels`.
     Family<StatusCounters>& status_counters(std::string_view name, std::string_view help,
                                             LabelNames labels = {});
     Family<GrpcCounters>& grpc_counters(std::string_view name, std::string_view help, LabelNames labels);
 
-    // Called at every render, on the main thread, in the order of registration.
+    // Adds a collector, which each render() calls in the order of registration. A collector cannot be
+    // removed, and must not use the name of one of the registry's families.
     void collect(std::function<void(Samples&)> collector);
 
-    // Families in the order of their names.
+    // Returns the body of GET /metrics, with the families sorted by name.
     std::string render(ExpositionFormat format) const;
 
     unsigned shards() const { return static_cast<unsigned>(shards_.size()); }
 
+    // Adds the prefix "outrider_", unless `name` begins with "process_".
     static std::string full_name(std::string_view name);
 
   private:

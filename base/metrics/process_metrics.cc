@@ -74,9 +74,11 @@ std::optional<std::uint64_t> boot_time() {
 }  // namespace
 
 std::optional<ProcStat> parse_proc_stat(std::string_view text) {
+    // Field 2 is the command's name in parentheses. The name itself may contain spaces and parentheses.
     const std::size_t close = text.rfind(')');
     if (close == std::string_view::npos) return std::nullopt;
     text.remove_prefix(close + 1);
+
     // The text after the name begins with field 3, the state.
     std::array<std::uint64_t, 25> fields{};
     for (std::size_t number = 3; number < fields.size(); ++number) {
@@ -87,7 +89,13 @@ std::optional<ProcStat> parse_proc_stat(std::string_view text) {
         fields[number] = parse_decimal(text.substr(0, space)).value_or(0);
         text.remove_prefix(space == std::string_view::npos ? text.size() : space);
     }
-    return ProcStat{fields[14] + fields[15], fields[20], fields[22], fields[23], fields[24]};
+
+    // The indexes are the field numbers of proc(5).
+    return ProcStat{.cpu_ticks = fields[14] + fields[15],
+                    .threads = fields[20],
+                    .start_ticks = fields[22],
+                    .virtual_bytes = fields[23],
+                    .resident_pages = fields[24]};
 }
 
 namespace {
@@ -97,6 +105,7 @@ void collect(const ProcFiles& files, Samples& samples) {
                     static_cast<double>(dropped_log_lines()));
     samples.counter("invariant_failures_total", "Requests that failed because of a bug in outrider.",
                     static_cast<double>(expect_failures()));
+
     if (const auto stat = parse_proc_stat(read_small_file(files.stat))) {
         const auto ticks = static_cast<double>(::sysconf(_SC_CLK_TCK));
         samples.counter("process_cpu_seconds_total", "User and system CPU time spent in seconds.",
@@ -113,6 +122,7 @@ void collect(const ProcFiles& files, Samples& samples) {
                           static_cast<double>(*boot) + static_cast<double>(stat->start_ticks) / ticks);
         }
     }
+
     if (files.fds != nullptr)
         samples.gauge("process_open_fds", "Open file descriptors.", count_entries(files.fds));
     rlimit limit{};
@@ -126,6 +136,7 @@ void collect(const ProcFiles& files, Samples& samples) {
 }  // namespace
 
 std::function<void(Samples&)> process_metrics() {
+    // The boot time is cached now, while a descriptor is still available.
     (void)boot_time();
     return [files = std::make_shared<ProcFiles>()](Samples& samples) { collect(*files, samples); };
 }

@@ -1,5 +1,5 @@
-// The process_* metrics that every Prometheus client library offers, read from /proc/self at a
-// scrape.
+// Provides the process_* metrics that every Prometheus client library offers. Each scrape reads
+// them from /proc/self.
 #pragma once
 
 #include <cstdint>
@@ -11,7 +11,7 @@
 
 namespace outrider {
 
-// The fields of /proc/self/stat that are of use (proc(5)), in its own units.
+// Holds the fields of /proc/self/stat that the metrics need, in the units of proc(5).
 struct ProcStat {
     std::uint64_t cpu_ticks = 0;  // user and system
     std::uint64_t threads = 0;
@@ -20,7 +20,7 @@ struct ProcStat {
     std::uint64_t resident_pages = 0;
 };
 
-// Field 2, the command name, may contain spaces and parentheses. Returns nullopt if a field is missing.
+// Parses the text of /proc/self/stat. Returns nullopt if a field is missing.
 std::optional<ProcStat> parse_proc_stat(std::string_view text);
 
 // Returns a collector for Registry::collect. It adds process_cpu_seconds_total, _resident_memory_bytes,

@@ -43,10 +43,11 @@ Document make_document(std::string_view title, std::string_view body, std::strin
 </body>
 </html>
 )";
-    return {fmt::format(kFrame, nonce, escaped(title), kStyle, body, kCommonScript, script),
-            fmt::format("default-src 'none'; connect-src 'self'; img-src data:; script-src 'nonce-{0}'; "
-                        "style-src 'nonce-{0}'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-                        nonce)};
+    return {.html = fmt::format(kFrame, nonce, escaped(title), kStyle, body, kCommonScript, script),
+            .content_policy = fmt::format(
+                "default-src 'none'; connect-src 'self'; img-src data:; script-src 'nonce-{0}'; "
+                "style-src 'nonce-{0}'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+                nonce)};
 }
 
 }  // namespace outrider::page

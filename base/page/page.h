@@ -1,8 +1,8 @@
-// Builds the frame of the pages for browsers: the sidecar's overview and the quorum's view of the fleet.
-// Pure.
+// Builds the HTML document around a status page: the sidecar's overview, or the quorum's view of the fleet.
 //
-// A page needs no other resource. Its Content-Security-Policy admits only its own style and script, and
-// requests to its own origin. So text that escapes by mistake can neither run nor send anything.
+// A page loads no other resource. Its Content-Security-Policy admits only its own style and script,
+// and requests to its own origin. So untrusted text that lacks escaping by mistake can neither run
+// nor send anything.
 #pragma once
 
 #include <string>
@@ -13,15 +13,18 @@ namespace outrider::page {
 extern const char* const kStyle;         // style.css
 extern const char* const kCommonScript;  // common.js
 
-// Escapes untrusted text for an element or a quoted attribute, after printable_lines().
+// Escapes untrusted text for an element's content or a quoted attribute. It also applies printable_lines().
 std::string escaped(std::string_view text);
 
 struct Document {
     std::string html;
+
+    // The response must carry this value in its Content-Security-Policy field.
     std::string content_policy;
 };
 
-// `title` is text, and `body` is HTML. `nonce` must be unpredictable, and consist of letters and digits.
+// Returns a whole page. `title` is escaped, but the HTML in `body` and the JavaScript in `script` are
+// trusted. `nonce` must be unpredictable, and consist of letters and digits.
 Document make_document(std::string_view title, std::string_view body, std::string_view script,
                        std::string_view nonce);
 
