@@ -17,29 +17,38 @@ namespace outrider::cli::tour {
 
 using Port = std::uint16_t;
 
+// Returns "127.0.0.1:PORT".
 std::string loopback(Port port);
 
-// These make requests for `outrider ledger`. The reference of a payment appears in the ledger's journal.
+// These build requests for `outrider ledger`. `number` selects an account, round-robin. A payment's
+// `reference` appears in the ledger's journal. `key` is both the reference and the Idempotency-Key.
 http::FetchRequest balance_request(std::size_t number);
 http::FetchRequest payment_request(const std::string& reference);
 http::FetchRequest keyed_payment_request(const std::string& key);
 
-// Blocks until the response. The status is 0 if no response came.
+// Sends a request, and blocks until the response or kPatience. The status is 0 if no response came.
 HttpResponse ask(Port port, http::FetchRequest request);
 
-// Returns the sum of all series that begin with `prefix`. Throws SceneFailure if there is none.
+// Reads /metrics, and returns the sum of all series that begin with `prefix`. Throws SceneFailure if
+// no series matches.
 std::size_t metric(Port admin_port, const std::string& prefix);
 
 struct LoadPlan {
     Port port = 0;
-    // Gets the request's number, from 0, on the load's thread.
+
+    // Builds the request with the given number, counted from 0. It runs on the load's thread.
     std::function<http::FetchRequest(std::size_t)> request;
-    std::optional<std::size_t> total{};  // none: until destruction
+
+    // The load ends after this many requests. Without a value, it runs until it is destroyed.
+    std::optional<std::size_t> total{};
+
+    // In each `interval`, up to `per_interval` requests start, as far as `in_flight_max` allows.
     Duration interval = 20ms;
     std::size_t per_interval = 1;
     std::size_t in_flight_max = 100;
 };
 
+// Counts finished requests, and remembers the duration of the slowest.
 struct Tally {
     std::size_t succeeded = 0;  // with a 2xx
     std::size_t failed = 0;

@@ -43,7 +43,7 @@ constexpr std::array kScenes{
           .show = show_fleet},
 };
 
-// Returns whether the scene showed its point.
+// Returns false if the scene failed, and then prints the reason.
 bool play(const Scene& scene) {
     print_line(fmt::format("\n{}: {}", scene.name, scene.story));
     try {

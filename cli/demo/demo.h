@@ -10,9 +10,12 @@
 namespace outrider::cli {
 
 struct DemoOptions {
-    std::string scene;  // empty: all
+    // Names the only scene to play. If it is empty, all scenes play.
+    std::string scene;
+
     bool exit_after_scenes = false;
     bool skip_scenes = false;
+
     // The fleet that stays up uses these ports, or free ones in place of taken ones.
     std::uint16_t port = 8080;
     std::uint16_t admin_port = 9901;
@@ -21,7 +24,8 @@ struct DemoOptions {
 
 std::vector<std::string> demo_scene_names();
 
-// Returns 1 if a scene missed its point, or if a signal ended a tour with `exit_after_scenes`.
+// Runs the tour, and returns the exit code. The code is 1 if a scene failed, if the last fleet did not start,
+// or if a signal interrupted a tour with `exit_after_scenes`.
 int demo(const DemoOptions& options);
 
 }  // namespace outrider::cli

@@ -14,9 +14,11 @@ extern const char* const kLeaderExample;
 extern const char* const kFleetExample;
 extern const char* const kQuorumExample;
 
-// These two throw SceneFailure if the example lacks the text.
+// Replaces the first occurrence of `from`. Throws SceneFailure if the example lacks that text.
 std::string with_replacement(std::string example, const std::string& from, const std::string& to);
-// Removes the lines from a header such as "[gossip]" to the next empty line.
+
+// Removes the lines from a `header` such as "[gossip]" to the next empty line. Throws SceneFailure if the
+// example lacks that header.
 std::string without_table(std::string example, const std::string& header);
 
 }  // namespace outrider::cli::tour

@@ -29,7 +29,8 @@ http::FetchRequest customer_request(std::size_t number) {
 
 bool is_registered(const Sidecar& sidecar) {
     const HttpResponse response = ask(sidecar.admin_port, {.path = "/rollout"});
-    return response.status == 200 && nlohmann::json::parse(response.body).value("registered", false);
+    return response.status == 200 &&
+           nlohmann::json::parse(response.body).value("registered", /*default_value=*/false);
 }
 
 }  // namespace

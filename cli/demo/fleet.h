@@ -26,14 +26,20 @@ class Fleet {
     Sidecar start_pod(SidecarPlan plan);
     void kill_quorum();
 
-    // Writes `config` to NAME.toml, and returns the arguments with which outrider rolls that file out.
+    // Prepares a rollout: writes `config` to NAME.toml, and returns outrider's arguments for
+    // applying that file.
     std::vector<std::string> prepare_rollout(const std::string& name, const std::string& config) const;
-    // Returns the command's process after its end.
+
+    // Runs that rollout with one more `option`, such as "--now", and waits until the command exits. Returns
+    // the command's process, whose exit code the caller must check.
     Process& roll_out(const std::string& name, const std::string& config, const std::string& option);
 
     const std::vector<Sidecar>& sidecars() const { return sidecars_; }
-    // Counts the load since the start, for each of sidecars().
+
+    // Returns the results of the background load so far, in the order of sidecars().
     std::vector<Tally> tallies() const;
+
+    // Returns the port on which the quorum's first node serves the fleet's page.
     Port page_port() const { return node_admin_ports_.front(); }
 
   private:

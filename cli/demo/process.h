@@ -16,10 +16,12 @@ namespace outrider::cli::tour {
 
 using Variables = std::map<std::string, std::string>;
 
+// Describes a child. `arguments` follow the program's name, and `variables` are added to the environment.
 struct Launch {
     std::string name;
     std::vector<std::string> arguments;
     Variables variables{};
+
     // A server must not exit by itself. Its stdout is discarded, because an access log has no bound.
     bool is_server = true;
 };
@@ -32,17 +34,25 @@ class Process {
     Process(const Process&) = delete;
     Process& operator=(const Process&) = delete;
 
-    // Starts the child, also again after kill().
+    // Starts the child, which must not be running. Throws SceneFailure if fork() fails.
     void start();
+
     // Sends SIGKILL, and returns when the child is gone.
     void kill();
+
     // Sends SIGSTOP, and returns when the child has stopped.
     void freeze();
+
+    // Sends SIGCONT.
     void thaw();
 
-    // Has a value once the child has ended without kill(). A signal counts as 128 plus its number.
+    // Returns nullopt while the child runs, and after kill(). Death by a signal gives 128 plus
+    // the signal's number.
     std::optional<int> exit_code();
+
+    // Returns the contents of NAME.log.
     std::string output() const;
+
     const std::string& name() const { return launch_.name; }
     bool is_server() const { return launch_.is_server; }
 

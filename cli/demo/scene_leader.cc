@@ -99,7 +99,8 @@ void kill_with_write_in_flight(Stage& stage, const Member& leader) {
     stage.wait_for("the leader to send the late write", [&] {
         return metric(leader.sidecar.admin_port, R"(outrider_upstream_in_flight{cluster="app")") > 0;
     });
-    // The attempt may still be connecting. The only worker writes the payment before this request's 404.
+    // The attempt may still be connecting. The sidecar has one worker, which sends the payment before it
+    // answers this request with 404.
     ask(leader.sidecar.port, {.path = "/no-route"});
     leader.sidecar.process.kill();
 }

@@ -1,6 +1,6 @@
-// The verbs in which a scene of the tour is written: say, wait and check.
+// Provides what the scenes of the tour use to print, to wait, and to check their results.
 //
-// A scene is straight code on the main thread. A failure or a signal ends the scene with an exception, so
+// A scene is blocking code on the main thread. A failure or a signal ends the scene with an exception, so
 // that destructors stop its processes. Only demo.cc catches these exceptions.
 #pragma once
 
@@ -28,6 +28,7 @@ void check(bool condition, const std::string& complaint);
 
 // After this call SIGINT, SIGTERM and SIGHUP make the next nap() throw Interrupted.
 void catch_signals();
+
 // Sleeps between two polls.
 void nap();
 

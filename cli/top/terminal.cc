@@ -20,8 +20,8 @@ constexpr std::string_view kLeaveScreen = "\x1b[0m\x1b[?7h\x1b[?25h\x1b[?1049l";
 
 // Signal handlers use this state, so everything that touches it is async-signal-safe.
 termios g_settings_before;
-volatile std::sig_atomic_t g_screen_taken = 0;
-volatile std::sig_atomic_t g_keys_taken = 0;
+volatile std::sig_atomic_t g_on_alternate_screen = 0;
+volatile std::sig_atomic_t g_input_is_raw = 0;
 
 bool write_fully(std::string_view bytes) {
     while (!bytes.empty()) {
@@ -47,34 +47,37 @@ bool in_background() {
 
 void release_terminal() {
     // Keys that were not read must not reach the shell.
-    if (g_keys_taken != 0) {
+    if (g_input_is_raw != 0) {
         ::tcflush(STDIN_FILENO, TCIFLUSH);
         ::tcsetattr(STDIN_FILENO, TCSANOW, &g_settings_before);
     }
-    if (g_screen_taken != 0) write_fully(kLeaveScreen);
-    g_keys_taken = 0;
-    g_screen_taken = 0;
+    if (g_on_alternate_screen != 0) write_fully(kLeaveScreen);
+    g_input_is_raw = 0;
+    g_on_alternate_screen = 0;
 }
 
-void release_and_raise(int number) {
+// Handles a signal: restores the terminal, and then lets the signal have its default effect.
+void release_and_raise(int signum) {
     const int error = errno;
     release_terminal();
-    struct sigaction usual{};
-    struct sigaction own{};
-    usual.sa_handler = SIG_DFL;
-    ::sigaction(number, &usual, &own);
+
+    struct sigaction default_action{};
+    struct sigaction our_action{};
+    default_action.sa_handler = SIG_DFL;
+    ::sigaction(signum, &default_action, &our_action);
     sigset_t only;
     ::sigemptyset(&only);
-    ::sigaddset(&only, number);
+    ::sigaddset(&only, signum);
     ::pthread_sigmask(SIG_UNBLOCK, &only, nullptr);
-    ::raise(number);
-    // The signal has only stopped the process, which now continues.
-    ::sigaction(number, &own, nullptr);
+    ::raise(signum);
+
+    // If raise() returns, the signal has only suspended the process, which now continues.
+    ::sigaction(signum, &our_action, nullptr);
     errno = error;
 }
 
-bool ends_or_stops(int number) {
-    return number != SIGCHLD && number != SIGCONT && number != SIGURG && number != SIGWINCH;
+bool ends_or_stops(int signum) {
+    return signum != SIGCHLD && signum != SIGCONT && signum != SIGURG && signum != SIGWINCH;
 }
 
 }  // namespace
@@ -91,12 +94,12 @@ Terminal::Terminal() {
     action.sa_handler = release_and_raise;
     action.sa_flags = SA_RESTART;
     ::sigfillset(&action.sa_mask);
-    for (int number = 1; number <= SIGRTMAX; ++number) {
+    for (int signum = 1; signum <= SIGRTMAX; ++signum) {
         // A signal that is ignored, as under nohup(1), or that has a handler stays as it is.
         struct sigaction before{};
-        if (ends_or_stops(number) && ::sigaction(number, nullptr, &before) == 0 &&
+        if (ends_or_stops(signum) && ::sigaction(signum, nullptr, &before) == 0 &&
             before.sa_handler == SIG_DFL)
-            ::sigaction(number, &action, nullptr);
+            ::sigaction(signum, &action, nullptr);
     }
     take();
 }
@@ -107,16 +110,16 @@ Terminal::~Terminal() {
 
 bool Terminal::take() {
     // Each flag is set before its change, so a signal in between restores too much and never too little.
-    if (g_keys_taken == 0 && !in_background() && ::tcgetattr(STDIN_FILENO, &g_settings_before) == 0) {
+    if (g_input_is_raw == 0 && !in_background() && ::tcgetattr(STDIN_FILENO, &g_settings_before) == 0) {
         termios keys = g_settings_before;
         keys.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);
         keys.c_cc[VMIN] = 0;
         keys.c_cc[VTIME] = 0;
-        g_keys_taken = 1;
+        g_input_is_raw = 1;
         ::tcsetattr(STDIN_FILENO, TCSANOW, &keys);
     }
-    if (g_screen_taken != 0) return false;
-    g_screen_taken = 1;
+    if (g_on_alternate_screen != 0) return false;
+    g_on_alternate_screen = 1;
     write(kEnterScreen);
     return true;
 }

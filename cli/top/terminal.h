@@ -1,7 +1,7 @@
 // Takes over the terminal for a full-screen command: the alternate screen, and keys without echo or Enter.
 //
-// Invariant: the terminal is as it was whenever the process ends or stops, except after SIGKILL and SIGSTOP.
-// A signal still has its usual effect, so the shell sees which signal ended the process.
+// Invariant: the terminal is restored whenever the process ends or is suspended, except by SIGKILL and
+// SIGSTOP. A signal still has its usual effect, so the shell sees which signal ended the process.
 //
 // A process has at most one Terminal, and its stdout is a terminal.
 #pragma once
@@ -19,7 +19,7 @@ struct TerminalSize {
     friend bool operator==(const TerminalSize&, const TerminalSize&) = default;
 };
 
-// Returns nothing if stdout is not a terminal.
+// Returns nullopt if stdout is not a terminal. A terminal that reports no size counts as 80 by 24.
 std::optional<TerminalSize> terminal_size();
 
 class Terminal {
@@ -31,9 +31,12 @@ class Terminal {
 
     // Returns what was typed since the last call. Does not wait.
     std::string keys();
-    // Takes the terminal again if a stop has released it. Returns true if the screen must be drawn again.
+
+    // Takes the terminal over again after the process was suspended, as by Ctrl-Z. Returns true if the screen
+    // must be drawn again.
     bool take();
-    // Returns false if the terminal is gone.
+
+    // Blocks until all bytes are written. Returns false if the terminal is gone.
     bool write(std::string_view bytes);
 };
 

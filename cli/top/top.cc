@@ -25,9 +25,21 @@ constexpr const char* kOverviewPath = "/overview?brief";
 constexpr Duration kKeysInterval = 50ms;
 
 const char* colour_of(Tone tone) {
-    static constexpr const char* kColours[] = {"",           "\x1b[1m",    "\x1b[2m",
-                                               "\x1b[1;32m", "\x1b[1;33m", "\x1b[1;31m"};
-    return kColours[static_cast<std::size_t>(tone)];
+    switch (tone) {
+        case Tone::kPlain:
+            break;
+        case Tone::kHeading:
+            return "\x1b[1m";  // bold
+        case Tone::kSoft:
+            return "\x1b[2m";  // faint
+        case Tone::kGood:
+            return "\x1b[1;32m";  // green
+        case Tone::kWarning:
+            return "\x1b[1;33m";  // yellow
+        case Tone::kBad:
+            return "\x1b[1;31m";  // red
+    }
+    return "";
 }
 
 Result<std::vector<ScreenLine>> lines_from(const config::HostPort& address,
@@ -41,7 +53,8 @@ Result<std::vector<ScreenLine>> lines_from(const config::HostPort& address,
     return lines;
 }
 
-// The request runs beside the keys, so `q` works while the sidecar hangs.
+// Refreshes the screen until the user quits. The request is asynchronous, so `q` works while
+// the sidecar hangs.
 class LiveView {
   public:
     explicit LiveView(config::HostPort address) : address_(std::move(address)) {}
@@ -65,15 +78,20 @@ class LiveView {
     void poll_keys() {
         const bool resumed = terminal_.take();
         const std::string keys = terminal_.keys();
-        if (keys.find_first_of("qQ") != std::string::npos) return loop_.stop();
-        // The arrow keys end with A and B, and the page keys contain 5 and 6.
+        if (keys.find_first_of("qQ") != std::string::npos) {
+            loop_.stop();
+            return;
+        }
+
+        // The escape sequences of the arrow keys end with A and B. Those of the page keys contain 5 and 6.
         const std::size_t screen = size_.rows - 1;
         for (const char key : keys) {
-            if (key == 'j' || key == 'B') first_ += 1;
-            if (key == ' ' || key == '6') first_ += screen;
-            if (key == 'k' || key == 'A') first_ -= std::min<std::size_t>(first_, 1);
-            if (key == 'b' || key == '5') first_ -= std::min(first_, screen);
+            if (key == 'j' || key == 'B') first_line_ += 1;
+            if (key == ' ' || key == '6') first_line_ += screen;
+            if (key == 'k' || key == 'A') first_line_ -= std::min<std::size_t>(first_line_, 1);
+            if (key == 'b' || key == '5') first_line_ -= std::min(first_line_, screen);
         }
+
         if (resumed || !keys.empty() || terminal_size() != size_) draw();
         loop_.after(kKeysInterval, [this] { poll_keys(); });
     }
@@ -86,21 +104,23 @@ class LiveView {
     }
 
     void draw() {
-        // After a stop, the response may come before the next poll, and must not overwrite the shell's
-        // screen.
+        // After a suspension, a response may come before the next poll_keys(). It must not be drawn on
+        // the shell's screen.
         terminal_.take();
         size_ = terminal_size().value_or(size_);
         const std::vector<ScreenLine> all = lines();
         const std::size_t shown = std::min(all.size(), size_.rows - 1);
-        first_ = std::min(first_, all.size() - shown);
+        first_line_ = std::min(first_line_, all.size() - shown);
+
         // A line is erased before it is written: afterwards, erasing would take a full line's last character.
         std::string out = "\x1b[H";
-        for (std::size_t i = first_; i < first_ + shown; ++i)
+        for (std::size_t i = first_line_; i < first_line_ + shown; ++i)
             out += fmt::format("\x1b[K{}{}\x1b[0m\r\n", colour_of(all[i].tone), all[i].text);
+
         std::string help = "q: quit";
         if (shown < all.size())
-            help +=
-                fmt::format("  j, k: scroll  lines {} to {} of {}", first_ + 1, first_ + shown, all.size());
+            help += fmt::format("  j, k: scroll  lines {} to {} of {}", first_line_ + 1, first_line_ + shown,
+                                all.size());
         out += fmt::format("\x1b[J\x1b[{};1H{}{}\x1b[0m", size_.rows, colour_of(Tone::kSoft),
                            help.substr(0, size_.columns));
         if (!terminal_.write(out)) loop_.stop();
@@ -109,8 +129,8 @@ class LiveView {
     const config::HostPort address_;
     uv::Loop loop_;
     Terminal terminal_;
-    TerminalSize size_{0, 1};  // as last drawn
-    std::size_t first_ = 0;    // the top line after scrolling
+    TerminalSize size_{.columns = 0, .rows = 1};  // as last drawn
+    std::size_t first_line_ = 0;                  // the top line after scrolling
     std::optional<Result<HttpResponse>> response_;
     http::Fetch fetch_;
 };
@@ -125,6 +145,7 @@ int top(const AdminTarget& target, bool once) {
         LiveView(*address).run();
         return 0;
     }
+
     const auto lines = lines_from(*address, admin_call(*address, "GET", kOverviewPath, kOverviewTimeout),
                                   size ? std::optional(size->columns) : std::nullopt);
     if (!lines) return failed(lines.error().message);

@@ -32,10 +32,13 @@ std::size_t columns_of(std::string_view text) {
     return static_cast<std::size_t>(std::count_if(text.begin(), text.end(), begins_character));
 }
 
+// Returns the first `columns` characters of a UTF-8 text.
 std::string_view clip(std::string_view text, std::size_t columns) {
     std::size_t end = 0;
     for (std::size_t used = 0; end < text.size(); ++end) {
-        if (begins_character(text[end]) && used++ == columns) break;
+        if (!begins_character(text[end])) continue;
+        if (used == columns) break;
+        ++used;
     }
     return text.substr(0, end);
 }
@@ -73,24 +76,30 @@ std::int64_t seconds_until(const Overview& overview, const std::string& rfc3339)
 }
 
 template <typename Number>
-std::string spell_seconds(Number seconds) {
+std::string duration_label(Number seconds) {
     const double s = std::max(0.0, static_cast<double>(seconds));
-    return s < 90       ? fmt::format("{:.0f} s", s)
-           : s < 5400   ? fmt::format("{:.0f} min", s / 60)
-           : s < 129600 ? fmt::format("{:.0f} h", s / 3600)
-                        : fmt::format("{:.0f} days", s / 86400);
+    constexpr double kMinute = 60;
+    constexpr double kHour = 60 * kMinute;
+    constexpr double kDay = 24 * kHour;
+    if (s < 1.5 * kMinute) return fmt::format("{:.0f} s", s);
+    if (s < 1.5 * kHour) return fmt::format("{:.0f} min", s / kMinute);
+    if (s < 1.5 * kDay) return fmt::format("{:.0f} h", s / kHour);
+    return fmt::format("{:.0f} days", s / kDay);
 }
 
-std::string since(const Overview& overview, const std::string& begin) {
-    return "since " + begin + " (" + spell_seconds(-seconds_until(overview, begin)) + ")";
+std::string since_label(const Overview& overview, const std::string& begin) {
+    return "since " + begin + " (" + duration_label(-seconds_until(overview, begin)) + ")";
 }
 
-std::string latency(std::uint64_t us) {
+std::string latency_label(std::uint64_t us) {
     const double ms = static_cast<double>(us) / 1000;
-    return us == 0 ? "-" : fmt::format("{:.{}f} ms", ms, ms < 1 ? 2 : (ms < 10 ? 1 : 0));
+    if (us == 0) return "-";
+    if (ms < 1) return fmt::format("{:.2f} ms", ms);
+    if (ms < 10) return fmt::format("{:.1f} ms", ms);
+    return fmt::format("{:.0f} ms", ms);
 }
 
-std::string share(std::uint64_t part, std::uint64_t all) {
+std::string percent_label(std::uint64_t part, std::uint64_t all) {
     if (all == 0) return "-";
     const double percent = 100.0 * static_cast<double>(part) / static_cast<double>(all);
     return part != 0 && percent < 0.01 ? "< 0.01 %" : fmt::format("{:.2f} %", percent);
@@ -128,10 +137,11 @@ void add_table(Screen& out, std::string_view alignments, const std::vector<Table
 
 std::string version_served(const Overview& rollout) {
     const std::uint64_t serves = number_at(rollout, "serves");
-    const bool own_file = rollout.value("own_file", false);
+    const bool own_file = rollout.value("own_file", /*default_value=*/false);
     std::string out = fmt::format("version {}{}", serves, own_file ? ": its own file" : "");
-    if (serves == 0 || rollout.value("suspended", false)) out = own_file ? "its own file" : "no version";
-    if (rollout.value("canary", false)) return out + ", on trial";
+    if (serves == 0 || rollout.value("suspended", /*default_value=*/false))
+        out = own_file ? "its own file" : "no version";
+    if (rollout.value("canary", /*default_value=*/false)) return out + ", on trial";
     if (const std::uint64_t current = rollout.value("current", serves); current != serves)
         return fmt::format("{}, but version {} is current", out, current);
     if (rollout.contains("next")) out += fmt::format(", version {} is proposed", number_at(rollout, "next"));
@@ -145,17 +155,19 @@ void add_header(Screen& out, const Overview& overview) {
         line += "  " + service;
     if (const Overview rollout = overview.value("rollout", Overview()); !rollout.is_null())
         line += "  serves " + version_served(rollout);
-    out.push_back({fmt::format("{}  outrider {}  up {}  {}", line, text_at(server, "version"),
-                               spell_seconds(number_at(server, "uptime_seconds")), text_at(overview, "time")),
-                   Tone::kSoft});
+    out.push_back(
+        {fmt::format("{}  outrider {}  up {}  {}", line, text_at(server, "version"),
+                     duration_label(number_at(server, "uptime_seconds")), text_at(overview, "time")),
+         Tone::kSoft});
 }
 
 void add_alerts(Screen& out, const Overview& overview) {
     const Overview& alerts = overview.at("alerts");
     if (alerts.empty())
-        out.push_back({"All is well, " + since(overview, text_at(overview, "well_since")), Tone::kGood});
+        out.push_back(
+            {"All is well, " + since_label(overview, text_at(overview, "well_since")), Tone::kGood});
     for (const Overview& alert : alerts) {
-        out.push_back({text_at(alert, "what") + ", " + since(overview, text_at(alert, "since")),
+        out.push_back({text_at(alert, "what") + ", " + since_label(overview, text_at(alert, "since")),
                        alert.at("failing").get<bool>() ? Tone::kBad : Tone::kWarning});
         for (const Overview& detail : alert.at("details"))
             out.push_back({"    " + detail.get<std::string>()});
@@ -164,7 +176,7 @@ void add_alerts(Screen& out, const Overview& overview) {
 }
 
 // Stretches or squeezes the last `count` points to `columns` characters. Each shows the mean of its points.
-std::string bars(const Overview& points, std::size_t count, std::size_t columns) {
+std::string sparkline(const Overview& points, std::size_t count, std::size_t columns) {
     std::vector<double> means(columns);
     for (std::size_t i = 0; i < columns; ++i) {
         const std::size_t from = i * count / columns;
@@ -173,9 +185,11 @@ std::string bars(const Overview& points, std::size_t count, std::size_t columns)
             means[i] += points.at(points.size() - count + n).get<std::uint32_t>();
         means[i] /= static_cast<double>(to - from);
     }
+
     const double maximum = *std::max_element(means.begin(), means.end());
     static constexpr const char* kBars[] = {"▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"};
     std::string out;
+    // The factor is just below 8, so that the maximum gets the last bar.
     for (const double mean : means)
         out += mean == 0 ? " " : kBars[static_cast<std::size_t>(mean / maximum * 7.999)];
     return out;
@@ -188,12 +202,17 @@ void add_chart(Screen& out, const Overview& hour, std::size_t columns) {
     if (hour.contains("begin"))
         count = std::min(count, number_at(hour, "last") + 1 - number_at(hour, "begin"));
     out.push_back({});
-    if (count == 0) return out.push_back({"requests  the first figures come within 5 s", Tone::kSoft});
+    if (count == 0) {
+        out.push_back({"requests  the first figures come within 5 s", Tone::kSoft});
+        return;
+    }
+
     const std::size_t width = columns - kLabelColumns;
-    out.push_back({"requests  " + bars(all.at("requests"), count, width)});
-    if (const std::string failed = bars(all.at("failures"), count, width); failed != std::string(width, ' '))
+    out.push_back({"requests  " + sparkline(all.at("requests"), count, width)});
+    if (const std::string failed = sparkline(all.at("failures"), count, width);
+        failed != std::string(width, ' '))
         out.push_back({"failed    " + failed, Tone::kBad});
-    const std::string begin = spell_seconds(count * number_at(hour, "step_seconds")) + " ago";
+    const std::string begin = duration_label(count * number_at(hour, "step_seconds")) + " ago";
     out.push_back({fmt::format("{:{}}{:{}}now", "", kLabelColumns, begin, width - 3), Tone::kSoft});
 }
 
@@ -202,17 +221,19 @@ void add_routes(Screen& out, const Overview& overview, std::size_t columns) {
     const auto row = [&](const std::string& name, const Overview& minute, const std::string& retries) {
         const std::uint64_t requests = number_at(minute, "requests");
         const std::uint64_t failures = number_at(minute, "failures");
-        rows.push_back({{name, std::to_string(requests), share(failures, requests),
-                         latency(number_at(minute, "p50_us")), latency(number_at(minute, "p99_us")), retries},
+        rows.push_back({{name, std::to_string(requests), percent_label(failures, requests),
+                         latency_label(number_at(minute, "p50_us")),
+                         latency_label(number_at(minute, "p99_us")), retries},
                         failures != 0 ? Tone::kBad : Tone::kPlain});
     };
+
     row("all requests", overview.at("minute"), "");
     for (const Overview& route : overview.at("routes")) {
         if (!route.contains("minute")) continue;
         row(text_at(route, "name"), route.at("minute"),
             route.contains("retry") ? std::to_string(number_at(route.at("retry"), "retries")) : "-");
     }
-    // Routes that fail must be on the first screen.
+    // Failing routes must be on the first screen, so they follow the heading and the total.
     std::stable_partition(rows.begin() + 2, rows.end(),
                           [](const TableRow& r) { return r.tone == Tone::kBad; });
     add_table(out, "<>>>>>", rows, columns);
@@ -227,10 +248,10 @@ void add_paths(Screen& out, const Overview& overview, std::size_t columns) {
         Tone tone = Tone::kPlain;
         if (overdue != 0) tone = Tone::kWarning;
         if (failures != 0) tone = Tone::kBad;
-        rows.push_back(
-            {{text_at(path, "method") + " " + text_at(path, "path"), std::to_string(requests),
-              share(failures, requests), std::to_string(overdue), latency(number_at(path, "mean_wait_us"))},
-             tone});
+        rows.push_back({{text_at(path, "method") + " " + text_at(path, "path"), std::to_string(requests),
+                         percent_label(failures, requests), std::to_string(overdue),
+                         latency_label(number_at(path, "mean_wait_us"))},
+                        tone});
     }
     if (rows.size() > 1) add_table(out, "<>>>>", rows, columns);
 }
@@ -242,7 +263,7 @@ void add_requests(Screen& out, const Overview& overview, std::size_t columns) {
                                  "WAITS FOR", "ENDPOINT"}}};
     for (const Overview& request : in_flight.at("requests")) {
         rows.push_back({{text_at(request, "method") + " " + text_at(request, "path"),
-                         spell_seconds(number_at(request, "age_ms") / 1000), text_at(request, "waits_for"),
+                         duration_label(number_at(request, "age_ms") / 1000), text_at(request, "waits_for"),
                          text_at(request, "endpoint")}});
     }
     if (rows.size() > 1) add_table(out, "<><<", rows, columns);
@@ -254,12 +275,13 @@ void add_clusters(Screen& out, const Overview& overview, std::size_t columns) {
         const std::uint64_t pending = number_at(cluster, "pending");
         rows.push_back(
             {{text_at(cluster, "name") + (pending != 0 ? fmt::format(": {} waiting", pending) : "")}});
-        for (const Overview& e : cluster.at("endpoints")) {
-            const std::string state = e.value("state", "unknown");
-            rows.push_back({{"  " + text_at(e, "endpoint"), std::to_string(number_at(e, "requests")),
-                             std::to_string(number_at(e, "failures")),
-                             state + (e.contains("reason") ? ": " + text_at(e, "reason") : "")},
-                            state == "healthy" || state == "cold" ? Tone::kPlain : Tone::kBad});
+        for (const Overview& endpoint : cluster.at("endpoints")) {
+            const std::string state = endpoint.value("state", "unknown");
+            rows.push_back(
+                {{"  " + text_at(endpoint, "endpoint"), std::to_string(number_at(endpoint, "requests")),
+                  std::to_string(number_at(endpoint, "failures")),
+                  state + (endpoint.contains("reason") ? ": " + text_at(endpoint, "reason") : "")},
+                 state == "healthy" || state == "cold" ? Tone::kPlain : Tone::kBad});
         }
     }
     if (rows.size() > 1) add_table(out, "<>><", rows, columns);
@@ -277,16 +299,17 @@ TableRow group_row(const Overview& group) {
                  fmt::to_string(fmt::join(members, ", "))},
                 leaderless != 0 ? Tone::kBad : Tone::kPlain};
     }
+
     for (const Overview& member : group.value("members", Overview::array()))
         members.push_back(text_at(member, "name") +
-                          (member.value("may_lead", true) ? "" : " (may not lead)"));
-    const std::string heard = fmt::to_string(fmt::join(members, ", "));
-    if (!group.contains("leader")) return {{name, "no leader", heard}, Tone::kBad};
+                          (member.value("may_lead", /*default_value=*/true) ? "" : " (may not lead)"));
+    const std::string member_list = fmt::to_string(fmt::join(members, ", "));
+    if (!group.contains("leader")) return {{name, "no leader", member_list}, Tone::kBad};
     return {{name,
              fmt::format("{}{} for {}", text_at(group, "leader"),
-                         group.value("leads", false) ? " (this sidecar)" : "",
-                         spell_seconds(group.at("since_seconds").get<double>())),
-             heard}};
+                         group.value("leads", /*default_value=*/false) ? " (this sidecar)" : "",
+                         duration_label(group.at("since_seconds").get<double>())),
+             member_list}};
 }
 
 void add_leaders(Screen& out, const Overview& overview, std::size_t columns) {
@@ -304,13 +327,15 @@ void add_members(Screen& out, const Overview& overview, std::size_t columns) {
                                  "STATE", "SERVICE", "ADDRESS"}}};
     for (const Overview& member : members.at("listed")) {
         const bool ready = member.at("ready").get<bool>();
-        const std::string state = text_at(member, "state");
-        rows.push_back({{text_at(member, "name"),
-                         ready              ? "ready"
-                         : state == "alive" ? "not ready"
-                                            : state,
-                         text_at(member, "service"), text_at(member, "address")},
-                        ready ? Tone::kPlain : Tone::kWarning});
+        std::string state = text_at(member, "state");
+        if (ready) {
+            state = "ready";
+        } else if (state == "alive") {
+            state = "not ready";
+        }
+        rows.push_back(
+            {{text_at(member, "name"), state, text_at(member, "service"), text_at(member, "address")},
+             ready ? Tone::kPlain : Tone::kWarning});
     }
     if (const std::size_t listed = rows.size() - 1; count > listed)
         rows.push_back({{fmt::format("and {} more", count - listed)}, Tone::kSoft});
@@ -320,13 +345,14 @@ void add_members(Screen& out, const Overview& overview, std::size_t columns) {
 void add_certificates(Screen& out, const Overview& overview, std::size_t columns) {
     std::vector<TableRow> rows{{{"CERTIFICATE", "EXPIRY", "NAME"}}};
     for (const Overview& certificate : overview.value("certificates", Overview::array())) {
-        const std::int64_t left = seconds_until(overview, text_at(certificate, "not_after"));
-        const Tone valid = certificate.at("expires_soon").get<bool>() ? Tone::kWarning : Tone::kPlain;
-        rows.push_back(
-            {{text_at(certificate, "role"),
-              left > 0 ? "expires in " + spell_seconds(left) : "expired " + spell_seconds(-left) + " ago",
-              text_at(certificate, "name")},
-             left > 0 ? valid : Tone::kBad});
+        const std::int64_t seconds_left = seconds_until(overview, text_at(certificate, "not_after"));
+        const Tone unexpired_tone =
+            certificate.at("expires_soon").get<bool>() ? Tone::kWarning : Tone::kPlain;
+        rows.push_back({{text_at(certificate, "role"),
+                         seconds_left > 0 ? "expires in " + duration_label(seconds_left)
+                                          : "expired " + duration_label(-seconds_left) + " ago",
+                         text_at(certificate, "name")},
+                        seconds_left > 0 ? unexpired_tone : Tone::kBad});
     }
     if (rows.size() > 1) add_table(out, "<<<", rows, columns);
 }

@@ -19,11 +19,13 @@ struct ScreenLine {
     Tone tone = Tone::kPlain;
 };
 
-// The lines contain no control characters. With `columns`, the chart and the tables take that width, and
-// longer lines are wrapped. An older sidecar's overview has fewer parts. Any other JSON is an error.
+// Returns the lines for `json`, the body of GET /overview. The lines contain no control characters.
+//
+// `columns` is the terminal's width, at which longer lines are wrapped. Without it, no line is wrapped. Parts
+// that an older sidecar does not report are left out. A body that is no overview is an error.
 Result<std::vector<ScreenLine>> overview_lines(std::string_view json, std::optional<std::size_t> columns);
 
-// Makes any lines printable, and wraps them likewise.
+// Escapes the control characters in `lines`, and wraps the lines if `columns` has a value.
 std::vector<ScreenLine> fit_lines(const std::vector<ScreenLine>& lines, std::optional<std::size_t> columns);
 
 }  // namespace outrider::cli

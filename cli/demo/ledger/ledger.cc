@@ -9,7 +9,7 @@ namespace outrider::demo {
 Ledger::Ledger(std::uint32_t accounts, Cents initial, LedgerLimits limits) : limits_(limits) {
     require(accounts >= 1 && accounts <= kAccountsMax, "a ledger has 1 to kAccountsMax accounts");
     require(initial >= Cents{0} && initial <= kInitialMax, "an initial balance is 0 to kInitialMax");
-    accounts_.assign(accounts, Entry{initial, 0});
+    accounts_.assign(accounts, Entry{.balance = initial});
 }
 
 Ledger::Entry* Ledger::entry(AccountId id) {
@@ -30,9 +30,11 @@ std::variant<Posted, Refusal> Ledger::transfer(AccountId from, AccountId to, Cen
     ++source->transfers;
     ++sink->transfers;
     ++last_.value;
-    kept_.push_back({last_, from, to, amount});
+
+    const Transfer executed{.id = last_, .from = from, .to = to, .amount = amount};
+    kept_.push_back(executed);
     if (kept_.size() > limits_.transfers_kept_max) kept_.pop_front();
-    return Posted{{last_, from, to, amount}, source->balance, sink->balance};
+    return Posted{.transfer = executed, .from_balance = source->balance, .to_balance = sink->balance};
 }
 
 std::optional<Account> Ledger::account(AccountId id) const {
@@ -54,7 +56,7 @@ std::optional<Transfer> Ledger::find(TransferId id) const {
     return kept_[id.value - first_kept().value];
 }
 
-bool Ledger::forgotten(TransferId id) const {
+bool Ledger::is_evicted(TransferId id) const {
     return id.value >= 1 && id < first_kept();
 }
 

@@ -68,17 +68,27 @@ class Ledger {
     // `accounts` must be in 1..kAccountsMax, and each one's `initial` balance in 0..kInitialMax.
     Ledger(std::uint32_t accounts, Cents initial, LedgerLimits limits = {});
 
+    // Moves `amount` between two accounts, or returns the reason why nothing was moved.
     std::variant<Posted, Refusal> transfer(AccountId from, AccountId to, Cents amount);
 
     std::uint32_t account_count() const { return static_cast<std::uint32_t>(accounts_.size()); }
+
+    // Returns nullopt if the account does not exist.
     std::optional<Account> account(AccountId id) const;
+
     // Returns at most `limit` accounts with ids above `after`, in ascending order.
     std::vector<Account> accounts(AccountId after, std::size_t limit) const;
 
+    // Returns the id 0 before the first transfer.
     TransferId last_transfer() const { return last_; }
+
     // Returns nullopt for unknown and for evicted transfers.
     std::optional<Transfer> find(TransferId id) const;
-    bool forgotten(TransferId id) const;
+
+    // Returns whether the transfer was executed, but is too old for find().
+    bool is_evicted(TransferId id) const;
+
+    // Returns at most `limit` stored transfers with ids above `after`, in ascending order.
     std::vector<Transfer> transfers(TransferId after, std::size_t limit) const;
 
     // Adds up every balance on each call, so that it really checks the invariant.

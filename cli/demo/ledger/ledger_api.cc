@@ -17,7 +17,7 @@ using http::Method;
 
 std::string dump(const Json& json) {
     // A problem's detail may quote what a client sent, which need not be UTF-8.
-    return json.dump(-1, ' ', false, Json::error_handler_t::replace) + "\n";
+    return json.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace) + "\n";
 }
 
 ApiResponse json_response(int status, const Json& json) {
@@ -45,10 +45,9 @@ bool is_json(std::string_view content_type) {
 // Parses the body of a POST as JSON, or returns an error response.
 std::optional<ApiResponse> read_json(const ApiRequest& request, Json& out) {
     if (!is_json(request.content_type)) return problem(415, "Content-Type must be application/json");
-    // Nothing deeper than a member of a bulk element has a meaning. Skipping it keeps deeply nested input
-    // cheap.
+    // The deepest useful value is a member of a bulk element. Skipping the rest keeps deep nesting cheap.
     const auto shallow = [](int depth, Json::parse_event_t, Json&) { return depth <= 3; };
-    out = Json::parse(request.body, shallow, false);
+    out = Json::parse(request.body, shallow, /*allow_exceptions=*/false);
     if (out.is_discarded()) return problem(400, "the body is not valid JSON");
     return std::nullopt;
 }
@@ -58,6 +57,7 @@ struct Page {
     std::size_t limit = LedgerApi::kListLimitDefault;
 };
 
+// Parses the query into `page`, or returns an error response.
 std::optional<ApiResponse> read_page(std::string_view query, Page& page) {
     while (!query.empty()) {
         const std::string_view pair = query.substr(0, query.find('&'));
@@ -100,7 +100,7 @@ Json to_json(const Posted& posted) {
 }
 
 // Holds the outcome of one requested transfer: `posted` with status 201, and otherwise `error`.
-struct Attempt {
+struct TransferResult {
     int status = 201;
     std::string error;
     Posted posted{};
@@ -133,11 +133,12 @@ bool read_amount(const Json& json, Cents& out) {
     return true;
 }
 
-Attempt attempt(Ledger& ledger, const LedgerApi::OnPosted& on_posted, const Json& json) {
+TransferResult try_transfer(Ledger& ledger, const LedgerApi::OnPosted& on_posted, const Json& json) {
     if (!json.is_object()) return {400, "a transfer is an object with from, to and amount"};
     for (const char* name : {"from", "to", "amount"}) {
         if (!json.contains(name)) return {400, std::string(name) + " is missing"};
     }
+
     AccountId from;
     AccountId to;
     Cents amount;
@@ -147,10 +148,11 @@ Attempt attempt(Ledger& ledger, const LedgerApi::OnPosted& on_posted, const Json
     std::string reference;
     if (json.contains("reference") && !read_reference(json["reference"], reference))
         return {400, "reference must be 1 to 128 letters, digits and \"-_.:\""};
+
     const auto outcome = ledger.transfer(from, to, amount);
     if (const auto* posted = std::get_if<Posted>(&outcome)) {
         if (on_posted) on_posted(reference, posted->transfer);
-        return {201, {}, *posted, std::move(reference)};
+        return {.status = 201, .error = {}, .posted = *posted, .reference = std::move(reference)};
     }
     switch (std::get<Refusal>(outcome)) {
         case Refusal::kUnknownAccount:
@@ -163,6 +165,15 @@ Attempt attempt(Ledger& ledger, const LedgerApi::OnPosted& on_posted, const Json
             return {409, "insufficient funds"};
     }
     return {500, "unknown refusal"};
+}
+
+// Returns null if Controls has no boolean member with this name.
+bool* flag_named(Controls& controls, std::string_view name) {
+    if (name == "fail_after_effect") return &controls.fail_after_effect;
+    if (name == "healthy") return &controls.healthy;
+    if (name == "frozen") return &controls.frozen;
+    if (name == "hang") return &controls.hang;
+    return nullptr;
 }
 
 }  // namespace
@@ -189,23 +200,27 @@ ApiResponse LedgerApi::handle(const ApiRequest& request) {
     constexpr std::string_view kAccount = "/accounts/";
     constexpr std::string_view kTransfer = "/transfers/";
     if (path == "/control") {
-        return get ? show_controls() : post ? set_controls(request) : method_not_allowed("GET, HEAD, POST");
+        if (get) return show_controls();
+        if (post) return set_controls(request);
+        return method_not_allowed("GET, HEAD, POST");
     }
+
     const bool frozen = controls_.frozen && request.token == 0;
     const std::shared_ptr<void> lock = take_lock_ && !frozen ? take_lock_(request.token) : nullptr;
     if (path == "/healthz") return get ? health() : method_not_allowed("GET, HEAD");
     if (take_lock_ && !lock && post) {
-        ++outdated_;
+        ++outdated_writes_;
         return problem(409, "a newer leader has written; this request's Outrider-Fencing-Token is outdated");
     }
+
     if (path == "/accounts") return get ? list_accounts(request) : method_not_allowed("GET, HEAD");
     if (path.starts_with(kAccount)) {
         return get ? show_account(path.substr(kAccount.size())) : method_not_allowed("GET, HEAD");
     }
     if (path == "/transfers") {
-        return get    ? list_transfers(request)
-               : post ? post_transfer(request)
-                      : method_not_allowed("GET, HEAD, POST");
+        if (get) return list_transfers(request);
+        if (post) return post_transfer(request);
+        return method_not_allowed("GET, HEAD, POST");
     }
     if (path == "/transfers/bulk") return post ? post_bulk(request) : method_not_allowed("POST");
     if (path.starts_with(kTransfer)) {
@@ -253,7 +268,7 @@ ApiResponse LedgerApi::list_transfers(const ApiRequest& request) const {
 ApiResponse LedgerApi::show_transfer(std::string_view id) const {
     TransferId wanted;
     if (!read_number(id, wanted.value)) return problem(404, "no such transfer");
-    if (ledger_.forgotten(wanted)) return problem(410, "this transfer is too old and no longer stored");
+    if (ledger_.is_evicted(wanted)) return problem(410, "this transfer is too old and no longer stored");
     const auto transfer = ledger_.find(wanted);
     return transfer ? json_response(200, to_json(*transfer)) : problem(404, "no such transfer");
 }
@@ -261,12 +276,12 @@ ApiResponse LedgerApi::show_transfer(std::string_view id) const {
 ApiResponse LedgerApi::post_transfer(const ApiRequest& request) {
     Json json;
     if (auto refused = read_json(request, json)) return *refused;
-    const Attempt made = attempt(ledger_, on_posted_, json);
-    if (made.status != 201) return problem(made.status, made.error);
-    Json out = to_json(made.posted);
-    if (!made.reference.empty()) out["reference"] = made.reference;
+    const TransferResult result = try_transfer(ledger_, on_posted_, json);
+    if (result.status != 201) return problem(result.status, result.error);
+    Json out = to_json(result.posted);
+    if (!result.reference.empty()) out["reference"] = result.reference;
     ApiResponse response = json_response(201, out);
-    response.location = "/transfers/" + std::to_string(made.posted.transfer.id.value);
+    response.location = "/transfers/" + std::to_string(result.posted.transfer.id.value);
     return response;
 }
 
@@ -278,13 +293,13 @@ ApiResponse LedgerApi::post_bulk(const ApiRequest& request) {
         return problem(413, "at most " + std::to_string(kBulkMax) + " transfers at once");
     Json out = Json::array();
     for (const Json& each : json) {
-        const Attempt made = attempt(ledger_, on_posted_, each);
-        Json element = {{"status", made.status}};
-        if (made.status == 201) {
-            element.update(to_json(made.posted));
-            if (!made.reference.empty()) element["reference"] = made.reference;
+        const TransferResult result = try_transfer(ledger_, on_posted_, each);
+        Json element = {{"status", result.status}};
+        if (result.status == 201) {
+            element.update(to_json(result.posted));
+            if (!result.reference.empty()) element["reference"] = result.reference;
         } else {
-            element["error"] = made.error;
+            element["error"] = result.error;
         }
         out.push_back(std::move(element));
     }
@@ -298,15 +313,15 @@ ApiResponse LedgerApi::health() const {
 
 ApiResponse LedgerApi::show_controls() const {
     return json_response(
-        200,
-        {{"latency_ms", controls_.latency_ms},
-         {"fail_percent", controls_.fail_percent},
-         {"fail_status", controls_.fail_status},
-         {"fail_after_effect", controls_.fail_after_effect},
-         {"healthy", controls_.healthy},
-         {"frozen", controls_.frozen},
-         {"hang", controls_.hang},
-         {"observed", {{"last_transfer", ledger_.last_transfer().value}, {"outdated_writes", outdated_}}}});
+        200, {{"latency_ms", controls_.latency_ms},
+              {"fail_percent", controls_.fail_percent},
+              {"fail_status", controls_.fail_status},
+              {"fail_after_effect", controls_.fail_after_effect},
+              {"healthy", controls_.healthy},
+              {"frozen", controls_.frozen},
+              {"hang", controls_.hang},
+              {"observed",
+               {{"last_transfer", ledger_.last_transfer().value}, {"outdated_writes", outdated_writes_}}}});
 }
 
 ApiResponse LedgerApi::set_controls(const ApiRequest& request) {
@@ -320,24 +335,23 @@ ApiResponse LedgerApi::set_controls(const ApiRequest& request) {
         };
         bool fits = false;
         if (name == "latency_ms") {
-            if ((fits = value.is_number_integer() && within(0, kLatencyMax)))
-                next.latency_ms = value.get<std::uint32_t>();
+            fits = value.is_number_integer() && within(0, kLatencyMax);
+            if (fits) next.latency_ms = value.get<std::uint32_t>();
         } else if (name == "fail_percent") {
-            if ((fits = within(0, 100))) next.fail_percent = value.get<double>();
+            fits = within(0, 100);
+            if (fits) next.fail_percent = value.get<double>();
         } else if (name == "fail_status") {
             fits = value.is_number_integer() && (within(0, 0) || within(400, 599));
             if (fits) next.fail_status = value.get<int>();
-        } else if (name == "fail_after_effect" || name == "healthy" || name == "frozen" || name == "hang") {
-            bool& flag = name == "hang"      ? next.hang
-                         : name == "frozen"  ? next.frozen
-                         : name == "healthy" ? next.healthy
-                                             : next.fail_after_effect;
-            if ((fits = value.is_boolean())) flag = value.get<bool>();
+        } else if (bool* const flag = flag_named(next, name)) {
+            fits = value.is_boolean();
+            if (fits) *flag = value.get<bool>();
         } else {
             return problem(400, "unknown member '" + name + "'; GET /control lists the valid ones");
         }
         if (!fits) return problem(400, name + ": invalid value");
     }
+
     controls_ = next;
     return show_controls();
 }

@@ -14,8 +14,8 @@
 // A transfer may have a "reference" (1 to 128 letters, digits and "-_.:"). The response echoes it, and
 // on_posted() receives it. A reference is only a remark: it does not deduplicate transfers.
 //
-// The response of /control also has "observed": the last transfer's number, without latency, and how many
-// writes were refused because their fencing token was outdated.
+// The response of /control also has the member "observed". It holds the last transfer's number, and how many
+// writes were refused for an outdated fencing token.
 //
 // Every failure is application/problem+json (RFC 9457). /echo, /bytes and /chunked need the connection, so
 // the server implements them.
@@ -33,15 +33,17 @@
 
 namespace outrider::demo {
 
-// Sets how the service misbehaves. Latency, failures and hangs spare /healthz and /control.
+// Sets how the service misbehaves. Latency, failures and hangs do not affect /healthz and /control.
 struct Controls {
     std::uint32_t latency_ms = 0;    // between effect and response
     double fail_percent = 0;         // requests that get fail_status
     int fail_status = 503;           // 400..599; 0 aborts the connection
     bool fail_after_effect = false;  // failing requests still take effect
     bool healthy = true;
+
     // While true, reads without a fencing token do not apply what other ledgers have appended.
     bool frozen = false;
+
     // While true, requests take effect, but their responses are held back.
     bool hang = false;
 };
@@ -63,6 +65,7 @@ struct ApiResponse {
     std::string_view allow;  // with 405
 };
 
+// Returns an error response whose body is application/problem+json.
 ApiResponse problem(int status, std::string_view detail);
 
 // Parses an id or a size that consists only of digits. Returns false if there are none, or on overflow.
@@ -78,17 +81,20 @@ class LedgerApi {
     // Runs after each transfer has taken effect, before its response is sent.
     using OnPosted = std::function<void(std::string_view reference, const Transfer&)>;
 
-    // Runs before a request reads or changes the ledger, which other processes may have changed. The request
-    // holds the lock until it is done. Null means that a newer leader has written, so this request may only
-    // read.
+    // Locks a journal that several ledgers share, and applies the transfers of the others. It takes the
+    // request's fencing token, or 0. The request holds the returned lock until handle() returns. Null means
+    // that the token is missing or outdated, so the request may only read.
     using TakeLock = std::function<std::shared_ptr<void>(std::uint64_t token)>;
 
+    // `ledger` must outlive the API. Both callbacks are optional.
     explicit LedgerApi(Ledger& ledger, OnPosted on_posted = {}, TakeLock take_lock = {})
         : ledger_(ledger), on_posted_(std::move(on_posted)), take_lock_(std::move(take_lock)) {}
 
+    // Executes a request at once. The server, not this function, injects latency, failures and hangs.
     ApiResponse handle(const ApiRequest& request);
 
     Controls& controls() { return controls_; }
+
     // These paths always respond at once, so that a misbehaving service can be observed and reset.
     static bool is_management(std::string_view path) { return path == "/healthz" || path == "/control"; }
 
@@ -106,7 +112,7 @@ class LedgerApi {
     Ledger& ledger_;
     OnPosted on_posted_;
     TakeLock take_lock_;
-    std::uint64_t outdated_ = 0;  // refused writes of former leaders
+    std::uint64_t outdated_writes_ = 0;  // refused writes of former leaders
     Controls controls_;
 };
 

@@ -4,8 +4,7 @@
 //     for each request unless --quiet.
 //   * --journal FILE: each executed transfer is appended as "REFERENCE ID FROM TO AMOUNT" before its response
 //     is sent; a missing REFERENCE is "-". The file survives a kill -9 of this process, but not a machine
-//     crash: nothing is synced. Only --shared reads it. Count its lines to learn how often a transfer took
-//     effect.
+//     crash: nothing is synced. Only --shared reads it. Its lines show how often a transfer took effect.
 //   * --shared: several ledgers keep one journal. Each applies what the others appended, and lines end with
 //     the fencing token of their request. A write whose token is below the highest in the journal is refused:
 //     its sender no longer leads.
@@ -56,33 +55,38 @@ class Journal {
         lines_.open(path);
         return file_ >= 0 && lines_.is_open();
     }
-    // Applies what other ledgers have appended. Returns null if the token is missing, or the journal has a
-    // higher one.
+
+    // Locks the journal, and applies what other ledgers have appended. Returns the lock, or null if `token`
+    // is 0 or the journal has a higher one.
     std::shared_ptr<void> lock(std::uint64_t token, Ledger& ledger) {
         while (::flock(file_, LOCK_EX) != 0 && errno == EINTR) {
         }
         std::shared_ptr<void> locked(this, [](Journal* journal) { ::flock(journal->file_, LOCK_UN); });
+
         std::string reference;
         Transfer read;
         lines_.clear();  // resets the previous EOF
         while (lines_ >> reference >> read.id.value >> read.from.value >> read.to.value >>
-               read.amount.value >> token_) {
+               read.amount.value >> highest_token_) {
             if (read.id > ledger.last_transfer()) ledger.transfer(read.from, read.to, read.amount);
-            applied_ = token_;
+            applied_token_ = highest_token_;
         }
-        if (token < token_ || token == 0) return nullptr;
-        token_ = token;
+        if (token < highest_token_ || token == 0) return nullptr;
+        highest_token_ = token;
         return locked;
     }
-    // Returns the token of the last transfer that the ledger has applied; 0 unless shared.
-    std::uint64_t applied() const { return applied_; }
+
+    // Returns the fencing token of the last transfer that the ledger has applied, or 0 without --shared.
+    std::uint64_t applied_token() const { return applied_token_; }
+
     void append(std::string_view reference, const Transfer& transfer) {
         if (file_ < 0) return;
-        applied_ = token_;
+        applied_token_ = highest_token_;
         const std::string line =
             std::string(reference.empty() ? "-" : reference) + " " + std::to_string(transfer.id.value) + " " +
             std::to_string(transfer.from.value) + " " + std::to_string(transfer.to.value) + " " +
-            std::to_string(transfer.amount.value) + (token_ != 0 ? " " + std::to_string(token_) : "") + "\n";
+            std::to_string(transfer.amount.value) +
+            (highest_token_ != 0 ? " " + std::to_string(highest_token_) : "") + "\n";
         if (::write(file_, line.data(), line.size()) == static_cast<ssize_t>(line.size())) return;
         log_error("the journal cannot be written, so the ledger stops before the next transfer");
         std::_Exit(1);
@@ -91,8 +95,8 @@ class Journal {
   private:
     int file_ = -1;  // until the process ends
     std::ifstream lines_;
-    std::uint64_t token_ = 0;  // the highest; 0 unless shared
-    std::uint64_t applied_ = 0;
+    std::uint64_t highest_token_ = 0;  // 0 without --shared
+    std::uint64_t applied_token_ = 0;
 };
 
 // Accepts "127.0.0.1:3000", "[::1]:3000" and "unix:/run/app.sock".
@@ -148,6 +152,7 @@ int serve(const Options& options) {
         std::cerr << "outrider ledger: " << address.error() << "\n";
         return 2;
     }
+
     init_log();
     // A write to a disconnected client must fail only that connection.
     std::signal(SIGPIPE, SIG_IGN);
@@ -157,6 +162,7 @@ int serve(const Options& options) {
         std::cerr << "outrider ledger: cannot open the journal " << options.journal << "\n";
         return 1;
     }
+
     LedgerApi::TakeLock take_lock;
     if (options.shared) take_lock = [&](std::uint64_t token) { return journal.lock(token, ledger); };
     LedgerApi api(
@@ -171,9 +177,9 @@ int serve(const Options& options) {
 
     uv::Loop loop;
     const auto applied = [&] {
-        return journal.applied() == 0
-                   ? std::string()
-                   : std::to_string(journal.applied()) + "." + std::to_string(ledger.last_transfer().value);
+        return journal.applied_token() == 0 ? std::string()
+                                            : std::to_string(journal.applied_token()) + "." +
+                                                  std::to_string(ledger.last_transfer().value);
     };
     LedgerServer server(loop, api, {.log_requests = !options.quiet, .applied = applied}, uv::random_seed());
     const auto listening = server.listen(*address);
@@ -181,6 +187,7 @@ int serve(const Options& options) {
         std::cerr << "outrider ledger: " << listening.error() << "\n";
         return 1;
     }
+
     const uv::SocketAddress at = server.address();
     bool draining = false;
     const uv::Signals signals(loop, {SIGTERM, SIGINT}, [&](int) {

@@ -7,7 +7,8 @@ class App;
 
 namespace outrider::demo {
 
-// The command sets `code` to its exit code.
+// Adds `outrider ledger` to `app`. When that command has run, `code` holds its exit code, so `code` must
+// outlive the parsing of the command line.
 void add_ledger(CLI::App& app, int& code);
 
 }  // namespace outrider::demo

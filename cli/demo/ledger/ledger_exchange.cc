@@ -33,16 +33,28 @@ const std::array<char, kStreamPiece>& stream_piece() {
     return kPiece;
 }
 
+const char* version_text(const http::RequestHead& head) {
+    if (head.http2) return "2";
+    return head.version_minor == 0 ? "1.0" : "1.1";
+}
+
 bool is_echo(std::string_view path) {
     return path == "/echo" || path.starts_with("/echo/");
 }
 }  // namespace
 
-void LedgerExchange::on_closed() {
-    server_.loop_.cancel(*this);
+void LedgerExchange::cancel_waits() {
+    server_.loop_.cancel(latency_timer_);
+    server_.loop_.cancel(stream_timer_);
     server_.hanging_.erase(this);
+}
+
+void LedgerExchange::on_closed() {
+    cancel_waits();
     stage_ = Stage::kReceiving;
-    abort_ = streamed_ = chunked_ = false;
+    abort_ = false;
+    streamed_ = false;
+    chunked_ = false;
     stream_left_ = 0;
     body_.clear();
     applied_.clear();
@@ -75,8 +87,7 @@ void LedgerExchange::on_bad_request(int status, const char* reason) {
 }
 
 void LedgerExchange::on_aborted(http::AbortReason) {
-    server_.loop_.cancel(*this);
-    server_.hanging_.erase(this);
+    cancel_waits();
     stage_ = Stage::kDone;
 }
 
@@ -86,29 +97,31 @@ void LedgerExchange::execute(std::span<const http::Field> trailers) {
     stage_ = Stage::kWaiting;
     if (LedgerApi::is_management(path)) {
         response_ = make_response(trailers);
-        note_position();
+        record_applied_position();
         if (controls.hang && !server_.api_.controls().hang) server_.release_hanging();
         send_response();
         return;
     }
+
     const bool fails = server_.should_fail();
     if (!fails || controls.fail_after_effect) response_ = make_response(trailers);
-    note_position();
+    record_applied_position();
     if (fails) {
         streamed_ = false;
         abort_ = controls.fail_status == 0;
         if (!abort_) response_ = problem(controls.fail_status, "a failure as ordered by /control");
     }
+
     if (controls.hang) {
         server_.hanging_.insert(this);
     } else if (controls.latency_ms != 0) {
-        server_.loop_.schedule(*this, std::chrono::milliseconds(controls.latency_ms));
+        server_.loop_.schedule(latency_timer_, std::chrono::milliseconds(controls.latency_ms));
     } else {
         send_response();
     }
 }
 
-void LedgerExchange::note_position() {
+void LedgerExchange::record_applied_position() {
     if (server_.options_.applied) applied_ = server_.options_.applied();
 }
 
@@ -120,8 +133,12 @@ ApiResponse LedgerExchange::make_response(std::span<const http::Field> trailers)
     if (prepare_stream(refused)) return refused;
     std::uint64_t token = 0;
     read_number(head.value_of("Outrider-Fencing-Token"), token);
-    return server_.api_.handle(
-        {head.method, path, head.query(), head.value_of(http::FieldId::kContentType), body_, token});
+    return server_.api_.handle({.method = head.method,
+                                .path = path,
+                                .query = head.query(),
+                                .content_type = head.value_of(http::FieldId::kContentType),
+                                .body = body_,
+                                .token = token});
 }
 
 // Returns true if the path names a stream. For an invalid request, `refused` is then the error response.
@@ -153,32 +170,23 @@ ApiResponse LedgerExchange::echo(std::span<const http::Field> trailers) {
     }
     Json out = {{"method", head.method_text()},
                 {"target", head.target()},
-                {"version", head.http2                ? "2"
-                            : head.version_minor == 0 ? "1.0"
-                                                      : "1.1"},
+                {"version", version_text(head)},
                 {"peer", client_->peer_ip()},
                 {"headers", fields},
                 {"body_bytes", body_.size()},
                 {"body", body_}};
     if (!trailers.empty()) {
-        Json& list = out["trailers"] = Json::array();
+        Json list = Json::array();
         for (const http::Field& field : trailers)
             list.push_back({field.name, field.value});
+        out["trailers"] = std::move(list);
     }
     ApiResponse response;
-    response.body = out.dump(2, ' ', false, Json::error_handler_t::replace) + "\n";
+    response.body = out.dump(2, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace) + "\n";
     return response;
 }
 
 // ---- response ----
-
-void LedgerExchange::on_timeout(Instant) {
-    if (stage_ == Stage::kStreaming) {
-        stream();
-    } else {
-        send_response();
-    }
-}
 
 void LedgerExchange::send_response() {
     if (abort_) {
@@ -199,9 +207,11 @@ void LedgerExchange::send(const ApiResponse& response) {
         client_->abort();
         return;
     }
-    const std::size_t bound =
-        250 + response.content_type.size() + response.location.size() + response.allow.size();
-    client_->respond(response.status, response.body, bound, [&](http::HeadWriter& head) {
+
+    constexpr std::size_t kFixedFieldBytes = 250;
+    const std::size_t field_bytes_max =
+        kFixedFieldBytes + response.content_type.size() + response.location.size() + response.allow.size();
+    client_->respond(response.status, response.body, field_bytes_max, [&](http::HeadWriter& head) {
         head.field("Date", server_.date());
         head.field("Content-Type", response.content_type);
         if (!response.location.empty()) head.field("Location", response.location);
@@ -213,8 +223,9 @@ void LedgerExchange::send(const ApiResponse& response) {
 void LedgerExchange::start_stream() {
     stage_ = Stage::kStreaming;
     log(200);
+    constexpr std::size_t kFieldBytesMax = 200;
     client_->start_response(200, "OK", chunked_ ? http::Framing::kChunked : http::Framing::kLength,
-                            stream_left_, 200, [&](http::HeadWriter& head) {
+                            stream_left_, kFieldBytesMax, [&](http::HeadWriter& head) {
                                 head.field("Date", server_.date());
                                 head.field("Content-Type", "application/octet-stream");
                             });
@@ -223,22 +234,22 @@ void LedgerExchange::start_stream() {
 }
 
 void LedgerExchange::stream() {
-    // Backpressure shows only after an iteration's output has reached the kernel, so each iteration has a
-    // budget.
+    // Backpressure shows only after the output has reached the kernel, so each turn of the loop has a budget.
     std::size_t budget = kStreamBytesPerTurnMax;
     while (stream_left_ != 0 && budget != 0 && !client_->blocked()) {
         const std::size_t size =
             static_cast<std::size_t>(std::min<std::uint64_t>(stream_left_, kStreamPiece));
         const std::string_view piece(stream_piece().data(), size);
-        client_->write_body({&piece, 1}, true);
+        client_->write_body({&piece, 1}, /*stable=*/true);
         stream_left_ -= size;
         budget -= kStreamPiece;
     }
     if (stream_left_ == 0) {
         stage_ = Stage::kDone;
+        server_.loop_.cancel(stream_timer_);
         client_->finish();
     } else if (!client_->blocked()) {
-        server_.loop_.schedule(*this, Duration(0));
+        server_.loop_.schedule(stream_timer_, Duration(0));
     }
 }
 

@@ -1,24 +1,26 @@
-// Handles one request to the ledger's server: the part that depends on the connection, on time and on
-// Controls.
+// Handles one request to the ledger's server, and injects the latency and the failures of Controls.
 //
-// Stages: collect the body -> execute -> latency (or hang) -> respond, at once or streamed.
+// An exchange collects the body, executes the request, waits for the latency or the end of a hang, and then
+// responds. The server keeps exchanges in a pool, to which each one returns in on_closed().
 #pragma once
 
 #include <string>
 
 #include "base/http/server_stream.h"
-#include "base/timer_wheel.h"
+#include "base/member_timer.h"
 #include "cli/demo/ledger/ledger_api.h"
 
 namespace outrider::demo {
 
 class LedgerServer;
 
-class LedgerExchange final : public http::RequestHandler, private Timer {
+class LedgerExchange final : public http::RequestHandler {
   public:
     explicit LedgerExchange(LedgerServer& server) : server_(server) {}
 
+    // Assigns the exchange to a new request. `client` must be valid until on_closed().
     void begin(http::ServerStream& client) { client_ = &client; }
+
     // Ends a hang, and sends the held response.
     void respond_now() { send_response(); }
 
@@ -30,12 +32,11 @@ class LedgerExchange final : public http::RequestHandler, private Timer {
     void on_aborted(http::AbortReason reason) override;
     void on_closed() override;
     void on_response_drained() override;
-    void on_timeout(Instant now) override;
 
     enum class Stage : std::uint8_t { kReceiving, kWaiting, kStreaming, kDone };
 
     void execute(std::span<const http::Field> trailers);
-    void note_position();
+    void record_applied_position();
     ApiResponse make_response(std::span<const http::Field> trailers);
     bool prepare_stream(ApiResponse& refused);
     ApiResponse echo(std::span<const http::Field> trailers);
@@ -44,6 +45,7 @@ class LedgerExchange final : public http::RequestHandler, private Timer {
     void start_stream();
     void stream();
     void log(int status) const;
+    void cancel_waits();
 
     LedgerServer& server_;
     http::ServerStream* client_ = nullptr;
@@ -54,7 +56,14 @@ class LedgerExchange final : public http::RequestHandler, private Timer {
     std::uint64_t stream_left_ = 0;
     std::string body_;
     ApiResponse response_;
-    std::string applied_;  // as of the execution
+
+    // Holds the value of Outrider-Applied from the moment at which the request was executed.
+    std::string applied_;
+
+    MemberTimer<&LedgerExchange::send_response> latency_timer_{*this};
+
+    // Continues a long response in a later turn of the loop.
+    MemberTimer<&LedgerExchange::stream> stream_timer_{*this};
 };
 
 }  // namespace outrider::demo

@@ -31,7 +31,9 @@ struct ServerOptions {
     Duration idle_timeout = std::chrono::seconds(75);  // outlasts a proxy's idle timeout
     Duration body_idle_timeout = std::chrono::seconds(30);
     bool log_requests = true;
-    std::function<std::string()> applied{};  // current Outrider-Applied; empty: omitted
+
+    // Returns the current value of the response field Outrider-Applied. An empty value omits the field.
+    std::function<std::string()> applied{};
 };
 
 // Lives on its loop's thread. Destroy it after the loop has stopped, and before the loop is destroyed.
@@ -46,9 +48,12 @@ class LedgerServer final : public http2::Server {
     http::RequestHandler& new_handler(http::AcceptedConnection& connection,
                                       http::ServerStream& stream) override;
 
-    // The exchanges call these.
+    // Draws whether a request fails, with the probability Controls::fail_percent.
     bool should_fail();
+
+    // Sends the responses that Controls::hang has held back, in a later event.
     void release_hanging();
+
     std::string_view date() { return http::http_date(loop_.wall().unix_seconds()); }
 
     LedgerApi& api_;

@@ -90,14 +90,14 @@ TEST(Ledger, KeepsTheLatestTransfersAndKnowsThatThereWereOthers) {
     Ledger ledger(2, {100}, {.transfers_kept_max = 3});
     for (int i = 0; i < 5; ++i)
         (void)ledger.transfer({1}, {2}, {1});
-    EXPECT_TRUE(ledger.forgotten({2}));
+    EXPECT_TRUE(ledger.is_evicted({2}));
     EXPECT_FALSE(ledger.find({2}));
-    EXPECT_FALSE(ledger.forgotten({3}));
+    EXPECT_FALSE(ledger.is_evicted({3}));
     EXPECT_EQ(ledger.find({3})->id, TransferId{3});
     EXPECT_EQ(ledger.find({5})->id, TransferId{5});
     EXPECT_FALSE(ledger.find({6}));
-    EXPECT_FALSE(ledger.forgotten({6}));
-    EXPECT_FALSE(ledger.forgotten({0}));
+    EXPECT_FALSE(ledger.is_evicted({6}));
+    EXPECT_FALSE(ledger.is_evicted({0}));
     EXPECT_EQ(ledger.transfers({0}, 10).front().id, TransferId{3});
 }
 
