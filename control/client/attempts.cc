@@ -1,7 +1,6 @@
 #include "control/client/attempts.h"
 
-#include <algorithm>
-
+#include "base/contains.h"
 #include "control/api/errors.h"
 
 namespace outrider::client {
@@ -25,7 +24,7 @@ bool refused_before_proposal(const AttemptEnd& end) {
         api::kTokenMissing.text,
         api::kTokenWrong.text,
     };
-    return std::ranges::count(kTexts, end.text) != 0;
+    return contains(kTexts, end.text);
 }
 
 bool is_refusal(const AttemptEnd& end, store::Status status) {
@@ -35,10 +34,12 @@ bool is_refusal(const AttemptEnd& end, store::Status status) {
 // Handles a refusal that does not justify a failover.
 AttemptDecision decide_session_refusal(const AttemptEnd& end, bool maybe_applied) {
     if (is_refusal(end, store::Status::kSessionResponseGone)) return AttemptDecision::kUnknown;
+
     // The last two errors mean that another client uses the session.
     const bool lost = is_refusal(end, store::Status::kSessionUnknown) ||
                       is_refusal(end, store::Status::kSessionStale) || end.text == api::kSequenceReused.text;
     if (lost) return maybe_applied ? AttemptDecision::kUnknown : AttemptDecision::kNewSession;
+
     const bool session_not_checked = is_refusal(end, store::Status::kNoSpace) || end.code == 0;
     return maybe_applied && session_not_checked ? AttemptDecision::kUnknown : AttemptDecision::kDeliver;
 }
@@ -71,6 +72,7 @@ AttemptDecision decide(const AttemptEnd& end, Effect effect, bool maybe_applied)
         case AttemptEnd::Kind::kResponded:
             break;
     }
+
     if (end.http_status == 200) return AttemptDecision::kDeliver;
     if (refused_before_proposal(end)) return AttemptDecision::kFailover;
     if (uncertain(end)) return if_uncertain;

@@ -2,15 +2,12 @@
 // outcome. Pure.
 //
 // A write must not be retried while its first copy may have taken effect, or still may. A delayed copy would
-// undo what others have written since. So a write fails over only if it was never sent, or was refused before
-// the proposal. Otherwise its outcome is unknown. Three kinds of call can always be retried:
-//   * Effect::kRead
-//   * Effect::kRepeatable: the write is idempotent, like a revocation or a grant with a client-chosen lease
-//     id
-//   * Effect::kSession: the cluster deduplicates the write
+// undo what other clients have written since. So a write fails over only if it was never sent, or was refused
+// before the node proposed it to Raft. Otherwise its outcome is unknown. This restriction applies only to
+// Effect::kOnce: calls with any other Effect can always be retried.
 //
-// In a session, an error from applying the command also holds for its earlier copies. An error raised without
-// looking at the session says nothing about them.
+// A refusal is an error response of the API. In a client session, a refusal that comes from applying the
+// command also holds for the command's earlier copies. Any other refusal says nothing about those copies.
 //
 // The error texts come from etcd's api/v3rpc/rpctypes/error.go. etcdserver/v3_server.go of release 3.4 shows
 // which errors are raised before the proposal.
@@ -21,13 +18,17 @@
 
 namespace outrider::client {
 
+// Classifies a call by what a second copy of the call would do.
 enum class Effect : std::uint8_t {
-    kRead,        // changes nothing
-    kRepeatable,  // idempotent
+    kRead,  // changes nothing
+    // The write is idempotent, like a revocation, or a grant whose lease id the client has chosen.
+    kRepeatable,
+    // A second copy would take effect again, so the write must not be repeated.
     kOnce,
     kSession,  // deduplicated by a client session
 };
 
+// Describes how one attempt ended. The members after `kind` have a meaning only for kResponded.
 struct AttemptEnd {
     enum class Kind : std::uint8_t {
         kResponded,  // status and text are set
@@ -39,9 +40,12 @@ struct AttemptEnd {
     };
     Kind kind = Kind::kResponded;
     int http_status = 200;
-    int code = 0;  // gRPC code
-    // Holds the refusal's `error` field, which identifies the error, and not its longer `message`.
+    int code = 0;  // gRPC code; 0: none
+
+    // Points to the refusal's field `error`, which identifies the error in etcd's protocol. The caller owns
+    // the text.
     std::string_view text = {};
+
     // True if the node refused the quorum's secret (refuses_secret() in wire.h).
     bool secret_refused = false;
 };
@@ -50,16 +54,19 @@ enum class AttemptDecision : std::uint8_t {
     kDeliver,   // return the response or refusal
     kFailover,  // retry, preferring another endpoint
     kUnknown,   // may have taken effect
-    // The write took no effect, and never will in this session.
+    // The write took no effect, and never will in this session. It may be retried in a new session.
     kNewSession,
 };
-// `maybe_applied` says that an earlier attempt may have taken effect. Only kSession uses it.
+
+// Returns what the call does next. `maybe_applied` is true if an earlier attempt may have taken effect, which
+// matters only for Effect::kSession.
 AttemptDecision decide(const AttemptEnd& end, Effect effect, bool maybe_applied = false);
 
-// Says whether the endpoint is to blame and should be put into backoff.
+// Returns true if the endpoint is to blame and should be put into backoff.
 bool endpoint_at_fault(const AttemptEnd& end);
 
-// Says whether the endpoint refuses the caller, and not only this call. Waiting does not mend that.
+// Returns true if the endpoint refuses this client as a whole: for its secret, its permissions, or its lack
+// of TLS. Waiting does not end such a refusal.
 bool denies_access(const AttemptEnd& end);
 
 // Says whether this attempt certainly changed nothing.

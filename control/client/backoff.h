@@ -14,7 +14,10 @@ class Backoff {
   public:
     explicit Backoff(const BackoffOptions& options) : options_(options) {}
 
+    // Counts one more failure, and returns a random delay of at most BackoffOptions::max.
     Duration next(Random& random) { return backoff(failures_++, options_.first, options_.max, random); }
+
+    // Call it after a success. The next delay is then the shortest one again.
     void reset() { failures_ = 0; }
 
   private:

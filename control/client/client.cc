@@ -18,8 +18,10 @@ Result<HostPort> split_endpoint(const std::string& text) {
     const Error wrong{"\"" + text + "\" is not host:port"};
     const std::size_t colon = text.rfind(':');
     if (colon == std::string::npos || colon == 0) return wrong;
+
     const auto port = parse_decimal(std::string_view(text).substr(colon + 1));
     if (!port || *port == 0 || *port > 65'535) return wrong;
+
     std::string host = text.substr(0, colon);
     const bool bracketed = host.front() == '[' && host.back() == ']';
     if (bracketed) host = host.substr(1, host.size() - 2);
@@ -69,13 +71,15 @@ Client::~Client() {
     calls_.clear();
     for (Endpoint& endpoint : endpoints_) {
         for (Endpoint::LaneState& state : endpoint.lanes) {
-            if (Pipeline* pipeline = std::exchange(state.pipeline, nullptr)) pipeline->detach_owner();
+            if (state.pipeline == nullptr) continue;
+            Pipeline* const pipeline = std::exchange(state.pipeline, nullptr);
+            pipeline->detach_owner();
         }
     }
 }
 
-Client::PendingCall& Client::add(std::string path, std::string body, Effect effect,
-                                 const CallOptions& options, RawDone done) {
+Client::PendingCall& Client::add_call(std::string path, std::string body, Effect effect,
+                                      const CallOptions& options, RawDone done) {
     const CallId id = ++last_call_;
     const Duration timeout = options.timeout != Duration(0) ? options.timeout : options_.call_timeout;
     if (options.repeatable && effect == Effect::kOnce) effect = Effect::kRepeatable;
@@ -87,8 +91,9 @@ Client::PendingCall& Client::add(std::string path, std::string body, Effect effe
 
 CallId Client::start(std::string path, std::string body, Effect effect, const CallOptions& options,
                      RawDone done) {
-    PendingCall& call = add(std::move(path), std::move(body), effect, options, std::move(done));
+    PendingCall& call = add_call(std::move(path), std::move(body), effect, options, std::move(done));
     const CallId id = call.id();
+
     if (calls_.size() > options_.calls_max || call_bytes_ > options_.call_bytes_max) {
         call.end_later({.outcome = Outcome::kUnavailable,
                         .code = 0,
@@ -114,7 +119,6 @@ void Client::cancel(CallId id) {
     start_next_write();
 }
 
-// Never ends the call.
 void Client::attempt(PendingCall& call) {
     const Instant now = loop_.now();
     EndpointPicker::Pick pick;
@@ -124,9 +128,10 @@ void Client::attempt(PendingCall& call) {
         pick = picker_.pick(now, call.tried());
     }
     if (pick.not_before > now) {
-        call.wait_until(pick.not_before);
+        call.back_off_until(pick.not_before);
         return;
     }
+
     call.begin_attempt(pick.index);
     const auto lane = static_cast<std::size_t>(call.options().lane);
     Endpoint::LaneState& state = endpoints_[pick.index].lanes[lane];
@@ -134,6 +139,7 @@ void Client::attempt(PendingCall& call) {
         call.send_on(*state.pipeline);
         return;
     }
+
     state.waiting.push_back(call.id());
     if (state.pipeline == nullptr && !state.resolving) open(pick.index, lane);
 }
@@ -148,6 +154,7 @@ void Client::open(std::size_t endpoint, std::size_t lane) {
             on_connect_failed(endpoint, lane);
             return;
         }
+
         auto* pipeline = new Pipeline(loop_, *this, limits_, scratch_);
         pipeline->endpoint = endpoint;
         pipeline->lane = lane;
@@ -180,7 +187,9 @@ void Client::find_address(std::size_t endpoint, std::function<void(Result<uv::So
         }
         const auto& ips = std::get<uv::ResolvedAddresses>(resolved).ips;
         Endpoint& named = endpoints_[endpoint];
-        found(uv::SocketAddress::parse(ips[named.resolved++ % ips.size()], named.port));
+        const std::string& ip = ips[named.resolved % ips.size()];
+        ++named.resolved;
+        found(uv::SocketAddress::parse(ip, named.port));
     });
 }
 
@@ -206,7 +215,7 @@ void Client::on_connect_failed(std::size_t endpoint, std::size_t lane) {
     picker_.failed(endpoint, loop_.now());
     for (const CallId id : std::exchange(endpoints_[endpoint].lanes[lane].waiting, {})) {
         const auto found = calls_.find(id);
-        if (found != calls_.end() && found->second->waits_for(endpoint)) found->second->not_sent_later();
+        if (found != calls_.end() && found->second->waits_for(endpoint)) found->second->fail_attempt_later();
     }
 }
 
@@ -217,6 +226,7 @@ void Client::finish(PendingCall& call, RawReply reply) {
     call_bytes_ -= call.bytes();
     writes_.erase(call.id());
     calls_.erase(found);
+
     start_next_write();
     done(std::move(reply));
 }
@@ -233,10 +243,11 @@ void Client::start_next_write() {
         ++session_.sequence;
         write.set_session(session_);
         attempt(write);
-    } else if (!std::exchange(opening_session_, true)) {
+    } else if (!opening_session_) {
+        opening_session_ = true;
         // A retry may open a second session, which expires unused.
-        attempt(add(Rpc<v3::SessionOpenRequest>::kPath, "{}", Effect::kRepeatable, {},
-                    [this](RawReply raw) { on_session_opened(std::move(raw)); }));
+        attempt(add_call(Rpc<v3::SessionOpenRequest>::kPath, "{}", Effect::kRepeatable, {},
+                         [this](RawReply raw) { on_session_opened(std::move(raw)); }));
     }
 }
 
@@ -244,12 +255,19 @@ void Client::on_session_opened(RawReply raw) {
     opening_session_ = false;
     if (raw.outcome == Outcome::kOk) {
         v3::SessionOpenResponse opened;
-        if (from_json(raw.body, opened) && opened.session() != 0) return adopt_session(opened.session());
+        if (from_json(raw.body, opened) && opened.session() != 0) {
+            adopt_session(opened.session());
+            return;
+        }
         raw.outcome = Outcome::kRefused;
         raw.code = 0;
         raw.reason = "the endpoint sent an invalid response";
     }
-    if (raw.outcome != Outcome::kRefused || has_session()) return start_next_write();
+
+    if (raw.outcome != Outcome::kRefused || has_session()) {
+        start_next_write();
+        return;
+    }
     if (means_no_sessions(raw.code)) {
         raw.code = static_cast<int>(api::Code::kUnimplemented);
         raw.reason = "the cluster has no client sessions, and without one a write may take effect twice: " +
@@ -264,11 +282,12 @@ void Client::on_session_opened(RawReply raw) {
 }
 
 void Client::adopt_session(std::uint64_t id) {
-    if (!has_session()) session_ = {id, 0};
+    if (!has_session()) session_ = {.id = id, .sequence = 0};
     start_next_write();
 }
 
-// The cluster no longer knows the session, and no copy of the call has taken effect.
+// Moves the call to a new session. The cluster no longer knows the old one, and no copy of the call
+// has taken effect.
 void Client::change_session(PendingCall& call) {
     session_ = {};
     call.wait_for_session();

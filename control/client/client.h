@@ -1,19 +1,18 @@
 // Calls etcd's v3 API on a list of endpoints, which belong to outrider's quorum or to an etcd.
 //
-// The client opens one connection per endpoint and lane on demand, and pipelines calls on it. wire.h lists
-// the calls. Pure parts make the decisions: endpoints.h picks the endpoint, and attempts.h decides on
-// failover. This file and client.cc add sockets, timers and callbacks. watch.h and lease.h build on the
-// client.
+// The client opens one connection for each endpoint and Lane on demand, and pipelines calls on that
+// connection. wire.h lists the calls. Two pure parts make the decisions: endpoint_picker.h picks the
+// endpoint, and attempts.h decides on failover. Client adds the sockets, timers and callbacks. Watch and
+// Lease build on Client.
 //
-// A write with CallOptions::once takes effect exactly once. It is sent in a client session
-// (store/sessions.h), and retried on any endpoint until a response arrives or its deadline passes. Only one
-// copy takes effect, and every copy gets the same response. The client opens one session on demand. The
-// session carries one write at a time; further writes queue in order until their deadline.
+// A write with CallOptions::once takes effect exactly once. The write is sent in a client session
+// (control/store/sessions.h), and retried on any endpoint until a response arrives or its deadline passes.
+// Only one copy takes effect, and every copy gets the same response. The client opens one session on demand.
+// The session carries one write at a time; further writes queue in order until their deadline.
 //
-// Only outrider's quorum has sessions. Against an etcd such a write is refused before it is sent (code 12,
-// unimplemented), with no silent fallback. All endpoints must support sessions, because one that does not
-// treats the write as a plain write. A session expires after an hour without a write; close_session() closes
-// it earlier.
+// Only outrider's quorum has sessions. Against an etcd, a write with `once` is refused before it is sent
+// (code 12, unimplemented). All endpoints must support sessions, because any other endpoint would not
+// deduplicate the write. A session expires after an hour without a write, unless close_session() comes first.
 //
 // Invariants
 //   * Each call ends with one callback, by its deadline. No callback comes from within call(), or after
@@ -22,8 +21,8 @@
 //     it may have taken effect, or still may. After kUnavailable it has not and will not.
 //   * For a call with `once`, kOk and kRefused are final: no copy takes effect later. kUnknown means that the
 //     deadline passed, the session expired, or the response was too large to store (code 9).
-//   * At most calls_max calls with call_bytes_max of bodies are pending. A further call ends at once with
-//     kUnavailable.
+//   * At most calls_max calls with call_bytes_max of bodies are pending. A further call ends at
+//     once with kUnavailable.
 //   * A response above response_bytes_max is discarded, and the call ends with kRefused (code 8).
 //   * Everything runs on the loop's thread. Callbacks run inside a Loop::Event and may call anything,
 //     including the client's destructor.
@@ -48,7 +47,8 @@
 
 namespace outrider::client {
 
-using CallId = std::uint64_t;  // increases with each call
+// Identifies a call for Client::cancel(). Ids start at 1, so callers may use 0 for "no call".
+using CallId = std::uint64_t;
 
 enum class Outcome : std::uint8_t {
     kOk,
@@ -58,15 +58,21 @@ enum class Outcome : std::uint8_t {
     kUnavailable,
 };
 
+// Holds the result of one call.
 template <typename Response>
 struct Reply {
     Outcome outcome = Outcome::kUnavailable;
-    Response body;
-    // The gRPC code (api::Code) is set for kRefused, and for kUnavailable with an endpoint.
+    Response body;  // valid only with kOk
+
+    // Holds the gRPC code (api::Code) with which `endpoint` refused the call, or 0.
     int code = 0;
+
     std::string reason;  // a sentence, unless kOk
-    // Names the endpoint that responded, if any. With kUnavailable it could not serve, e.g. without a leader.
+
+    // Names the endpoint that responded, and is empty if none did. With kUnavailable, that endpoint could not
+    // serve the call, for example because it had no leader.
     std::string endpoint;
+
     // True for a kRefused whose cause is a missing or wrong secret, which no retry mends.
     bool secret_refused = false;
     bool ok() const { return outcome == Outcome::kOk; }
@@ -75,20 +81,36 @@ struct Reply {
 struct ClientOptions {
     std::vector<std::string> endpoints;  // host:port, at most kEndpointsMax
     Duration connect_timeout = std::chrono::seconds(1);
-    // After this long without a response, reads and new calls fail over. It must exceed an election's
-    // duration.
+
+    // After this long without a response, reads and new calls fail over. The value must exceed the duration
+    // of a Raft election.
     Duration attempt_timeout = std::chrono::seconds(2);
-    Duration idle_timeout = std::chrono::seconds(30);  // below the servers' limit
+
+    // The client closes a connection that was idle this long. The value should be below the
+    // servers' idle timeout.
+    Duration idle_timeout = std::chrono::seconds(30);
+
     Duration call_timeout = std::chrono::seconds(10);  // default for CallOptions::timeout
     BackoffOptions backoff;
+
+    // These limit the pending calls by number, and by the total size of their paths and bodies.
     std::size_t calls_max = 10'000;
     std::size_t call_bytes_max = std::size_t{64} << 20;
-    std::size_t response_bytes_max = std::size_t{96} << 20;  // 64 MiB base64, plus headroom
-    std::uint64_t seed = 0;                                  // 0: from the kernel
-    tls::Options tls{};                                      // server_name defaults to endpoint host
-    std::string token_field{};                               // see wire.h
+
+    // The default fits 64 MiB of data in base64, with some headroom.
+    std::size_t response_bytes_max = std::size_t{96} << 20;
+
+    // Seeds the choice of endpoints, the backoff and the ids of leases. With 0 the kernel supplies a seed.
+    std::uint64_t seed = 0;
+
+    // An empty server_name means the host of each endpoint.
+    tls::Options tls{};
+
+    // Holds the header line that presents the quorum's secret. token_field() in wire.h makes that line.
+    std::string token_field{};
 };
-// Each endpoint must be "host:port" or "[ip6]:port".
+
+// Fails unless there are 1 to kEndpointsMax endpoints, each of the form "host:port" or "[ip6]:port".
 Result<void> check_endpoints(const std::vector<std::string>& endpoints);
 
 // Calls of different lanes do not wait for each other: each lane has its own connection to an endpoint.
@@ -96,23 +118,36 @@ enum class Lane : std::uint8_t { kMain, kLeases };
 inline constexpr std::size_t kLanes = 2;
 
 inline constexpr std::size_t kAnyEndpoint = SIZE_MAX;
+
 struct CallOptions {
-    Duration timeout{};  // 0: ClientOptions::call_timeout
+    // Limits all attempts together. Zero means ClientOptions::call_timeout.
+    Duration timeout{};
+
     Lane lane = Lane::kMain;
-    std::size_t endpoint = kAnyEndpoint;  // if set: one attempt only
-    bool repeatable = false;              // treat the call as idempotent
-    // Makes a write take effect exactly once (see above). Needs kTakesSession; reads ignore the flag.
+
+    // With an index into ClientOptions::endpoints, the call goes only to that endpoint and does
+    // not fail over.
+    std::size_t endpoint = kAnyEndpoint;
+
+    // Declares a write idempotent, so that it is retried even if an earlier attempt may have taken effect.
+    bool repeatable = false;
+
+    // Makes a write take effect exactly once, as the top of this file describes. kTakesSession must hold for
+    // the request's type. Reads ignore this flag.
     bool once = false;
 };
 
 class Client final : private PipelineOwner {
   public:
-    // The endpoints must have passed check_endpoints().
+    // The endpoints must have passed check_endpoints(). `loop` must outlive the client.
     Client(uv::Loop& loop, ClientOptions options);
+
     ~Client();
     Client(const Client&) = delete;
     Client& operator=(const Client&) = delete;
 
+    // Sends a copy of `request`, whose type must be listed in wire.h. `done` later receives a Reply with the
+    // matching response type. All failures arrive in that Reply.
     template <typename Request, typename Done>
     CallId call(const Request& request, const CallOptions& options, Done done) {
         using Response = typename Rpc<Request>::Response;
@@ -126,30 +161,47 @@ class Client final : private PipelineOwner {
                          done(std::move(reply));
                      });
     }
+
+    // Drops a call without its callback. A write that was sent may still take effect. An unknown
+    // id is ignored.
     void cancel(CallId id);
 
     bool has_session() const { return session_.id != 0; }
-    // Uses a fresh session that the caller has opened, unless the client has one already.
+
+    // Uses a session that the caller has opened and has not written in. The id is ignored if the client has a
+    // session already.
     void adopt_session(std::uint64_t id);
-    // Closes the session, which must exist, then calls `done`. A later write opens a new session.
+
+    // Closes the session, which must exist. Calls `done` afterwards, even after a failure. A later write
+    // opens a new session.
     void close_session(std::function<void()> done);
 
     uv::Loop& loop() { return loop_; }
     const ClientOptions& options() const { return options_; }
+
+    // Returns the number of calls that have not ended.
     std::size_t outstanding() const { return calls_.size(); }
-    // Says why a call failed for the secret. It is empty once a later call has succeeded.
+
+    // Returns the reason of the latest call that failed for a missing or wrong secret. The text is empty once
+    // a later call has succeeded.
     const std::string& secret_refusal() const { return secret_refusal_; }
+
     // True once any endpoint has refused this client's secret, certificate or permissions.
     bool was_denied() const { return was_denied_; }
 
     // The next three functions serve users that open their own connections (watch.h).
     EndpointPicker& picker() { return picker_; }
-    // Yields one address of the endpoint, resolving its name on every call. For a name, `found` runs later,
-    // unless the client is destroyed.
+
+    // Passes one address of the endpoint with this index to `found`, or the error of the DNS lookup. For an
+    // IP address, `found` runs at once. A name is resolved anew each time, and `found` runs later unless the
+    // client is destroyed.
     void find_address(std::size_t endpoint, std::function<void(Result<uv::SocketAddress>)> found);
+
+    // Returns the TLS options for the endpoint with this index, with the server name filled in.
     tls::Options tls_for(std::size_t endpoint) const;
 
   private:
+    // Holds a Reply whose JSON body is not parsed yet.
     struct RawReply {
         Outcome outcome = Outcome::kUnavailable;
         int code = 0;
@@ -158,22 +210,28 @@ class Client final : private PipelineOwner {
         std::string body;
         bool secret_refused = false;
     };
+
     using RawDone = std::function<void(RawReply)>;
+
     struct Session {
         std::uint64_t id = 0;        // 0: none
         std::uint64_t sequence = 0;  // of the latest write
     };
+
     class PendingCall;
+
     struct Endpoint {
-        std::string text;
+        std::string text;  // as in ClientOptions::endpoints
         std::string host;
         std::uint16_t port = 0;
+
         // Counts resolutions, to rotate through several addresses.
         unsigned resolved = 0;
+
         struct LaneState {
-            Pipeline* pipeline = nullptr;
+            Pipeline* pipeline = nullptr;  // null: no connection
             bool resolving = false;
-            std::vector<CallId> waiting;
+            std::vector<CallId> waiting;  // calls awaiting the connection
         };
         LaneState lanes[kLanes];
     };
@@ -181,12 +239,17 @@ class Client final : private PipelineOwner {
     template <typename Request>
     static Reply<typename Rpc<Request>::Response> reply_from(RawReply raw);
     CallId start(std::string path, std::string body, Effect effect, const CallOptions& options, RawDone done);
-    PendingCall& add(std::string path, std::string body, Effect effect, const CallOptions& options,
-                     RawDone done);
+    PendingCall& add_call(std::string path, std::string body, Effect effect, const CallOptions& options,
+                          RawDone done);
+
+    // Begins the call's next attempt, or its backoff. This function never ends the call.
     void attempt(PendingCall& call);
+
     void open(std::size_t endpoint, std::size_t lane);
     void on_connect_failed(std::size_t endpoint, std::size_t lane);
-    // Destroys the call, so the caller must return right afterwards.
+
+    // Destroys the call and runs its callback, which may destroy the client. The caller must
+    // return right afterwards.
     void finish(PendingCall& call, RawReply reply);
 
     void start_next_write();
@@ -203,13 +266,16 @@ class Client final : private PipelineOwner {
     std::vector<Endpoint> endpoints_;
     EndpointPicker picker_;
     uv::Resolver resolver_;
+
     std::unordered_map<CallId, std::unique_ptr<PendingCall>> calls_;
     std::size_t call_bytes_ = 0;
     CallId last_call_ = 0;
     std::string secret_refusal_;
     bool was_denied_ = false;
+
     Session session_;
     bool opening_session_ = false;
+
     // Holds the calls with `once`. Only the first one may be in flight.
     std::set<CallId> writes_;
 };
@@ -223,6 +289,7 @@ Reply<typename Rpc<Request>::Response> Client::reply_from(RawReply raw) {
     reply.reason = std::move(raw.reason);
     reply.endpoint = std::move(raw.endpoint);
     if (!reply.ok()) return reply;
+
     bool parsed = false;
     if constexpr (Rpc<Request>::kLine) {
         typename Rpc<Request>::Line line;
@@ -237,6 +304,7 @@ Reply<typename Rpc<Request>::Response> Client::reply_from(RawReply raw) {
     } else {
         parsed = from_json(raw.body, reply.body);
     }
+
     if (!parsed) {
         reply.outcome = Rpc<Request>::kEffect == Effect::kRead ? Outcome::kUnavailable : Outcome::kUnknown;
         reply.reason = "the endpoint sent an invalid response for this call";

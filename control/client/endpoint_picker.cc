@@ -14,17 +14,21 @@ EndpointPicker::EndpointPicker(std::size_t count, const BackoffOptions& backoff,
 
 EndpointPicker::Pick EndpointPicker::pick(Instant now, const EndpointSet& tried) {
     std::optional<std::size_t> soonest;
-    const auto consider = [&](bool all) {
+    // Returns the first endpoint that is not in backoff. Meanwhile it records in `soonest` whose
+    // backoff ends first.
+    const auto find_ready = [&](bool include_tried) {
         for (std::size_t step = 0; step < endpoints_.size(); ++step) {
             const std::size_t i = (current_ + step) % endpoints_.size();
-            if (!all && tried[i]) continue;
+            if (!include_tried && tried[i]) continue;
             if (!soonest || endpoints_[i].not_before < endpoints_[*soonest].not_before) soonest = i;
             if (!in_backoff(i, now)) return std::optional(i);
         }
         return std::optional<std::size_t>();
     };
-    std::optional<std::size_t> ready = consider(false);
-    if (!ready && !soonest) ready = consider(true);  // all tried: start over
+
+    std::optional<std::size_t> ready = find_ready(/*include_tried=*/false);
+    const bool all_tried = !ready && !soonest;
+    if (all_tried) ready = find_ready(/*include_tried=*/true);
     const std::size_t chosen = ready ? *ready : *soonest;
     // The current endpoint changes only when it is in backoff, not when a single request fails over.
     if (ready && in_backoff(current_, now)) current_ = chosen;
@@ -40,7 +44,7 @@ void EndpointPicker::failed(std::size_t index, Instant now) {
     Endpoint& endpoint = endpoints_[index];
     if (endpoint.not_before > now) return;
     endpoint.not_before = now + endpoint.backoff.next(random_);
-    // Move on now, or a call after the back-off would try this endpoint first.
+    // Without this step, the first call after the backoff would return to the failed endpoint.
     if (index == current_) current_ = (current_ + 1) % endpoints_.size();
 }
 

@@ -1,8 +1,8 @@
-// Picks the quorum member for the next attempt. Pure: the caller supplies time and randomness.
+// Picks the endpoint for a call's next attempt. Pure: the caller supplies the time and a seed.
 //
-// Every member accepts every request, so a client stays with one member until that member fails. The
-// connection stays warm, and reads do not go back in time. The first member is random, to spread clients. A
-// failed endpoint goes into backoff (backoff.h).
+// Every node of the quorum accepts every request, so a client stays with one endpoint until that endpoint
+// fails. The connection stays warm, and reads do not go back in time. The first endpoint is random, to spread
+// the clients. A failed endpoint goes into backoff (backoff.h).
 //
 // Invariants
 //   * pick() returns an endpoint outside `tried`, unless all were tried.
@@ -20,24 +20,36 @@
 namespace outrider::client {
 
 inline constexpr std::size_t kEndpointsMax = 64;
+
+// Has one bit for each endpoint's index.
 using EndpointSet = std::bitset<kEndpointsMax>;
 
 class EndpointPicker {
   public:
     struct Pick {
         std::size_t index = 0;
-        Instant not_before{};  // if past: at once
+
+        // The caller waits until this time before the attempt. A past time means no wait.
+        Instant not_before{};
     };
 
-    // `count` is 1 to kEndpointsMax.
+    // `count` is the number of endpoints, from 1 to kEndpointsMax. The other functions name an endpoint by
+    // its index.
     EndpointPicker(std::size_t count, const BackoffOptions& backoff, std::uint64_t seed);
 
+    // Always returns an endpoint. `tried` holds the endpoints that the call has used so far.
     Pick pick(Instant now, const EndpointSet& tried = {});
+
+    // Ends the endpoint's backoff, and resets its count of failures.
     void succeeded(std::size_t index);
+
+    // Puts the endpoint into backoff, which grows with each consecutive failure.
     void failed(std::size_t index, Instant now);
 
     std::size_t size() const { return endpoints_.size(); }
     bool in_backoff(std::size_t index, Instant now) const { return endpoints_[index].not_before > now; }
+
+    // Shares the picker's generator with Watch and Lease, so that one seed determines the whole client.
     Random& random() { return random_; }
 
   private:

@@ -9,8 +9,11 @@ namespace {
 
 constexpr Duration kRenewalTimeoutMin = std::chrono::milliseconds(500);
 
-Duration seconds(std::int64_t n) {
-    return std::chrono::seconds(std::clamp<std::int64_t>(n, 0, 9'000'000'000));
+// This is etcd's highest TTL. It also fits a Duration.
+constexpr std::int64_t kTtlSecondsMax = 9'000'000'000;
+
+Duration ttl_from_seconds(std::int64_t count) {
+    return std::chrono::seconds(std::clamp<std::int64_t>(count, 0, kTtlSecondsMax));
 }
 
 bool is_code(int code, api::Code expected) {
@@ -37,10 +40,12 @@ void Lease::stop() {
     keeper_.reset();
     for (const CallId id : std::exchange(calls_, {}))
         client_.cancel(id);
-    client_.loop().cancel(*this);
+    client_.loop().cancel(grant_retry_timer_);
+    client_.loop().cancel(keeper_timer_);
 }
 
 void Lease::choose_id() {
+    // The id must be positive, and 0 would let the server choose one.
     id_.value = static_cast<std::int64_t>(client_.picker().random().next() >> 1) | 1;
     exists_ = false;
 }
@@ -73,23 +78,29 @@ void Lease::grant() {
 
 void Lease::on_granted(Instant sent, const Reply<v3::LeaseGrantResponse>& reply) {
     if (reply.ok()) {
-        begin(sent, seconds(reply.body.ttl()));
+        start_keeper(sent, ttl_from_seconds(reply.body.ttl()));
         return;
     }
+
+    // etcd's protocol identifies an error by its text, because many errors share one code.
     if (reply.outcome == Outcome::kRefused &&
         reply.reason == api::problem_of(store::Status::kLeaseExists).text) {
         exists_ = true;
         renew();
         return;
     }
-    const bool never =
+
+    const bool is_permanent =
         is_code(reply.code, api::Code::kInvalidArgument) || is_code(reply.code, api::Code::kOutOfRange);
-    if (never) return lose(reply.reason);
+    if (is_permanent) {
+        report_loss(reply.reason);
+        return;
+    }
     retry_later();
 }
 
 // If the grant was retried, `sent` is the time of the first copy.
-void Lease::begin(Instant sent, Duration ttl) {
+void Lease::start_keeper(Instant sent, Duration ttl) {
     keeper_.emplace(sent, ttl);
     backoff_.reset();
     if (keeper_->observe(client_.loop().now()) != LeaseKeeper::State::kHeld) {
@@ -98,13 +109,22 @@ void Lease::begin(Instant sent, Duration ttl) {
         retry_later();
         return;
     }
-    arm();
+
+    schedule_keeper();
     const OnHeld on_held = on_held_;  // the callback may destroy this
     on_held();
 }
 
 void Lease::retry_later() {
-    client_.loop().schedule(*this, backoff_.next(client_.picker().random()));
+    client_.loop().schedule(grant_retry_timer_, backoff_.next(client_.picker().random()));
+}
+
+void Lease::retry_grant() {
+    if (exists_) {
+        renew();
+    } else {
+        grant();
+    }
 }
 
 // ---- renewing ----
@@ -118,6 +138,7 @@ void Lease::renew() {
         keeper_->renewal_sent(sent);
         options.timeout = std::max(keeper_->ttl() / 3, kRenewalTimeoutMin);
     }
+
     auto id = std::make_shared<CallId>(0);
     *id = client_.call(request, options, [this, sent, id](const Reply<v3::LeaseKeepAliveResponse>& reply) {
         std::erase(calls_, *id);
@@ -128,10 +149,10 @@ void Lease::renew() {
 
 void Lease::on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& reply) {
     const Instant now = client_.loop().now();
-    const Duration ttl = seconds(reply.body.ttl());
+    const Duration ttl = ttl_from_seconds(reply.body.ttl());
     if (!keeper_) {  // the grant's response was lost
         if (reply.ok() && ttl > Duration(0)) {
-            begin(sent, ttl);
+            start_keeper(sent, ttl);
             return;
         }
         if (reply.ok()) choose_id();  // expired meanwhile
@@ -140,35 +161,37 @@ void Lease::on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& re
     }
     secret_refused_ = reply.secret_refused;
     if (reply.ok()) {
-        last_reason_.clear();
+        renewal_failure_.clear();
         keeper_->renewal_acked(sent, ttl, now);
     } else {
-        last_reason_ = reply.reason;
+        renewal_failure_ = reply.reason;
         keeper_->renewal_failed(now);
     }
     // After a pause of the process, this response may be the first event after the expiry.
-    on_timeout(now);
+    advance_keeper(now);
 }
 
-void Lease::arm() {
-    client_.loop().timers().schedule(*this, keeper_->next_action());
+void Lease::schedule_keeper() {
+    client_.loop().timers().schedule(keeper_timer_, keeper_->next_action());
 }
 
-void Lease::on_timeout(Instant now) {
-    if (!keeper_) return exists_ ? renew() : grant();
+void Lease::advance_keeper(Instant now) {
     switch (keeper_->observe(now)) {
         case LeaseKeeper::State::kGone:
-            return lose("the lease has ended");
+            report_loss("the lease has ended");
+            return;
         case LeaseKeeper::State::kExpired:
-            return lose(last_reason_.empty() ? "no renewal was acknowledged in time"
-                                             : "no renewal was acknowledged: " + last_reason_);
+            report_loss(renewal_failure_.empty() ? "no renewal was acknowledged in time"
+                                                 : "no renewal was acknowledged: " + renewal_failure_);
+            return;
         case LeaseKeeper::State::kHeld:
             if (now >= keeper_->next_renewal()) renew();
-            return arm();
+            schedule_keeper();
+            return;
     }
 }
 
-void Lease::lose(const std::string& reason) {
+void Lease::report_loss(const std::string& reason) {
     const OnLost on_lost = on_lost_;
     stop();
     on_lost(reason);

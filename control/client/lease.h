@@ -18,6 +18,7 @@
 #include <string>
 #include <vector>
 
+#include "base/member_timer.h"
 #include "control/client/client.h"
 #include "control/client/lease_keeper.h"
 #include "control/store/types.h"
@@ -25,23 +26,32 @@
 namespace outrider::client {
 
 struct LeaseOptions {
-    // The TTL that the server grants applies. etcd's minimum is about 1.5 election timeouts.
+    // This TTL is only requested: the server may grant a longer one. etcd's minimum is about
+    // 1.5 election timeouts.
     std::int64_t ttl_seconds = 10;
 };
 
-class Lease final : private Timer {
+class Lease final {
   public:
     using OnHeld = std::function<void()>;
     using OnLost = std::function<void(const std::string& reason)>;
 
+    // Requests the lease at once, and retries with backoff until the lease is granted. Both callbacks
+    // must be set.
     Lease(Client& client, LeaseOptions options, OnHeld on_held, OnLost on_lost);
-    ~Lease() override;
 
+    ~Lease();
+
+    // The id may still change before on_held().
     store::LeaseId id() const { return id_; }
+
     bool held() const { return keeper_.has_value(); }
+
+    // Returns until when the lease can be trusted, on the loop's clock. Returns Instant::min() unless held().
     Instant expires() const { return keeper_ ? keeper_->expires() : Instant::min(); }
-    // Revokes the lease, which deletes its keys at once. `done` learns whether the cluster confirmed, and may
-    // run after this object is destroyed.
+
+    // Revokes the lease, which deletes its keys at once. `done` receives true if the cluster confirmed that
+    // the lease is gone. `done` may run after this object is destroyed.
     void release(std::function<void(bool)> done = {});
 
     // Returns true if the last renewal failed because the quorum refused the secret.
@@ -53,25 +63,32 @@ class Lease final : private Timer {
     void on_granted(Instant sent, const Reply<v3::LeaseGrantResponse>& reply);
     void renew();
     void on_renewed(Instant sent, const Reply<v3::LeaseKeepAliveResponse>& reply);
-    void begin(Instant sent, Duration ttl);
+    void start_keeper(Instant sent, Duration ttl);
     void retry_later();
-    void lose(const std::string& reason);
-    void arm();
+    void report_loss(const std::string& reason);
+    void schedule_keeper();
     void stop();
-    void on_timeout(Instant now) override;
+    void retry_grant();
+
+    // Renews the lease or reports its loss, whichever is due. The callback may destroy this object.
+    void advance_keeper(Instant now);
 
     Client& client_;
     const LeaseOptions options_;
     OnHeld on_held_;
     OnLost on_lost_;
     store::LeaseId id_;
-    std::optional<LeaseKeeper> keeper_;
+    std::optional<LeaseKeeper> keeper_;  // set while held
     Backoff backoff_;
-    std::vector<CallId> calls_;
-    std::string last_reason_;
+    std::vector<CallId> calls_;    // in flight
+    std::string renewal_failure_;  // empty after a success
     bool secret_refused_ = false;
-    // The lease was granted, but the response was lost. A renewal will return its TTL.
+
+    // True if the lease was granted, but the response was lost. A renewal will return its TTL.
     bool exists_ = false;
+
+    MemberTimer<&Lease::retry_grant> grant_retry_timer_{*this};
+    MemberTimer<&Lease::advance_keeper> keeper_timer_{*this};
 };
 
 }  // namespace outrider::client

@@ -31,6 +31,7 @@ void LeaseKeeper::renewal_acked(Instant sent, Duration ttl, Instant now) {
         state_ = State::kGone;
         return;
     }
+
     if (sent < newest_sent_) return;
     newest_sent_ = sent;
     ttl_ = ttl;

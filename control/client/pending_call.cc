@@ -14,7 +14,9 @@ Client::PendingCall::PendingCall(Client& client, CallId id, std::string path, st
       effect_(effect),
       options_(options),
       deadline_(deadline),
-      done_(std::move(done)) {}
+      done_(std::move(done)) {
+    client_.loop_.timers().schedule(deadline_timer_, deadline_);
+}
 
 Client::PendingCall::~PendingCall() {
     if (pipeline_ != nullptr) pipeline_->cancel_request(request_id_);
@@ -22,17 +24,15 @@ Client::PendingCall::~PendingCall() {
 
 void Client::PendingCall::end_later(RawReply reply) {
     ended_ = std::move(reply);
-    client_.loop_.schedule(*this, Duration(0));
+    client_.loop_.cancel(deadline_timer_);
+    client_.loop_.schedule(report_timer_, Duration(0));
 }
 
-void Client::PendingCall::wait_for_session() {
-    awaiting_session_ = true;
-    wait_until(deadline_);
-}
-
-void Client::PendingCall::not_sent_later() {
-    unsent_ = true;
-    client_.loop_.schedule(*this, Duration(0));
+void Client::PendingCall::fail_attempt_later() {
+    // No timeout may come first, or it would hide the reason for the failure.
+    client_.loop_.cancel(deadline_timer_);
+    client_.loop_.cancel(attempt_timer_);
+    client_.loop_.schedule(connect_failure_timer_, Duration(0));
 }
 
 // ---- an attempt ----
@@ -41,8 +41,8 @@ void Client::PendingCall::begin_attempt(std::size_t endpoint) {
     endpoint_ = endpoint;
     tried_.set(endpoint);
     connecting_ = true;
-    begun_ = client_.loop_.now();
-    wait_until(begun_ + client_.options_.attempt_timeout);
+    attempt_began_ = client_.loop_.now();
+    client_.loop_.schedule(attempt_timer_, client_.options_.attempt_timeout);
 }
 
 void Client::PendingCall::send_on(Pipeline& pipeline) {
@@ -51,6 +51,7 @@ void Client::PendingCall::send_on(Pipeline& pipeline) {
     response_body_.clear();
     pipeline_ = &pipeline;
     request_id_ = pipeline.join(*this);
+
     std::string& out = pipeline.outgoing();
     out += "POST " + path_ + " HTTP/1.1\r\nHost: " + client_.endpoints_[endpoint_].text +
            "\r\nContent-Type: application/json\r\nContent-Length: " + std::to_string(body_.size()) + "\r\n";
@@ -70,13 +71,17 @@ void Client::PendingCall::send_on(Pipeline& pipeline) {
 void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason) {
     const Instant now = client_.loop_.now();
     pipeline_ = nullptr;
+    client_.loop_.cancel(attempt_timer_);
+
     if (endpoint_at_fault(end)) client_.picker_.failed(endpoint_, now);
     if (end.kind == AttemptEnd::Kind::kResponded && !endpoint_at_fault(end))
         client_.picker_.succeeded(endpoint_);
     if (denies_access(end)) client_.was_denied_ = true;
+
     const AttemptDecision decision = decide(end, effect_, maybe_applied_);
     note_reason(end, reason, now);
-    if (decision == AttemptDecision::kNewSession && now < deadline_ && ++sessions_lost_ <= kSessionsLostMax) {
+    if (decision == AttemptDecision::kNewSession && now < deadline_ && sessions_lost_ < kSessionsLostMax) {
+        ++sessions_lost_;
         client_.change_session(*this);
         return;
     }
@@ -87,9 +92,14 @@ void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason)
     if (decision == AttemptDecision::kUnknown && effect_ == Effect::kSession) {
         // The refusal says nothing about earlier copies, or says that the response was not stored.
         const std::string& endpoint = client_.endpoints_[endpoint_].text;
-        client_.finish(*this, {Outcome::kUnknown, end.code, std::move(reason), endpoint, {}});
+        client_.finish(*this, {.outcome = Outcome::kUnknown,
+                               .code = end.code,
+                               .reason = std::move(reason),
+                               .endpoint = endpoint,
+                               .body = {}});
         return;
     }
+
     if (decision == AttemptDecision::kUnknown || options_.endpoint != kAnyEndpoint || now >= deadline_ ||
         refusal_is_final(now)) {
         end_failed();
@@ -125,14 +135,16 @@ void Client::PendingCall::deliver(const AttemptEnd& end, std::string reason) {
 // For a call with an unknown outcome, the reason says why it is unknown.
 void Client::PendingCall::note_reason(const AttemptEnd& end, const std::string& reason, Instant now) {
     const bool not_applied = without_effect(end) || effect_ == Effect::kRead;
-    const ReasonRank rank = end.kind == AttemptEnd::Kind::kResponded ? ReasonRank::kRefusal
-                            : end.kind == AttemptEnd::Kind::kNotSent ? ReasonRank::kUnreached
-                                                                     : ReasonRank::kTimeout;
+    ReasonRank rank = ReasonRank::kTimeout;
+    if (end.kind == AttemptEnd::Kind::kResponded) rank = ReasonRank::kRefusal;
+    if (end.kind == AttemptEnd::Kind::kNotSent) rank = ReasonRank::kUnreached;
+
     if (not_applied && rank == ReasonRank::kRefusal) {
-        refusal_time_ = now - begun_;
+        refusal_latency_ = now - attempt_began_;
         refused_by_ = endpoint_;
         refusal_code_ = end.code;
     }
+
     if (not_applied && (maybe_applied_ || rank < best_rank_)) return;
     maybe_applied_ |= !not_applied;
     best_rank_ = rank;
@@ -140,18 +152,19 @@ void Client::PendingCall::note_reason(const AttemptEnd& end, const std::string& 
     best_reason_ = client_.endpoints_[endpoint_].text + ": " + reason;
 }
 
-// Says whether all endpoints were tried and, judging by the last refusal's latency, a retry would miss the
-// deadline. Such a retry would turn a write's known outcome into an unknown one. No retry mends a secret.
+// Returns true if all endpoints were tried, and another attempt is pointless. Either the secret was refused,
+// or the last refusal's latency suggests that a retry would miss the deadline. A late retry would turn a
+// write's known outcome into an unknown one.
 bool Client::PendingCall::refusal_is_final(Instant now) const {
-    return refusal_time_ && tried_.count() == client_.endpoints_.size() &&
-           (deadline_ - now < 2 * *refusal_time_ || best_reason_is_secret_);
+    return refusal_latency_ && tried_.count() == client_.endpoints_.size() &&
+           (deadline_ - now < 2 * *refusal_latency_ || best_reason_is_secret_);
 }
 
 void Client::PendingCall::end_failed() {
     RawReply reply;
     reply.outcome = maybe_applied_ ? Outcome::kUnknown : Outcome::kUnavailable;
     reply.reason = best_reason_.empty() ? "no endpoint was reachable in time" : best_reason_;
-    if (!maybe_applied_ && refusal_time_) {
+    if (!maybe_applied_ && refusal_latency_) {
         reply.endpoint = client_.endpoints_[refused_by_].text;
         reply.code = refusal_code_;
     }
@@ -177,6 +190,7 @@ void Client::PendingCall::on_response_body(std::span<const std::string_view> sli
         if (!too_large_) response_body_.append(s);
     }
     if (!too_large_) return;
+
     std::string().swap(response_body_);
     Pipeline* pipeline = std::exchange(pipeline_, nullptr);
     pipeline->cancel_request(request_id_);
@@ -197,29 +211,35 @@ void Client::PendingCall::on_response_end(std::span<const http::Field>) {
 }
 
 void Client::PendingCall::on_failed(const http::ClientFailure& failure) {
-    const bool unsent = !failure.request_sent || failure.returned;
-    const bool garbled = failure.error == http::ClientError::kProtocol;
-    end_attempt({.kind = unsent    ? AttemptEnd::Kind::kNotSent
-                         : garbled ? AttemptEnd::Kind::kMalformed
-                                   : AttemptEnd::Kind::kLost},
-                failure.reason);
+    AttemptEnd::Kind kind = AttemptEnd::Kind::kLost;
+    if (!failure.request_sent || failure.returned) {
+        kind = AttemptEnd::Kind::kNotSent;
+    } else if (failure.error == http::ClientError::kProtocol) {
+        kind = AttemptEnd::Kind::kMalformed;
+    }
+    end_attempt({.kind = kind}, failure.reason);
 }
 
-void Client::PendingCall::on_timeout(Instant now) {
-    if (ended_) {
-        client_.finish(*this, std::move(*ended_));
-    } else if (std::exchange(unsent_, false)) {
-        connecting_ = false;
-        // The stream has logged why a handshake failed.
-        const bool plain = client_.options_.tls.mode == tls::Mode::kOff;
-        end_attempt({.kind = AttemptEnd::Kind::kNotSent},
-                    plain ? "cannot be reached" : "the connection or its TLS handshake failed");
-    } else if (now >= deadline_) {
+// ---- timers ----
+
+void Client::PendingCall::report_end() {
+    client_.finish(*this, std::move(*ended_));
+}
+
+void Client::PendingCall::on_connect_failed() {
+    connecting_ = false;
+    client_.loop_.timers().schedule(deadline_timer_, deadline_);
+
+    // The stream has logged why a handshake failed.
+    const bool plain = client_.options_.tls.mode == tls::Mode::kOff;
+    end_attempt({.kind = AttemptEnd::Kind::kNotSent},
+                plain ? "cannot be reached" : "the connection or its TLS handshake failed");
+}
+
+void Client::PendingCall::on_backoff_end(Instant now) {
+    // After a pause of the process, the deadline may have passed too.
+    if (now >= deadline_) {
         on_deadline();
-    } else if (pipeline_ != nullptr) {
-        on_attempt_timeout(now);
-    } else if (std::exchange(connecting_, false)) {
-        end_attempt({.kind = AttemptEnd::Kind::kNotSent}, "cannot be reached in time");
     } else {
         client_.attempt(*this);
     }
@@ -239,16 +259,27 @@ void Client::PendingCall::on_deadline() {
     end_failed();
 }
 
-// The call fails over, but a write that may have taken effect keeps waiting. The last untried endpoint gets
-// as long as a member without a leader needs to report that.
+// The call fails over, but a write that may have taken effect keeps waiting until its deadline. The last
+// untried endpoint gets more time, because a node without a leader is slow to report that it has none.
 void Client::PendingCall::on_attempt_timeout(Instant now) {
-    const Instant last = begun_ + kLastEndpointTimeouts * client_.options_.attempt_timeout;
+    // After a pause of the process, the deadline may have passed too.
+    if (now >= deadline_) {
+        on_deadline();
+        return;
+    }
+    if (connecting_) {
+        connecting_ = false;
+        end_attempt({.kind = AttemptEnd::Kind::kNotSent}, "cannot be reached in time");
+        return;
+    }
+
+    const Instant extended_until = attempt_began_ + kLastEndpointTimeouts * client_.options_.attempt_timeout;
     const bool can_fail_over =
         decide({.kind = AttemptEnd::Kind::kTimedOut}, effect_) == AttemptDecision::kFailover &&
         options_.endpoint == kAnyEndpoint;
-    if (can_fail_over && now < last && tried_.count() == client_.endpoints_.size()) {
+    if (can_fail_over && now < extended_until && tried_.count() == client_.endpoints_.size()) {
         client_.picker_.failed(endpoint_, now);
-        wait_until(last);
+        client_.loop_.timers().schedule(attempt_timer_, extended_until);
         return;
     }
     if (can_fail_over) {
@@ -257,7 +288,6 @@ void Client::PendingCall::on_attempt_timeout(Instant now) {
         return;
     }
     client_.picker_.failed(endpoint_, now);
-    wait_until(deadline_);
 }
 
 }  // namespace outrider::client

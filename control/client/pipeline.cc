@@ -7,7 +7,7 @@ namespace outrider::client {
 http::PipelinedConnection::Id Pipeline::join(http::ClientHandler& handler) {
     const Id id = next_++;
     in_flight_.push_back(id);
-    push(id, handler, false);
+    push(id, handler, /*head=*/false);
     return id;
 }
 
@@ -16,7 +16,8 @@ void Pipeline::detach_owner() {
     cancel();
 }
 
-// The connection closes once no call is in flight, or with the first response after the expiry.
+// The peer's certificate expires soon. The connection closes once no call is in flight, or with the first
+// response after the expiry.
 void Pipeline::on_peer_expiring() {
     expiring_ = true;
     if (in_flight_.empty()) cancel();
@@ -33,12 +34,14 @@ bool Pipeline::accept_response(std::uint8_t version_minor, bool keep_alive) {
 
 bool Pipeline::on_response_complete() {
     if (!in_flight_.empty()) in_flight_.pop_front();
-    return keep_alive_ && !(expiring_ && (in_flight_.empty() || peer_expired()));
+    const bool closes_for_expiry = expiring_ && (in_flight_.empty() || peer_expired());
+    return keep_alive_ && !closes_for_expiry;
 }
 
 void Pipeline::on_pipeline_end(EndReason why) {
     at_fault_ = !connected() || (keep_alive_ && !in_flight_.empty()) || why == EndReason::kUnexpectedData;
-    // The peer announced that it closes, so it ignores later requests (RFC 9112 section 9.6).
+    // Without keep-alive the peer has announced the close, so it ignores later requests (RFC 9112 section
+    // 9.6). Those requests can safely be sent again.
     for (const Id id : std::exchange(in_flight_, {})) {
         if (keep_alive_) {
             fail_request(id);

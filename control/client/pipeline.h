@@ -1,7 +1,8 @@
 // Pipelines any number of calls on one connection to an endpoint. Responses arrive in request order.
 //
-// A Pipeline tracks the calls in flight, and whether the endpoint is to blame for a close.
-// PipelinedConnection reports each call's result to the call's handler (client.h).
+// A Pipeline tracks the calls in flight, and whether the endpoint is to blame for a close. Its base class
+// reports each call's result to the call's handler (pending_call.h). Create a Pipeline with `new`: it deletes
+// itself when its connection has closed.
 //
 // Invariants
 //   * on_pipeline_open() or on_pipeline_gone() follows open(); on_pipeline_gone() comes once
@@ -18,8 +19,11 @@ class Pipeline;
 
 class PipelineOwner {
   public:
+    // Reports that the connection is established, and takes requests.
     virtual void on_pipeline_open(Pipeline& pipeline) = 0;
-    // The owner must drop its pointer. `at_fault` means that connecting failed or responses were outstanding.
+
+    // Reports that the connection has ended, so the owner must drop its pointer. `at_fault` is true if
+    // connecting failed, responses were lost, or the endpoint sent unexpected data.
     virtual void on_pipeline_gone(Pipeline& pipeline, bool at_fault) = 0;
 
   protected:
@@ -28,17 +32,22 @@ class PipelineOwner {
 
 class Pipeline final : public http::PipelinedConnection {
   public:
+    // The pipeline keeps references to all four arguments.
     Pipeline(uv::Loop& loop, PipelineOwner& owner, const http::ParserLimits& limits,
              http::ParserScratch& scratch)
         : PipelinedConnection(loop, limits, scratch), owner_(&owner) {}
 
-    // Registers a request, which the caller appends to outgoing() next. Calls no handler.
+    // Registers a request, and returns its id for cancel_request(). The caller then appends the request to
+    // outgoing(), and calls request_written(). `handler` must live until the request ends or is cancelled,
+    // and is not called from within join().
     Id join(http::ClientHandler& handler);
+
     std::size_t in_flight() const { return in_flight_.size(); }
+
     // Closes the connection without notifying the owner, which is being destroyed.
     void detach_owner();
 
-    // The owner sets and reads these two.
+    // The owner stores its indexes here. Pipeline itself does not read them.
     std::size_t endpoint = 0;
     std::size_t lane = 0;
 
@@ -56,11 +65,11 @@ class Pipeline final : public http::PipelinedConnection {
     void on_gone() override;
     void on_closed() override { delete this; }
 
-    PipelineOwner* owner_;
+    PipelineOwner* owner_;  // null after detach_owner()
     std::deque<Id> in_flight_;
     Id next_ = 1;
-    bool keep_alive_ = true;
-    bool expiring_ = false;
+    bool keep_alive_ = true;  // as of the latest response
+    bool expiring_ = false;   // the peer's certificate expires soon
     bool at_fault_ = false;
 };
 

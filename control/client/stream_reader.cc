@@ -21,14 +21,17 @@ Result<std::optional<std::string_view>> StreamReader::next() {
             scanned_ = pending_.size();
             return std::optional<std::string_view>();
         }
+
         std::string_view line(pending_.data() + consumed_, size);
         consumed_ = end + 1;
         if (!line.empty() && line.back() == '\r') line.remove_suffix(1);
         if (!line.empty()) return std::optional(line);
     }
+
     too_long_ = true;
     std::string().swap(pending_);
-    consumed_ = scanned_ = 0;
+    consumed_ = 0;
+    scanned_ = 0;
     return Error{"a message on the stream is longer than " + std::to_string(line_bytes_max_) + " bytes"};
 }
 

@@ -1,7 +1,7 @@
 // Splits an API stream (one JSON object per line) into lines. Input may arrive in pieces of any size. Pure.
 //
 // Invariants
-//   * The buffer never exceeds line_bytes_max. A longer line is an error, and so is everything after it.
+//   * A line longer than line_bytes_max is an error, and all later input is discarded.
 //   * Each line is returned once and whole, without its LF or CRLF. Empty lines are skipped.
 //   * Bytes after the last LF are not a line, so a truncated stream never yields half a message.
 #pragma once
@@ -19,11 +19,16 @@ class StreamReader {
   public:
     explicit StreamReader(std::size_t line_bytes_max) : line_bytes_max_(line_bytes_max) {}
 
+    // Copies `bytes` into the buffer. To keep the buffer bounded, then call next() until it has
+    // no more lines.
     void add(std::string_view bytes);
-    // Returns the next line, if any. The view is valid until the next call of add() or next().
+
+    // Returns the next complete line, or nullopt if more input is needed. Fails once a line is too long. The
+    // view is valid until the next call of add() or next().
     Result<std::optional<std::string_view>> next();
 
-    std::size_t kept() const { return pending_.size() - consumed_; }
+    // Returns the number of bytes that next() has not consumed yet.
+    std::size_t buffered_bytes() const { return pending_.size() - consumed_; }
 
   private:
     const std::size_t line_bytes_max_;

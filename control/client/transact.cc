@@ -12,6 +12,7 @@ CallId transact(Client& client, const store::TxnRequest& txn, Duration timeout,
     CallOptions options;
     options.timeout = timeout;
     options.repeatable = true;
+
     return client.call(request, options, [done = std::move(done)](const Reply<v3::TxnResponse>& reply) {
         if (!reply.ok()) {
             const bool refused = reply.outcome == Outcome::kRefused;
@@ -23,8 +24,11 @@ CallId transact(Client& client, const store::TxnRequest& txn, Duration timeout,
             return;
         }
         // An empty response must not look like a service without keys.
-        if (reply.body.header().revision() < 1)
-            return done(Error{reply.endpoint + " sent a response without a revision"});
+        if (reply.body.header().revision() < 1) {
+            done(Error{reply.endpoint + " sent a response without a revision"});
+            return;
+        }
+
         rollout::TxnResult result{{reply.body.header().revision()}, {}};
         for (const auto& response : reply.body.responses()) {
             for (const v3::KeyValue& kv : response.response_range().kvs())

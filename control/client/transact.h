@@ -1,4 +1,5 @@
-// Sends the transactions of control/rollout, whose pure cores know the store's plain values and no protobuf.
+// Sends a transaction for control/rollout. The pure cores there use the store's plain types, so transact()
+// converts to protobuf and back.
 #pragma once
 
 #include <functional>
@@ -8,8 +9,12 @@
 
 namespace outrider::client {
 
-// After an error the transaction may have taken effect, or may still do so. A transaction may be sent twice,
-// so each write must compare what it changes. The error kNotFound means that a put names an unknown lease.
+// Calls `done` within `timeout`, with the store's revision and all keys that the transaction read. The
+// returned id is for Client::cancel().
+//
+// The transaction may be sent twice, so each write must be guarded by a comparison. After an error the
+// transaction may have taken effect, or may still do so. The code kNotFound means that a put names an unknown
+// lease, and kSecretRefused that the secret is missing or wrong.
 CallId transact(Client& client, const store::TxnRequest& txn, Duration timeout,
                 std::function<void(const Result<rollout::TxnResult>&)> done);
 

@@ -16,7 +16,7 @@ Watch::Watch(Client& client, WatchOptions options, OnUpdate on_update, OnError o
       on_error_(std::move(on_error)),
       cursor_(options_.cursor),
       backoff_(client.options().backoff) {
-    client_.loop().schedule(*this, Duration(0));
+    client_.loop().schedule(backoff_timer_, Duration(0));
 }
 
 Watch::~Watch() {
@@ -33,24 +33,6 @@ void Watch::step() {
     }
 }
 
-void Watch::on_timeout(Instant) {
-    switch (phase_) {
-        case Phase::kBackoff:
-            step();
-            break;
-        case Phase::kStreaming:
-            if (created_) {
-                check();
-            } else {
-                on_stream_closed("the watch was not confirmed in time");
-            }
-            break;
-        case Phase::kReading:
-        case Phase::kResolving:
-            break;
-    }
-}
-
 void Watch::reset_backoff() {
     first_try_ = true;
     backoff_.reset();
@@ -61,17 +43,16 @@ void Watch::retry_later(const std::string& reason, bool secret_refused) {
     secret_refused_ = secret_refused;
     drop_stream();
     cursor_.on_disconnected();
-    phase_ = Phase::kBackoff;
+
     const Duration wait = first_try_ ? Duration(0) : backoff_.next(client_.picker().random());
     first_try_ = false;
-    client_.loop().schedule(*this, wait);
+    client_.loop().schedule(backoff_timer_, wait);
     if (on_error_) on_error_(reason);
 }
 
 // ---- reading ----
 
 void Watch::read() {
-    phase_ = Phase::kReading;
     call_ = client_.call(cursor_.read_request(), {.timeout = options_.check_timeout},
                          [this](const Reply<v3::RangeResponse>& reply) {
                              call_ = 0;
@@ -80,6 +61,7 @@ void Watch::read() {
 }
 
 void Watch::on_read(const Reply<v3::RangeResponse>& reply) {
+    // etcd's protocol identifies an error by its text, because many errors share one code.
     if (reply.outcome == Outcome::kRefused &&
         reply.reason == api::problem_of(store::Status::kCompacted).text) {
         cursor_.on_read_compacted();  // restart from the first page
@@ -90,12 +72,13 @@ void Watch::on_read(const Reply<v3::RangeResponse>& reply) {
         retry_later(reply.reason, reply.secret_refused);
         return;
     }
+
     const std::weak_ptr<bool> alive = alive_;
-    const auto taken =
+    const auto accepted =
         cursor_.on_read(reply.body, [call = on_update_](const WatchUpdate& update) { (*call)(update); });
     if (alive.expired()) return;
-    if (!taken) {
-        retry_later(reply.endpoint + ": " + taken.error().message);
+    if (!accepted) {
+        retry_later(reply.endpoint + ": " + accepted.error().message);
         return;
     }
     step();
@@ -107,11 +90,10 @@ void Watch::open_stream() {
     const Instant now = client_.loop().now();
     const EndpointPicker::Pick pick = client_.picker().pick(now);
     if (pick.not_before > now) {
-        phase_ = Phase::kBackoff;
-        client_.loop().schedule(*this, pick.not_before - now);
+        client_.loop().schedule(backoff_timer_, pick.not_before - now);
         return;
     }
-    phase_ = Phase::kResolving;
+
     endpoint_ = pick.index;
     client_.find_address(endpoint_,
                          [this, alive = std::weak_ptr<bool>(alive_)](const Result<uv::SocketAddress>& found) {
@@ -127,7 +109,7 @@ void Watch::connect(const Result<uv::SocketAddress>& address) {
         retry_later(address.error().message);
         return;
     }
-    phase_ = Phase::kStreaming;
+
     ++streams_;
     // The fetch owns the reader, because a line must outlive a watch that on_update() destroys.
     auto on_body = [this, reader = StreamReader(options_.message_bytes_max)](std::string_view bytes) mutable {
@@ -142,7 +124,11 @@ void Watch::connect(const Result<uv::SocketAddress>& address) {
                            .connect_timeout = client_.options().connect_timeout},
                           {.on_body = std::move(on_body),
                            .on_done = [this](const http::FetchResult& result) { on_stream_end(result); }});
-    client_.loop().schedule(*this, kCreateTimeout);
+    client_.loop().schedule(create_deadline_, kCreateTimeout);
+}
+
+void Watch::on_create_deadline() {
+    on_stream_closed("the watch was not confirmed in time");
 }
 
 http::FetchStep Watch::on_stream_bytes(StreamReader& reader, std::string_view bytes) {
@@ -161,8 +147,14 @@ http::FetchStep Watch::on_stream_bytes(StreamReader& reader, std::string_view by
 }
 
 void Watch::on_stream_end(const http::FetchResult& result) {
-    if (result.failure) return on_stream_closed(result.failure->reason);
-    if (result.head.status == 200) return on_stream_closed("the server ended the stream");
+    if (result.failure) {
+        on_stream_closed(result.failure->reason);
+        return;
+    }
+    if (result.head.status == 200) {
+        on_stream_closed("the server ended the stream");
+        return;
+    }
     const v3::Refusal refusal = refusal_from(result.head.status, result.body);
     on_stream_closed(refusal.message(), refuses_secret(refusal));
 }
@@ -171,7 +163,9 @@ void Watch::drop_stream() {
     created_ = false;
     stream_.cancel();
     if (call_ != 0) client_.cancel(std::exchange(call_, 0));
-    client_.loop().cancel(*this);
+    client_.loop().cancel(backoff_timer_);
+    client_.loop().cancel(create_deadline_);
+    client_.loop().cancel(silence_timer_);
 }
 
 void Watch::on_stream_closed(const std::string& reason, bool secret_refused) {
@@ -189,18 +183,25 @@ void Watch::on_stream_line(std::string_view text) {
         on_stream_closed(line.error().message());
         return;
     }
-    if (call_ == 0) client_.loop().schedule(*this, options_.check_interval);
+
+    // While a liveness check is in flight, its response restarts the timer.
+    if (call_ == 0) {
+        client_.loop().cancel(create_deadline_);
+        client_.loop().schedule(silence_timer_, options_.check_interval);
+    }
+
     const std::weak_ptr<bool> alive = alive_;
-    const auto taken =
+    const auto accepted =
         cursor_.on_message(line.result(), [this, call = on_update_](const WatchUpdate& update) {
             reset_backoff();
             (*call)(update);
         });
     if (alive.expired()) return;
-    if (!taken) {
-        on_stream_closed(taken.error().message);
+    if (!accepted) {
+        on_stream_closed(accepted.error().message);
         return;
     }
+
     created_ |= line.result().created();
     ever_created_ |= created_;
     if (cursor_.want() == WatchCursor::Want::kWatch) return;
@@ -210,7 +211,13 @@ void Watch::on_stream_line(std::string_view text) {
 
 // ---- liveness check ----
 
-void Watch::check() {
+void Watch::check_liveness() {
+    if (!created_) {
+        // The server has sent messages, but no confirmation.
+        on_create_deadline();
+        return;
+    }
+
     v3::RangeRequest request;
     request.set_key(options_.cursor.range.key);
     request.set_count_only(true);
@@ -228,7 +235,7 @@ void Watch::on_checked(const Reply<v3::RangeResponse>& reply) {
         return;
     }
     reset_backoff();
-    client_.loop().schedule(*this, options_.check_interval);
+    client_.loop().schedule(silence_timer_, options_.check_interval);
 }
 
 }  // namespace outrider::client

@@ -1,5 +1,6 @@
-// Watches a range across disconnects, endpoint failures and compactions. watch_cursor.h makes the decisions
-// and states the guarantees. This I/O shell streams on its own connection, and reads through the client.
+// Watches a range of keys across disconnects, endpoint failures and compactions. WatchCursor makes the
+// decisions, and watch_cursor.h states the guarantees. Watch is the I/O shell: it streams events on a
+// connection of its own, and reads keys through the client.
 //
 // The server of a silent stream may be stopped or partitioned. So after check_interval without a message, the
 // watch sends a linearizable read to the same endpoint, and fails over if that read fails. It also fails over
@@ -16,6 +17,7 @@
 #include <string>
 
 #include "base/http2/fetch.h"
+#include "base/member_timer.h"
 #include "control/client/client.h"
 #include "control/client/stream_reader.h"
 #include "control/client/watch_cursor.h"
@@ -26,22 +28,33 @@ struct WatchOptions {
     WatchCursor::Options cursor;
     Duration check_interval = std::chrono::seconds(10);
     Duration check_timeout = std::chrono::seconds(5);  // also applies to range reads
-    // Fits one of etcd's 1.5 MiB events and its previous value in base64. Larger responses come in fragments.
+
+    // The default fits etcd's largest event (1.5 MiB) and its previous value in base64. The server splits
+    // larger responses into fragments.
     std::size_t message_bytes_max = std::size_t{8} << 20;
 };
 
-class Watch final : private Timer {
+class Watch final {
   public:
+    // The update is valid only during the call.
     using OnUpdate = std::function<void(const WatchUpdate&)>;
+
     // Reports an interruption. The watch resumes by itself.
     using OnError = std::function<void(const std::string& reason)>;
 
+    // Starts the watch from the loop, soon after the construction. The watch runs until it is destroyed.
     Watch(Client& client, WatchOptions options, OnUpdate on_update, OnError on_error = {});
-    ~Watch() override;
 
+    ~Watch();
+
+    // True while a stream is open that the server has confirmed.
     bool streaming() const { return created_; }
-    std::size_t endpoint() const { return endpoint_; }  // while streaming()
+
+    // Returns the index of the stream's endpoint. The index is valid only while streaming().
+    std::size_t endpoint() const { return endpoint_; }
+
     bool ever_streamed() const { return ever_created_; }
+
     // Counts the streams that were opened.
     std::uint64_t streams() const { return streams_; }
 
@@ -49,9 +62,9 @@ class Watch final : private Timer {
     bool secret_refused() const { return secret_refused_; }
 
   private:
-    enum class Phase : std::uint8_t { kBackoff, kReading, kResolving, kStreaming };
-
+    // Sends the request that the cursor wants next.
     void step();
+
     void read();
     void on_read(const Reply<v3::RangeResponse>& reply);
     void open_stream();
@@ -60,31 +73,39 @@ class Watch final : private Timer {
     void on_stream_end(const http::FetchResult& result);
     void on_stream_line(std::string_view line);
     void on_stream_closed(const std::string& reason, bool secret_refused = false);
-    void check();
+    void check_liveness();
     void on_checked(const Reply<v3::RangeResponse>& reply);
     void drop_stream();
-    // Ends the failed attempt and schedules the next one. May destroy this.
+
+    // Ends the failed attempt and schedules the next one. The error callback may destroy this object.
     void retry_later(const std::string& reason, bool secret_refused = false);
     void reset_backoff();
-    void on_timeout(Instant now) override;
+    void on_create_deadline();
 
     Client& client_;
     const WatchOptions options_;
+
     // The callback is shared, because it may destroy the watch while it runs.
     const std::shared_ptr<const OnUpdate> on_update_;
     const OnError on_error_;
     WatchCursor cursor_;
     Backoff backoff_;
+
+    // A weak pointer to this value tells a function whether a callback has destroyed the watch.
     std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-    Phase phase_ = Phase::kBackoff;
+
     std::size_t endpoint_ = 0;
     http::Fetch stream_;
-    CallId call_ = 0;
-    bool created_ = false;
+    CallId call_ = 0;       // read in flight; 0: none
+    bool created_ = false;  // the server confirmed the stream
     bool ever_created_ = false;
     bool secret_refused_ = false;
     bool first_try_ = true;  // no failure since last success
     std::uint64_t streams_ = 0;
+
+    MemberTimer<&Watch::step> backoff_timer_{*this};
+    MemberTimer<&Watch::on_create_deadline> create_deadline_{*this};
+    MemberTimer<&Watch::check_liveness> silence_timer_{*this};
 };
 
 }  // namespace outrider::client

@@ -50,10 +50,10 @@ WatchCursor::WatchCursor(Options options) : options_(std::move(options)) {
 void WatchCursor::begin_read(WatchUpdate::Why why) {
     want_ = Want::kRead;
     why_ = why;
-    on_read_compacted();
+    reset_read();
 }
 
-void WatchCursor::on_read_compacted() {
+void WatchCursor::reset_read() {
     read_revision_ = {};
     read_from_ = options_.range.key;
     read_.clear();
@@ -91,7 +91,8 @@ Result<void> WatchCursor::on_read(const v3::RangeResponse& response, const Deliv
     if (response.header().revision() < 1) return Error{"the endpoint sent a response without a revision"};
     if (want_ == Want::kCheck) return on_check(response);
     if (want_ != Want::kRead) return Error{"the endpoint sent an unexpected read response"};
-    if (auto collected = collect(response); !collected) return collected;
+
+    if (auto collected = add_page(response); !collected) return collected;
     if (response.more()) return {};
     deliver(finish_read());
     return {};
@@ -113,11 +114,12 @@ Result<void> WatchCursor::on_check(const v3::RangeResponse& response) {
 }
 
 // Adds one page. All pages are read at the same revision.
-Result<void> WatchCursor::collect(const v3::RangeResponse& response) {
+Result<void> WatchCursor::add_page(const v3::RangeResponse& response) {
     if (read_revision_.value != 0 && read_cluster_id_ != response.header().cluster_id()) {
-        on_read_compacted();
+        reset_read();
         return Error{"the endpoint belongs to another cluster"};
     }
+
     std::string_view last = read_.empty() ? std::string_view() : std::string_view(read_.back().key());
     for (const v3::KeyValue& kv : response.kvs()) {
         if (!options_.range.contains(kv.key()) || (!read_.empty() && kv.key() <= last))
@@ -127,6 +129,7 @@ Result<void> WatchCursor::collect(const v3::RangeResponse& response) {
         read_.push_back(kv);
         last = read_.back().key();
     }
+
     if (response.more() && response.kvs().empty())
         return Error{"the endpoint says that the range goes on, but sent no key"};
     if (read_revision_.value == 0) {
@@ -143,33 +146,34 @@ WatchUpdate WatchCursor::finish_read() {
     update.revision = read_revision_;
     const bool lost = began_ && (read_revision_ + 1 < next_ || read_cluster_id_ != cluster_id_);
     update.why = lost ? WatchUpdate::Why::kHistoryLost : why_;
-    const bool whole = update.why == WatchUpdate::Why::kHistoryLost;
+    const bool delivers_all = update.why == WatchUpdate::Why::kHistoryLost;
 
-    Known now;
-    std::size_t now_bytes = 0;
+    KeyRevisions current;
+    std::size_t current_bytes = 0;
     std::vector<v3::Event> puts;
     for (v3::KeyValue& kv : read_) {
         const auto before = known_.find(kv.key());
         const bool same = before != known_.end() && before->second == kv.mod_revision();
-        now.emplace_hint(now.end(), kv.key(), kv.mod_revision());
-        now_bytes += kv.key().size() + kEntryBytes;
-        if (whole || !same) puts.push_back(put_event(std::move(kv)));
+        current.emplace_hint(current.end(), kv.key(), kv.mod_revision());
+        current_bytes += kv.key().size() + kEntryBytes;
+        if (delivers_all || !same) puts.push_back(put_event(std::move(kv)));
     }
+
     for (const auto& [key, revision] : known_) {
-        if (!now.contains(key)) update.events.push_back(delete_event(key, read_revision_));
+        if (!current.contains(key)) update.events.push_back(delete_event(key, read_revision_));
     }
     std::stable_sort(puts.begin(), puts.end(), [](const v3::Event& a, const v3::Event& b) {
         return a.kv().mod_revision() < b.kv().mod_revision();
     });
     std::move(puts.begin(), puts.end(), std::back_inserter(update.events));
 
-    known_ = std::move(now);
-    known_bytes_ = now_bytes;
+    known_ = std::move(current);
+    known_bytes_ = current_bytes;
     next_ = read_revision_ + 1;
     began_ = true;
     cluster_id_ = read_cluster_id_;
-    on_read_compacted();  // frees what was collected
-    std::vector<v3::KeyValue>().swap(read_);
+    reset_read();
+    std::vector<v3::KeyValue>().swap(read_);  // frees the capacity
     want_ = Want::kWatch;
     return update;
 }
@@ -181,6 +185,7 @@ Result<void> WatchCursor::on_message(const v3::WatchResponse& message, const Del
     const std::uint64_t cluster = message.header().cluster_id();
     if (cluster_id_ == 0) cluster_id_ = cluster;
     if (cluster != cluster_id_) return Error{"the endpoint belongs to another cluster now"};
+
     if (message.compact_revision() != 0) {
         pending_.clear();
         pending_bytes_ = 0;
@@ -199,6 +204,7 @@ Result<void> WatchCursor::on_message(const v3::WatchResponse& message, const Del
         }
         return {};
     }
+
     if (message.events().empty() && pending_.empty()) {
         deliver({.kind = WatchUpdate::Kind::kProgress,
                  .why = WatchUpdate::Why::kNone,
@@ -227,10 +233,12 @@ Result<void> WatchCursor::take_events(const v3::WatchResponse& message, const De
             return too_large(options_.state_bytes_max);
         pending_.push_back(event);
     }
+
+    // The last revision of a fragment may continue in the next message, so its events stay pending.
     std::size_t complete = pending_.size();
     if (message.fragment() && complete != 0) {
-        const std::int64_t open = pending_.back().kv().mod_revision();
-        while (complete != 0 && pending_[complete - 1].kv().mod_revision() == open)
+        const std::int64_t incomplete_revision = pending_.back().kv().mod_revision();
+        while (complete != 0 && pending_[complete - 1].kv().mod_revision() == incomplete_revision)
             --complete;
     }
     if (complete != 0) deliver_up_to(complete, deliver);
@@ -245,6 +253,7 @@ void WatchCursor::deliver_up_to(std::size_t count, const Deliver& deliver) {
     pending_bytes_ = 0;
     for (const v3::Event& event : pending_)
         pending_bytes_ += bytes_of(event.kv()) + bytes_of(event.prev_kv());
+
     for (const v3::Event& event : update.events)
         remember(event);
     update.revision = {update.events.back().kv().mod_revision()};

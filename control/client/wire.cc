@@ -34,8 +34,11 @@ v3::Refusal refusal_from(int http_status, std::string_view body) {
         if (refusal.error().empty()) refusal.set_error(refusal.message());  // some gateways omit `error`
         return refusal;
     }
+
     refusal.Clear();
     refusal.set_message("the endpoint responded with HTTP status " + std::to_string(http_status));
+    // A TLS listener of outrider sends this body to a client that speaks plain text. The match only adds a
+    // hint to the message.
     if (body.starts_with("this port speaks TLS"))
         refusal.mutable_message()->append(": the endpoint expects TLS");
     return refusal;

@@ -1,4 +1,5 @@
-// Serializes requests and parses responses in proto3's JSON mapping, as etcd's gateway does. Pure.
+// Lists the calls that Client can make, and converts their messages to and from JSON. The JSON is proto3's
+// mapping, as in etcd's gateway. Pure.
 //
 // The caller bounds the size of a response, and protobuf's parser bounds its nesting (100). Unknown fields
 // are ignored, because newer servers add fields.
@@ -19,8 +20,8 @@ namespace outrider::client {
 
 namespace v3 = outrider::control::v3;
 
-// Gives each request its response type, its path and its Effect. With `kLine`, the response is the first line
-// of a stream.
+// Maps a request's type to its response's type, its HTTP path and its Effect. If `kLine` is true, the server
+// responds with a stream, whose first line is the response.
 template <typename Request>
 struct Rpc;
 
@@ -81,17 +82,22 @@ std::string token_field(std::span<const std::string> secrets);
 bool refuses_secret(const v3::Refusal& refusal);
 
 using api::to_json;
-// Returns false if `text` is not the JSON of such a message.
+
+// Parses `text` into `message`. Returns false if `text` is not valid JSON for that message's type.
 bool from_json(std::string_view text, google::protobuf::Message& message);
 
-// Parses the API error in a response body. `error` identifies the error; `message` is for people and may
-// append details. Any other body yields code 0 and a generated message.
+// Parses the API error in a response body. In the result, `error` identifies the error, and `message`
+// explains it to people. A body that is no API error yields code 0 and a message that names the HTTP status.
 v3::Refusal refusal_from(int http_status, std::string_view body);
+
+// Converts an error that arrived as a line of a stream.
 v3::Refusal refusal_from(const v3::StreamError& error);
+
 // Converts a refusal for decide(). `refusal` must outlive the result.
 AttemptEnd to_attempt_end(int http_status, const v3::Refusal& refusal);
 
-// Returns the end of the range of keys with this prefix, or "\0" (unbounded) if no key follows them.
+// Returns the exclusive end of the range of all keys with this prefix. The result is "\0", which means no
+// end, if no key sorts after that range.
 std::string prefix_end(std::string_view prefix);
 
 }  // namespace outrider::client

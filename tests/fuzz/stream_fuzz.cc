@@ -30,7 +30,7 @@ std::vector<std::string> lines_of(std::string_view bytes, std::size_t piece) {
         reader.add(part);
         for (auto line = reader.next(); line.ok() && *line; line = reader.next())
             lines.emplace_back(**line);
-        require(reader.kept() <= kLineMax + 1, "the reader keeps at most a line");
+        require(reader.buffered_bytes() <= kLineMax + 1, "the reader keeps at most a line");
     }
     return lines;
 }

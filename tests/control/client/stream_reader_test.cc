@@ -21,12 +21,12 @@ TEST(StreamReader, HandsOutWholeLinesOnly) {
     StreamReader reader(100);
     reader.add("{\"a\":1}\r\n\n{\"b\"");
     EXPECT_EQ(lines_of(reader), (std::vector<std::string>{"{\"a\":1}"}));
-    EXPECT_EQ(reader.kept(), 4u);
+    EXPECT_EQ(reader.buffered_bytes(), 4u);
     reader.add(":2}");
     EXPECT_TRUE(lines_of(reader).empty());
     reader.add("\n");
     EXPECT_EQ(lines_of(reader), (std::vector<std::string>{"{\"b\":2}"}));
-    EXPECT_EQ(reader.kept(), 0u);
+    EXPECT_EQ(reader.buffered_bytes(), 0u);
 }
 
 TEST(StreamReader, ALineThatIsTooLongIsTheEnd) {
@@ -36,7 +36,7 @@ TEST(StreamReader, ALineThatIsTooLongIsTheEnd) {
     EXPECT_FALSE(reader.next().ok());
     reader.add("\nok\n");
     EXPECT_FALSE(reader.next().ok());
-    EXPECT_EQ(reader.kept(), 0u);
+    EXPECT_EQ(reader.buffered_bytes(), 0u);
 }
 
 TEST(StreamReader, IsIndependentOfChunking) {
