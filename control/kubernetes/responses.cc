@@ -46,13 +46,14 @@ std::string Resource::rule() const {
 }
 
 Reply decode_reply(const Resource& resource, int status, std::string_view body) {
-    nlohmann::json json = nlohmann::json::parse(body, nullptr, false);
+    nlohmann::json json = nlohmann::json::parse(body, nullptr, /*allow_exceptions=*/false);
     if (status / 100 != 2) {
         return {.status = status,
                 .failure = explain_status(resource, status, json),
                 .version_refused =
                     status == 422 && status_message(json).find("resourceVersion") != std::string::npos};
     }
+
     if (!json.is_object()) return {.failure = "the API server's response is not a JSON object"};
     Reply out{.status = status};
     out.body = std::move(json);
@@ -69,9 +70,11 @@ std::optional<std::variant<WatchEvent, WatchEnd>> WatchReader::next(std::string_
         if (bytes.empty()) break;
         bytes.remove_prefix(1);
 
-        nlohmann::json event = nlohmann::json::parse(std::exchange(line_, {}), nullptr, false);
+        nlohmann::json event =
+            nlohmann::json::parse(std::exchange(line_, {}), nullptr, /*allow_exceptions=*/false);
         if (!event.is_object() || !event["type"].is_string() || !event["object"].is_object())
             return WatchEnd{"the API server sent an invalid watch event"};
+
         const std::string type = event["type"];
         nlohmann::json& object = event["object"];
         if (type == "ADDED" || type == "MODIFIED" || type == "DELETED")

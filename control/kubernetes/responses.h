@@ -19,35 +19,54 @@ inline constexpr std::size_t kResponseBytesMax = 16 << 20;
 
 // Describes one kind of object in one namespace, and the rule of a Role that outrider needs for it.
 struct Resource {
-    std::string group;   // "coordination.k8s.io"; the version is v1
+    // Names the API group, such as "coordination.k8s.io". The version is always v1.
+    std::string group;
+
     std::string plural;  // "leases"
-    std::string ns;
-    std::string name{};  // empty: the rule covers all
-    std::string verbs;   // "get, watch, create, update"
+    std::string ns;      // the namespace
+
+    // Names the only object that the rule covers. If the name is empty, the rule covers all objects.
+    std::string name{};
+
+    std::string verbs;  // "get, watch, create, update"
 
     // Returns "/apis/GROUP/v1/namespaces/NS/PLURAL".
     std::string collection() const;
-    // Returns the rule as one line of YAML.
+
+    // Returns the Role's rule as one line of YAML, for an error message.
     std::string rule() const;
 };
 
+// Holds the result of one request to the API server.
 struct Reply {
-    int status = 0;         // 0: no complete response, so a write may still take effect
-    nlohmann::json body{};  // with 2xx always an object, whose members may have any type
-    // Empty with 2xx. Otherwise says what happened, for a log or an alert; with 403, which rule to add.
+    // Holds the HTTP status. The value 0 means that no valid response arrived, so a write may
+    // still take effect.
+    int status = 0;
+
+    // With a 2xx status the body is always an object, but its members may have any type.
+    nlohmann::json body{};
+
+    // Says what went wrong, for a log or an alert, and is empty with a 2xx status. After a 403 the text names
+    // the rule that the Role lacks.
     std::string failure{};
-    bool version_refused = false;  // 422 about the resourceVersion
+
+    // True if the status is 422, and the server objects to the request's resourceVersion.
+    bool version_refused = false;
 };
 
-// A 2xx response whose body is no object gets the status 0.
+// Decodes the response to a request for `resource`. A 2xx response whose body is no JSON object gets the
+// status 0.
 Reply decode_reply(const Resource& resource, int status, std::string_view body);
 
 struct WatchEvent {
     std::string type;  // ADDED, MODIFIED or DELETED
     nlohmann::json object;
 };
+
+// Says that the watch cannot continue.
 struct WatchEnd {
-    std::string failure;  // empty: the version is too old
+    // Says what went wrong. The text is empty if the watch's resourceVersion is merely too old (410 Gone).
+    std::string failure;
 };
 
 // Splits the body of a watch into events. Each line is one JSON object.
@@ -55,8 +74,11 @@ class WatchReader {
   public:
     explicit WatchReader(Resource resource) : resource_(std::move(resource)) {}
 
-    // Consumes `bytes` up to the end of the next event, or all of them. Skips bookmarks. Holds at most
-    // kObjectBytesMax. Do not call it after a WatchEnd.
+    // Removes the next event from the front of `bytes`, and returns that event. Returns nullopt once all
+    // bytes are consumed; an incomplete line is kept for the next call. Bookmarks are skipped.
+    //
+    // An error event, an invalid line or a line above kObjectBytesMax yields a WatchEnd. Do not call next()
+    // after a WatchEnd.
     std::optional<std::variant<WatchEvent, WatchEnd>> next(std::string_view& bytes);
 
   private:

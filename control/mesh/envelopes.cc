@@ -11,22 +11,24 @@ std::string Envelopes::wrap(std::string_view receiver, Kind kind, std::string_vi
 
 Envelopes::Packet Envelopes::unwrap(std::string_view datagram) {
     if (datagram.size() > kDatagramMax) return {.dropped = "oversize"};
+
     std::optional<Opened> opened;
     for (auto key = keys_.begin(); key != keys_.end() && !opened; ++key)
         opened = open(*key, datagram);
-    if (!opened) return {.dropped = "not_decrypted"};
+    if (!opened) return {.dropped = kNotDecrypted};
     if (opened->sender == id_) return {.dropped = "reflected"};
+
     const std::string& content = opened->content;
     if (content.size() <= kIdSize) return {.dropped = "malformed"};
     const bool named = content.starts_with(id_);
     if (!named && !content.starts_with(kAnyReceiver)) return {.dropped = "other_receiver"};
-    if (!window_of(opened->sender).take(opened->counter)) return {.dropped = "repeated"};
-    return {{},
-            opened->sender,
-            opened->counter,
-            named,
-            static_cast<Kind>(content[kIdSize]),
-            content.substr(kIdSize + 1)};
+    if (!window_of(opened->sender).accept(opened->counter)) return {.dropped = "repeated"};
+
+    return {.sender = opened->sender,
+            .counter = opened->counter,
+            .named = named,
+            .kind = static_cast<Kind>(content[kIdSize]),
+            .body = content.substr(kIdSize + 1)};
 }
 
 Window& Envelopes::window_of(const std::string& sender) {
@@ -36,7 +38,7 @@ Window& Envelopes::window_of(const std::string& sender) {
 }
 
 std::string Conversation::frame(Kind kind, std::string_view body) {
-    const std::string datagram = envelopes_.wrap(other_, kind, body);
+    const std::string datagram = envelopes_.wrap(peer_id_, kind, body);
     return std::string{static_cast<char>(datagram.size() >> 8), static_cast<char>(datagram.size())} +
            datagram;
 }
@@ -54,36 +56,43 @@ std::string Conversation::encode_message(std::string_view message) {
 }
 
 std::string_view Conversation::read(std::string_view bytes) {
+    constexpr std::size_t kPrefixSize = 2;
+
     unread_ += bytes;
     std::string_view rest = unread_;
-    while (rest.size() >= 2) {
-        const std::size_t size = read_number(rest.substr(0, 2));
+    while (rest.size() >= kPrefixSize) {
+        const std::size_t size = read_number(rest.substr(0, kPrefixSize));
         if (size > kDatagramMax) return "oversize";
-        if (rest.size() < 2 + size) break;
-        if (const std::string_view why = take(envelopes_.unwrap(rest.substr(2, size))); !why.empty())
-            return why;
-        rest.remove_prefix(2 + size);
+        if (rest.size() < kPrefixSize + size) break;
+
+        const std::string_view failure = on_packet(envelopes_.unwrap(rest.substr(kPrefixSize, size)));
+        if (!failure.empty()) return failure;
+        rest.remove_prefix(kPrefixSize + size);
     }
     unread_.erase(0, unread_.size() - rest.size());
     return {};
 }
 
-std::string_view Conversation::take(const Envelopes::Packet& packet) {
+std::string_view Conversation::on_packet(const Envelopes::Packet& packet) {
     if (!packet.dropped.empty()) return packet.dropped;
-    // Only the caller's Hello cannot name its receiver.
-    if (packet.counter != ++taken_ || whole_ || packet.named != hello_sent_) return "malformed";
+    ++packets_received_;
+    if (packet.counter != packets_received_ || message_complete_) return "malformed";
+    // The peer learns this end's id from its Hello, and must name that id from then on.
+    if (packet.named != hello_sent_) return "malformed";
+
     if (!process_) {
         if (packet.kind != Kind::kHello || packet.body.size() != kIdSize) return "malformed";
-        other_ = packet.sender;
+        peer_id_ = packet.sender;
         process_ = packet.body;
         return {};
     }
-    if (!packet.named || packet.sender != other_ ||
+
+    if (!packet.named || packet.sender != peer_id_ ||
         (packet.kind != Kind::kChunk && packet.kind != Kind::kLastChunk))
         return "malformed";
     if (message_.size() + packet.body.size() > kMessageMax) return "oversize";
     message_ += packet.body;
-    whole_ = packet.kind == Kind::kLastChunk;
+    message_complete_ = packet.kind == Kind::kLastChunk;
     return {};
 }
 

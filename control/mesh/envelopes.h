@@ -1,7 +1,8 @@
-// Encrypts and decrypts gossip traffic, for UDP and TCP. Pure. Unlike Sessions it needs no member list: any
-// holder of a key is accepted.
+// Encrypts and decrypts gossip traffic: Envelopes for UDP datagrams, and Conversation for
+// TCP connections. Pure.
 //
-// The first key encrypts, and all keys decrypt. Objects cannot be copied, because a copy would reuse nonces.
+// Unlike Sessions (sessions.h), these classes need no list of members, and accept any sender that has one of
+// the keys. Their objects cannot be copied, because a copy would reuse nonces.
 #pragma once
 
 #include <map>
@@ -15,30 +16,42 @@
 
 namespace outrider::mesh {
 
+// Seals the datagrams of one process, and drops incoming datagrams that are forged, replayed or meant for
+// another process.
 class Envelopes {
   public:
     static constexpr std::size_t kBodyMax = kContentMax - kIdSize - 1;
-    // A sender's counters are remembered until at least this many other processes were heard after it.
+
+    // A sender's replay window is kept until datagrams of at least this many other senders have arrived.
     static constexpr std::size_t kSendersKept = 16384;
 
+    // The first of `keys` encrypts, and all of them decrypt. `id` must be a fresh result of new_id().
     Envelopes(std::vector<std::string> keys, std::string id) : keys_(std::move(keys)), id_(std::move(id)) {}
+
     Envelopes(const Envelopes&) = delete;
     const std::string& id() const { return id_; }
     const std::vector<std::string>& keys() const { return keys_; }
 
-    // `receiver` is an id, or kAnyReceiver.
+    // Returns the encrypted datagram. `receiver` is the id of a process, or kAnyReceiver. `body` has at most
+    // kBodyMax bytes.
     std::string wrap(std::string_view receiver, Kind kind, std::string_view body);
 
     struct Packet {
-        std::string_view dropped{};  // the reason; empty: none
-        std::string sender{};
+        // Names the reason for dropping the datagram, as a label for metrics. The other members are valid
+        // only if the reason is empty.
+        std::string_view dropped{};
+
+        std::string sender{};  // a process's id
         std::uint64_t counter = 0;
+
         // True if the packet names this process as its receiver. Any other packet may be a replay from before
         // this process started.
         bool named = false;
         Kind kind{};
         std::string body{};
     };
+
+    // Decrypts and checks a datagram from any source. Packet::dropped reports each failure.
     Packet unwrap(std::string_view datagram);
 
   private:
@@ -47,11 +60,15 @@ class Envelopes {
     const std::vector<std::string> keys_;
     const std::string id_;
     std::uint64_t counter_ = 0;
-    std::map<std::string, Window> recent_, earlier_;  // by sender
+
+    // These hold the replay windows by sender. A full `recent_` replaces `earlier_`, which evicts the senders
+    // that have been silent.
+    std::map<std::string, Window> recent_;
+    std::map<std::string, Window> earlier_;
 };
 
-// Implements one end of a TCP connection. The stream is a sequence of datagrams, each with a two-byte length
-// prefix:
+// Implements one end of a TCP connection that carries one request and one response. The stream is a sequence
+// of sealed datagrams, each with a two-byte length prefix:
 //
 //     caller: Hello                     callee: Hello with its process's id
 //     caller: Chunk ... LastChunk       callee: Chunk ... LastChunk
@@ -62,31 +79,39 @@ class Conversation {
   public:
     static constexpr std::size_t kMessageMax = 12 << 20;
 
+    // `keys` are used as in Envelopes. `fresh_id` must be a new result of new_id() for each connection.
     Conversation(std::vector<std::string> keys, std::string fresh_id)
         : envelopes_(std::move(keys), std::move(fresh_id)) {}
 
-    // Both functions return the bytes to write. encode_message() needs the peer's Hello first.
+    // Returns the bytes of this end's Hello. `process` is the id that this process uses for UDP.
     std::string encode_hello(std::string_view process);
+
+    // Returns the bytes of this end's only message, which has at most kMessageMax bytes. The peer's Hello
+    // must have arrived.
     std::string encode_message(std::string_view message);
-    // Returns why the connection must end, or nothing.
+
+    // Takes received bytes in pieces of any size. Returns an empty string on success. Any other result is a
+    // reason as in Packet::dropped, and the caller must close the connection.
     std::string_view read(std::string_view bytes);
 
     // Returns the id of the peer's process, once its Hello has arrived.
     const std::optional<std::string>& process() const { return process_; }
+
     // Returns null until the peer's message is complete.
-    const std::string* message() const { return whole_ ? &message_ : nullptr; }
+    const std::string* message() const { return message_complete_ ? &message_ : nullptr; }
 
   private:
     std::string frame(Kind kind, std::string_view body);
-    std::string_view take(const Envelopes::Packet& packet);
+    std::string_view on_packet(const Envelopes::Packet& packet);
 
     Envelopes envelopes_;
-    std::string other_{kAnyReceiver};
-    std::uint64_t taken_ = 0;
+    std::string peer_id_{kAnyReceiver};
+    std::uint64_t packets_received_ = 0;
     bool hello_sent_ = false;
-    bool whole_ = false;
+    bool message_complete_ = false;
     std::optional<std::string> process_;
-    std::string unread_, message_;
+    std::string unread_;  // an incomplete datagram
+    std::string message_;
 };
 
 }  // namespace outrider::mesh

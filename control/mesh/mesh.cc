@@ -11,9 +11,10 @@ constexpr Duration kResolveInterval = std::chrono::seconds(5);
 constexpr Duration kDuplicateTimeout = 2 * kResolveInterval;
 constexpr std::size_t kAddressesMax = 8;  // per member
 constexpr unsigned kNoticesPerSecondMax = 100;
-static_assert(kIdSize + 1 + 8 + kPayloadMax <= kContentMax);
+static_assert(kIdSize + sizeof(Kind) + kNumberSize + kPayloadMax <= kContentMax);
 
-// A name may resolve differently on other machines, so only an IP address says where the others send.
+// Returns the IP address to bind, or an empty string for all addresses. A host name may resolve differently
+// on other machines, so only an IP address says where the other members send.
 std::string own_ip_of(const Mesh::Settings& settings) {
     const auto own = uv::SocketAddress::parse(settings.members.at(settings.name).host, 0);
     if (!own) return {};
@@ -48,6 +49,7 @@ Result<void> Mesh::open() {
     // Behind a NAT, the address belongs to another machine.
     if (!socket && !own_ip_.empty()) socket = uv::UdpSocket::open(loop_, port_, receive);
     if (!socket) return socket.error();
+
     socket_ = std::move(*socket);
     resolver_ = std::make_unique<uv::Resolver>(loop_.raw());
     on_timeout(loop_.now());
@@ -62,40 +64,43 @@ void Mesh::close() {
 
 void Mesh::on_timeout(Instant) {
     for (auto& [name, member] : members_)
-        find(name, member);
+        resolve(name, member);
     loop_.schedule(*this, kResolveInterval);
 }
 
-void Mesh::find(const std::string& name, Member& member) {
+// Finds the member's addresses, and pings them.
+void Mesh::resolve(const std::string& name, Member& member) {
     if (const auto literal = uv::SocketAddress::to_listen(member.address.host, member.address.port)) {
-        member.found = {*literal};
+        member.resolved = {*literal};
         for (const std::string& ping : sessions_.pings())
             send_to(*literal, ping);
         return;
     }
     if (member.resolving) return;
     member.resolving = true;
-    resolver_->resolve_addresses(
-        member.address.host, [this, &name, &member](const auto& result) { on_found(name, member, result); });
+    resolver_->resolve_addresses(member.address.host, [this, &name, &member](const auto& result) {
+        on_resolved(name, member, result);
+    });
 }
 
-void Mesh::on_found(const std::string& name, Member& member, const uv::Resolution& result) {
+void Mesh::on_resolved(const std::string& name, Member& member, const uv::Resolution& result) {
     member.resolving = false;
     if (const auto* error = std::get_if<uv::ResolveError>(&result)) {
         // The previous addresses are kept, because they may still work.
-        if (!member.warned_of_name)
+        if (!member.lookup_failure_logged)
             log_warning("cannot find member {}, will keep trying: {}", name, error->message);
-        member.warned_of_name = true;
+        member.lookup_failure_logged = true;
     } else {
-        member.warned_of_name = false;
-        member.found.clear();
+        member.lookup_failure_logged = false;
+        member.resolved.clear();
         for (const std::string& ip : std::get<uv::ResolvedAddresses>(result).ips) {
-            if (member.found.size() == kAddressesMax) break;
-            member.found.push_back(*uv::SocketAddress::parse(ip, member.address.port));
+            if (member.resolved.size() == kAddressesMax) break;
+            member.resolved.push_back(*uv::SocketAddress::parse(ip, member.address.port));
         }
     }
+
     for (const std::string& ping : sessions_.pings()) {
-        for (const uv::SocketAddress& address : member.found)
+        for (const uv::SocketAddress& address : member.resolved)
             send_to(address, ping);
     }
 }
@@ -105,6 +110,7 @@ void Mesh::send(const std::string& to, std::string_view payload) {
     const auto member = members_.find(to);
     require(member != members_.end(), "a payload goes to another member");
     if (socket_ == nullptr) return;
+
     const std::string datagram = sessions_.send(to, payload);
     dropped_["replaced"] = sessions_.replaced();
     if (member->second.confirmed) {
@@ -112,7 +118,7 @@ void Mesh::send(const std::string& to, std::string_view payload) {
         return;
     }
     // The member's id is still unknown, so the datagram is a Ping.
-    for (const uv::SocketAddress& address : member->second.found)
+    for (const uv::SocketAddress& address : member->second.resolved)
         send_to(address, datagram);
 }
 
@@ -124,13 +130,14 @@ void Mesh::announce(std::string notice) {
 std::vector<std::string> Mesh::addresses_of(std::string_view member) const {
     std::vector<std::string> out;
     if (const auto it = members_.find(member); it != members_.end()) {
-        for (const uv::SocketAddress& address : it->second.found)
+        for (const uv::SocketAddress& address : it->second.resolved)
             out.push_back(address.ip());
     }
     return out;
 }
 
-// A Notice is larger than its Ping, which anybody can replay with a forged source.
+// Notices are rate-limited against amplification attacks. A Notice is larger than its Ping, which an attacker
+// can replay with a forged source address.
 void Mesh::send_notice(const uv::SocketAddress& to, std::string_view datagram) {
     if (loop_.now() - notices_since_ >= std::chrono::seconds(1)) {
         notices_since_ = loop_.now();
@@ -148,17 +155,26 @@ void Mesh::send_to(const uv::SocketAddress& to, std::string_view datagram) {
 void Mesh::on_datagram(const uv::SocketAddress& from, std::string_view datagram) {
     const Sessions::Received received = sessions_.receive(datagram);
     if (!received.dropped.empty()) ++dropped_[received.dropped];
-    watch_for_secret_mismatch(from, received.dropped != "not_decrypted");
+    watch_for_secret_mismatch(from, received.dropped != kNotDecrypted);
+
     for (const std::string& reply : received.replies)
         send_to(from, reply);
     if (received.notice_reply) send_notice(from, *received.notice_reply);
-    if (received.notice && on_notice_) return on_notice_(*received.notice);
+    if (received.notice && on_notice_) {
+        on_notice_(*received.notice);
+        return;
+    }
+
     if (received.from.empty()) return;
     Member& member = members_.find(received.from)->second;
     if (received.previous_alive) on_duplicate(received.from, member, from);
     if (received.acked) member.confirmed = from;
+
     if (!received.payload) return;
-    if (loop_.now() < member.duplicate_until) return void(++dropped_["doubled"]);
+    if (loop_.now() < member.duplicate_until) {
+        ++dropped_["doubled"];
+        return;
+    }
     on_payload_(received.from, from.ip(), *received.payload);
 }
 
@@ -174,7 +190,7 @@ void Mesh::on_duplicate(std::string_view name, Member& member, const uv::SocketA
 void Mesh::watch_for_secret_mismatch(const uv::SocketAddress& from, bool decrypted) {
     constexpr unsigned kUndecryptedMin = 4;
     for (auto& [name, member] : members_) {
-        for (const uv::SocketAddress& address : member.found) {
+        for (const uv::SocketAddress& address : member.resolved) {
             if (address.text() != from.text()) continue;
             member.undecrypted = decrypted ? 0 : member.undecrypted + 1;
             if (member.undecrypted < kUndecryptedMin || !member.secret_log.allows(loop_.now())) continue;

@@ -1,11 +1,12 @@
-// Sends encrypted datagrams between sidecars that share a secret. A payload of up to kPayloadMax bytes
-// arrives at most once, possibly late, and only at the process that it was sent to.
+// Sends encrypted UDP datagrams between a fixed list of sidecars that share a secret. Groups with backend =
+// "members" vote through it. Mesh is the I/O shell around Sessions (sessions.h). A payload arrives at most
+// once, possibly late, and only at the process that it was sent to.
 //
-// Every 5 s each member's name is resolved again, and a Ping goes to all its addresses. The Ack shows which
-// address works.
+// Every 5 s the timer resolves each member's host again, and sends a Ping to all addresses of that host. The
+// Ack shows which address works.
 //
-// Two processes with the same name could vote for different leaders. While two are seen, the payloads of both
-// are dropped.
+// Two processes with the same member name could vote for different leaders. While Mesh sees two of them, it
+// drops the payloads of both.
 #pragma once
 
 #include <functional>
@@ -34,57 +35,73 @@ class Mesh : private Timer {
         std::string host;  // name or IP, without brackets
         std::uint16_t port = 0;
     };
+
     struct Settings {
         std::string name;                        // this member's name
         std::map<std::string, Address> members;  // includes this member
         std::vector<std::string> secrets;        // at least one
     };
-    // `from` is the member's name, authenticated by the secret. `host` is the datagram's source address. The
-    // callback may call close(), but must not destroy the Mesh.
+
+    // `from` is the member's name, authenticated by the secret. `host` is the datagram's source IP address.
+    // The views are valid only during the call. The callback may call close(), but must not destroy the Mesh.
     using OnPayload =
         std::function<void(std::string_view from, std::string_view host, std::string_view payload)>;
 
     Mesh(uv::Loop& loop, Settings settings, OnPayload on_payload);
     ~Mesh() override;
-    // Listens on the port of `name`. If all members have IP addresses of one family, the socket is bound to
-    // that of `name`, so datagrams leave from the address that the others know. Otherwise, or if this machine
-    // does not have that address, it listens on all addresses.
+
+    // Listens on this member's UDP port, and fails if the port cannot be bound.
+    //
+    // If all members have IP addresses of one family, the socket is bound to this member's address. Datagrams
+    // then leave from the address that the other members know. Otherwise, or if this machine lacks that
+    // address, the socket listens on all addresses.
     Result<void> open();
-    // `to` is another member. Does nothing before open() and after close().
+
+    // Sends at most kPayloadMax bytes to the member named `to`, which must be another member. A loss is not
+    // reported. Does nothing before open() and after close().
     void send(const std::string& to, std::string_view payload);
-    // From now on, any process with the secret that meets this one gets `notice`, even if neither is the
-    // other's member. `notice` has at most kPayloadMax bytes.
+
+    // Sets the notice of this process, of at most kPayloadMax bytes. Any process with the secret gets the
+    // notice when the two exchange a Ping, even if their lists of members differ.
     void announce(std::string notice);
+
     // Sets the receiver of other processes' notices. The rules of OnPayload apply.
     void on_notice(std::function<void(std::string_view notice)> callback) {
         on_notice_ = std::move(callback);
     }
-    // Returns the IP addresses to which another member's host resolves.
+
+    // Returns the IP addresses to which another member's host last resolved. The list is empty for an unknown
+    // or unresolved member.
     std::vector<std::string> addresses_of(std::string_view member) const;
+
     // Stops receiving. The loop must run one more turn afterwards.
     void close();
 
     // Counts the datagrams that this process dropped, by reason.
     const std::map<std::string_view, std::uint64_t>& dropped() const { return dropped_; }
-    // Says whether an undecryptable datagram came from a member's address.
+
+    // True once several datagrams in a row from a member's address could not be decrypted.
     bool saw_secret_mismatch() const { return saw_secret_mismatch_; }
 
   private:
     struct Member {
         Address address;
-        std::vector<uv::SocketAddress> found;        // resolved from `address`
+        std::vector<uv::SocketAddress> resolved;     // resolved from `address`
         std::optional<uv::SocketAddress> confirmed;  // source of the last Ack
         bool resolving = false;
-        bool warned_of_name = false;
+        bool lookup_failure_logged = false;
         unsigned undecrypted = 0;  // datagrams in a row
         LogThrottle secret_log;
-        Instant duplicate_until{};  // two processes share its name
+
+        // The member's payloads are dropped until this time, because two processes use its name.
+        Instant duplicate_until{};
+
         LogThrottle duplicate_log;
     };
 
     void on_timeout(Instant now) override;
-    void find(const std::string& name, Member& member);
-    void on_found(const std::string& name, Member& member, const uv::Resolution& result);
+    void resolve(const std::string& name, Member& member);
+    void on_resolved(const std::string& name, Member& member, const uv::Resolution& result);
     void on_datagram(const uv::SocketAddress& from, std::string_view datagram);
     void on_duplicate(std::string_view name, Member& member, const uv::SocketAddress& from);
     void watch_for_secret_mismatch(const uv::SocketAddress& from, bool decrypted);
@@ -96,9 +113,12 @@ class Mesh : private Timer {
     const std::string own_ip_;  // empty: all addresses
     const OnPayload on_payload_;
     std::function<void(std::string_view)> on_notice_;
+
+    // These count the notices that were sent in the current second.
     Instant notices_since_{};
-    unsigned notices_ = 0;                                // sent since then
-    std::map<std::string, Member, std::less<>> members_;  // the others
+    unsigned notices_ = 0;
+
+    std::map<std::string, Member, std::less<>> members_;  // without this member
     Sessions sessions_;
     std::map<std::string_view, std::uint64_t> dropped_;
     bool saw_secret_mismatch_ = false;

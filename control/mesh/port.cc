@@ -7,6 +7,8 @@
 
 namespace outrider::mesh {
 
+// Runs one TCP connection, incoming or outgoing, and deletes itself after the close. The timer is the
+// deadline for the whole connection.
 class Port::Connection final : public uv::TcpStream, private Timer {
   public:
     Connection(Port& port, Done done, Duration timeout)
@@ -16,16 +18,24 @@ class Port::Connection final : public uv::TcpStream, private Timer {
           done_(std::move(done)) {
         loop().schedule(*this, timeout);
     }
+
     bool is_outbound() const { return done_ != nullptr; }
     bool hello_received() const { return conversation_.process().has_value(); }
+
     void accept(int fd) {
-        if (adopt(fd)) return start_reading();
+        if (adopt(fd)) {
+            start_reading();
+            return;
+        }
         close();
     }
+
     void call(const uv::SocketAddress& to, std::optional<std::string> request) {
         request_ = std::move(request);
         if (const int error = connect(to); error != 0) on_error(error);
     }
+
+    // Closes the connection without a callback, because the port is being destroyed.
     void abandon() {
         port_ = nullptr;
         close();
@@ -36,33 +46,46 @@ class Port::Connection final : public uv::TcpStream, private Timer {
         start_reading();
         write_copy(conversation_.encode_hello(port_->id()));
     }
+
     void on_read(std::string_view data) override {
         const bool had_hello = hello_received();
-        const bool was_whole = conversation_.message() != nullptr;
+        const bool had_message = conversation_.message() != nullptr;
         if (const std::string_view why = conversation_.read(data); !why.empty()) {
             port_->drop(why);
-            return close();
+            close();
+            return;
         }
+
         if (!had_hello && conversation_.process()) {
-            if (is_outbound() && !request_) return close();
+            if (is_outbound() && !request_) {
+                close();
+                return;
+            }
             write_copy(is_outbound() ? conversation_.encode_message(*request_)
                                      : conversation_.encode_hello(port_->id()));
         }
-        if (was_whole || conversation_.message() == nullptr) return;
+
+        if (had_message || conversation_.message() == nullptr) return;
         // The caller closes the connection, so the whole response has time to leave.
-        if (is_outbound()) return close();
+        if (is_outbound()) {
+            close();
+            return;
+        }
         write_copy(conversation_.encode_message(port_->handlers_.respond(*conversation_.message())));
     }
+
     void on_eof() override { close(); }
     void on_timeout(Instant) override { close(); }
+
     void on_error(int error) override {
         refused_ = error == -ECONNREFUSED;
         close();
     }
+
     void on_closed() override {
         if (port_ != nullptr) {
             std::erase(port_->connections_, this);
-            Outcome outcome{refused_, conversation_.process()};
+            Outcome outcome{.refused = refused_, .process = conversation_.process()};
             if (is_outbound() && conversation_.message() != nullptr)
                 outcome.response = *conversation_.message();
             if (is_outbound()) done_(outcome);
@@ -79,6 +102,7 @@ class Port::Connection final : public uv::TcpStream, private Timer {
 
 Port::Port(uv::Loop& loop, std::vector<std::string> keys, Handlers handlers)
     : loop_(loop), handlers_(std::move(handlers)), envelopes_(std::move(keys), new_id()) {
+    // Each reason appears in the metrics from the start.
     for (const char* reason : {"busy", "malformed", "not_decrypted", "not_sent", "other_receiver", "oversize",
                                "reflected", "repeated"})
         dropped_[reason] = 0;
@@ -92,10 +116,11 @@ Port::~Port() {
 }
 
 Result<std::uint16_t> Port::open(const uv::SocketAddress& address) {
-    const Result<int> fd = uv::open_listening_socket(address, false);
+    const Result<int> fd = uv::open_listening_socket(address, /*reuse_port=*/false);
     if (!fd) return fd.error();
     acceptor_ = new uv::Acceptor(
         loop_, *fd, [this](int accepted) { add_connection(nullptr, kCallTimeout).accept(accepted); });
+
     auto socket = uv::UdpSocket::open(
         loop_, acceptor_->address().port(),
         [this](const uv::SocketAddress& from, std::string_view datagram) { on_datagram(from, datagram); },
@@ -116,14 +141,17 @@ void Port::call(const uv::SocketAddress& to, std::optional<std::string> request,
 
 Port::Connection& Port::add_connection(Done done, Duration timeout) {
     auto* const added = new Connection(*this, std::move(done), timeout);
-    const auto alike = [&](const Connection* other) {
+    const auto same_direction = [&](const Connection* other) {
         return !other->closing() && other->is_outbound() == added->is_outbound();
     };
-    if (std::count_if(connections_.begin(), connections_.end(), alike) >= std::ptrdiff_t{kConnectionsMax}) {
-        const auto goes_first = [&](const Connection* a, const Connection* b) {
-            return std::pair(!alike(a), a->hello_received()) < std::pair(!alike(b), b->hello_received());
+    if (std::count_if(connections_.begin(), connections_.end(), same_direction) >=
+        std::ptrdiff_t{kConnectionsMax}) {
+        // Among equal connections min_element() finds the first, which is the oldest.
+        const auto evicted_before = [&](const Connection* a, const Connection* b) {
+            return std::pair(!same_direction(a), a->hello_received()) <
+                   std::pair(!same_direction(b), b->hello_received());
         };
-        (*std::min_element(connections_.begin(), connections_.end(), goes_first))->close();
+        (*std::min_element(connections_.begin(), connections_.end(), evicted_before))->close();
         drop("busy");
     }
     return *connections_.emplace_back(added);
@@ -132,12 +160,19 @@ Port::Connection& Port::add_connection(Done done, Duration timeout) {
 void Port::on_datagram(const uv::SocketAddress& from, std::string_view datagram) {
     const Envelopes::Packet packet = envelopes_.unwrap(datagram);
     // Any host can send such datagrams, so the warning is rate-limited.
-    if (packet.dropped == "not_decrypted" && key_log_.allows(loop_.now())) {
+    if (packet.dropped == kNotDecrypted && key_log_.allows(loop_.now())) {
         log_warning("gossip: cannot decrypt a datagram from {}; compare gossip.keys of both sidecars",
                     from.text());
     }
-    if (!packet.dropped.empty()) return drop(packet.dropped);
-    if (packet.kind != Kind::kGossip) return drop("malformed");
+
+    if (!packet.dropped.empty()) {
+        drop(packet.dropped);
+        return;
+    }
+    if (packet.kind != Kind::kGossip) {
+        drop("malformed");
+        return;
+    }
     handlers_.on_packet(from, packet);
 }
 

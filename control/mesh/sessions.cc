@@ -31,6 +31,7 @@ std::string Sessions::send(const std::string& to, std::string_view payload) {
     require(found != sessions_.end(), "a payload goes to another member");
     Session& session = found->second;
     if (!session.id.empty()) return seal_next(session.secret, session.id, Kind::kPayload, payload);
+
     if (session.waiting.size() == kWaitingMax) {
         session.waiting.pop_front();
         ++replaced_;
@@ -44,7 +45,7 @@ Sessions::Received Sessions::receive(std::string_view datagram) {
     for (std::size_t secret = 0; secret < secrets_.size(); ++secret) {
         if (const auto opened = open(secrets_[secret], datagram)) return on_opened(secret, *opened);
     }
-    return {.dropped = "not_decrypted"};
+    return {.dropped = kNotDecrypted};
 }
 
 Sessions::Received Sessions::on_opened(std::size_t secret, const Opened& datagram) {
@@ -52,7 +53,7 @@ Sessions::Received Sessions::on_opened(std::size_t secret, const Opened& datagra
     const auto known = std::find_if(sessions_.begin(), sessions_.end(), [&](const auto& session) {
         return session.second.id == datagram.sender;
     });
-    if (known != sessions_.end() && !known->second.window.take(datagram.counter))
+    if (known != sessions_.end() && !known->second.window.accept(datagram.counter))
         return {.dropped = "repeated"};
 
     const std::string_view content = datagram.content;
@@ -60,6 +61,7 @@ Sessions::Received Sessions::on_opened(std::size_t secret, const Opened& datagra
     const std::string_view receiver = content.substr(0, kIdSize);
     const auto kind = static_cast<Kind>(content[kIdSize]);
     const std::string_view body = content.substr(kIdSize + 1);
+
     if (kind == Kind::kPing && receiver == kAnyReceiver)
         return {.replies = {ack(secret, datagram)}, .notice_reply = notice_for(secret, datagram)};
     if (kind == Kind::kNotice)
@@ -80,19 +82,21 @@ std::optional<std::string> Sessions::notice_for(std::size_t secret, const Opened
 
 // A replayed Notice must not pretend that its sender still runs.
 Sessions::Received Sessions::on_notice(std::string_view body) {
-    if (body.size() < 8) return {.dropped = "malformed"};
-    const std::uint64_t counter = read_number(body.substr(0, 8));
+    if (body.size() < kNumberSize) return {.dropped = "malformed"};
+    const std::uint64_t counter = read_number(body.substr(0, kNumberSize));
     if (counter > counter_) return {.dropped = "malformed"};
     if (counter <= noticed_) return {.dropped = "outdated"};
+
     noticed_ = counter;
-    return {.notice = std::string(body.substr(8))};
+    return {.notice = std::string(body.substr(kNumberSize))};
 }
 
 Sessions::Received Sessions::on_ack(std::size_t secret, const Opened& datagram, std::string_view body) {
-    if (body.size() < 8) return {.dropped = "malformed"};
-    const std::uint64_t acked_counter = read_number(body.substr(0, 8));
+    if (body.size() < kNumberSize) return {.dropped = "malformed"};
+    const std::uint64_t acked_counter = read_number(body.substr(0, kNumberSize));
     if (acked_counter > counter_) return {.dropped = "malformed"};
-    const auto found = sessions_.find(body.substr(8));
+
+    const auto found = sessions_.find(body.substr(kNumberSize));
     if (found == sessions_.end())
         return {.dropped = "not_a_member", .notice_reply = notice_for(secret, datagram)};
     Session& session = found->second;
@@ -105,6 +109,7 @@ Sessions::Received Sessions::on_ack(std::size_t secret, const Opened& datagram, 
 
     Received out{.from = found->first, .acked = true};
     if (session.id == datagram.sender) return out;
+
     out.previous_alive = session.previous_id == datagram.sender;
     session.previous_id = std::exchange(session.id, datagram.sender);
     session.window = Window(datagram.counter);

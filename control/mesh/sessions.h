@@ -1,17 +1,18 @@
-// Tracks the current process of each member, and reads its datagrams. Pure: the caller owns the socket, name
+// Implements the protocol of Mesh (mesh.h). A session records which process currently runs as a member, so
+// that no payload reaches an earlier or later process. Pure: the caller owns the socket, name
 // resolution and time.
 //
 // A payload is sealed for one process id. Members learn ids through these messages:
 //   * Ping names no receiver, and is acknowledged with an Ack.
-//   * Ack{counter, name} names its receiver and the counter that it acknowledges. It announces its sender's
-//     id.
+//   * Ack{counter, name} acknowledges the receiver's datagram with that counter. The Ack tells the receiver
+//     which process id belongs to the member `name`.
 //   * Payload names its receiver. It is accepted only from the process that sent the last Ack.
 //   * Notice{counter, text} responds to a Ping, or to the Ack of a non-member. It needs no session, so it
 //     passes between processes that do not know each other's names. Nothing responds to a Notice.
 //
-// After a member restarts, its peers still seal for the previous process. The new process responds to such a
-// datagram with an Ack, too. A member that learns a new id sends its own Ack, so both ends know each other. A
-// payload from an unknown process triggers a Ping.
+// After a member restarts, its peers still seal datagrams for the previous process. The new process responds
+// to those datagrams with an Ack, too. A member that learns a new id sends its own Ack, so both ends know
+// each other. A payload from an unknown process triggers a Ping.
 //
 // Two members need one secret in common. Pings try each secret. A reply uses the secret of its request, and a
 // payload uses that of the last Ack.
@@ -41,33 +42,55 @@ class Sessions {
     // Bounds the payloads queued for a member whose id is unknown. A further payload evicts the oldest.
     static constexpr std::size_t kWaitingMax = 4;
 
-    // `id` is kIdSize random bytes that no other process has or will have.
+    // `name` is this member's name, and `secrets` must not be empty. `id` must be a fresh result of new_id().
     Sessions(std::string name, std::vector<std::string> secrets, std::string id)
         : name_(std::move(name)), secrets_(std::move(secrets)), id_(std::move(id)) {}
+
     // The class is move-only, because a copy would reuse nonces.
     Sessions(Sessions&&) = default;
     Sessions& operator=(Sessions&&) = default;
 
     // Registers another member. Only registered members get a session.
     void add(const std::string& member) { sessions_[member]; }
+
     // Sets the text of this process's Notices. Until then it sends none.
     void announce(std::string notice) { notice_ = std::move(notice); }
+
     // Returns one Ping for each secret. They can go to any member.
     std::vector<std::string> pings();
-    // Returns the datagram to send now. While the id of `to` is unknown, that is a Ping, and the payload
-    // waits for the Ack.
+
+    // Returns the datagram to send to the registered member `to`. While that member's id is unknown, the
+    // datagram is a Ping, and the payload is queued until the Ack arrives.
     std::string send(const std::string& to, std::string_view payload);
 
+    // Says what a datagram contained, and what the caller must send in return.
     struct Received {
-        std::string_view dropped{};                 // the reason; empty: none
-        std::string_view from{};                    // set for Ack and Payload
-        bool acked = false;                         // source address reaches `from`
-        bool previous_alive = false;                // a replaced process still runs
-        std::optional<std::string> payload{};       // sent by `from`
-        std::vector<std::string> replies{};         // for the source, in order
-        std::optional<std::string> notice{};        // the sender's text
-        std::optional<std::string> notice_reply{};  // for the source; may be dropped
+        // Names the reason for dropping the datagram, or is empty. A dropped datagram may still have replies.
+        std::string_view dropped{};
+
+        // Names the member that sent an accepted Ack or Payload, and is otherwise empty.
+        std::string_view from{};
+
+        // True for a new Ack, which proves that the datagram's source address reaches `from`.
+        bool acked = false;
+
+        // True if the Ack came from a process that another one had replaced. Two processes then
+        // run as `from`.
+        bool previous_alive = false;
+
+        std::optional<std::string> payload{};  // sent by `from`
+
+        // The caller sends these datagrams to the source address, in order.
+        std::vector<std::string> replies{};
+
+        // Holds the text of a received Notice.
+        std::optional<std::string> notice{};
+
+        // Holds this process's Notice for the source address. The caller may drop it to limit the rate.
+        std::optional<std::string> notice_reply{};
     };
+
+    // Decrypts and handles a datagram from any source.
     Received receive(std::string_view datagram);
 
     // Counts the payloads that were evicted before their receiver's id was known.
@@ -77,10 +100,10 @@ class Sessions {
     struct Session {
         std::string id;  // empty: not known
         std::string previous_id;
-        Window window;            // replay window of `id`
-        std::uint64_t acked = 0;  // our newest acknowledged counter
-        std::size_t secret = 0;   // index in secrets_
-        std::deque<std::string> waiting;
+        Window window;                    // replay window of `id`
+        std::uint64_t acked = 0;          // our newest acknowledged counter
+        std::size_t secret = 0;           // index in secrets_
+        std::deque<std::string> waiting;  // payloads, until `id` is known
     };
 
     // `secret` is an index in secrets_.
@@ -98,7 +121,10 @@ class Sessions {
     std::uint64_t counter_ = 0;
     std::uint64_t replaced_ = 0;
     std::string notice_;
-    std::uint64_t noticed_ = 0;                             // our newest counter in a Notice
+
+    // Holds the newest counter of this process that a received Notice has echoed.
+    std::uint64_t noticed_ = 0;
+
     std::map<std::string, Session, std::less<>> sessions_;  // by the member's name
 };
 

@@ -1,4 +1,5 @@
-// Deliberate bugs prove that sim_swim finds them. They are enabled like those of control/raft/bugs.h.
+// Lists the deliberate bugs that prove that the simulator sim_swim finds faults. base/deliberate_bug.h says
+// how they are enabled.
 #pragma once
 
 #include "base/deliberate_bug.h"
@@ -6,8 +7,10 @@
 namespace outrider::swim {
 
 enum class Bug : int {
-    kOneWitness = 501,        // declares death without a helper
-    kNeverAsksTheDead = 502,  // a partition never heals
+    // A member declares a death that no helper has confirmed.
+    kOneWitness = 501,
+    // Dead members are never pinged again, so a partition never heals.
+    kNeverAsksTheDead = 502,
     // A full exchange imports the deaths from the other side of a partition.
     kBelievesOldDeaths = 503,
 };

@@ -8,14 +8,15 @@
 namespace outrider::swim {
 namespace {
 
+// A mark is remembered this long after it has ended.
 constexpr Duration kKeptLonger = std::chrono::hours(1);
 
-// A mark has seen itself, too.
+// Returns true if the author of `later` knew `earlier`, or if both are the same mark.
 bool has_seen(const Mark& later, const Mark& earlier) {
-    const Mark::Version name = earlier.versions.front();
+    const Mark::Version version = earlier.versions.front();
     return later.endpoint == earlier.endpoint &&
            std::any_of(later.versions.begin(), later.versions.end(), [&](const Mark::Version& seen) {
-               return seen.author == name.author && seen.count >= name.count;
+               return seen.author == version.author && seen.count >= version.count;
            });
 }
 
@@ -23,21 +24,25 @@ bool has_seen(const Mark& later, const Mark& earlier) {
 
 Mark Marks::successor(Mark mark) const {
     mark.kept_until = mark.until + kKeptLonger;
-    std::vector<Mark::Version> seen, history;
+
+    std::vector<Mark::Version> seen;     // the marks being replaced
+    std::vector<Mark::Version> history;  // what their authors had seen
     for (const Mark& old : marks_) {
         if (old.endpoint != mark.endpoint) continue;
         mark.kept_until = std::max(mark.kept_until, old.kept_until);
         seen.push_back(old.versions.front());
         history.insert(history.end(), old.versions.begin() + 1, old.versions.end());
     }
+
     // A full vector drops the authors whose marks were replaced longest ago.
     std::stable_sort(history.begin(), history.end(),
                      [](const auto& a, const auto& b) { return a.count > b.count; });
     seen.insert(seen.end(), history.begin(), history.end());
     for (const Mark::Version& version : seen) {
-        const bool named = std::any_of(mark.versions.begin(), mark.versions.end(),
-                                       [&](const auto& other) { return other.author == version.author; });
-        if (!named && mark.versions.size() < kAuthorsMax) mark.versions.push_back(version);
+        const bool has_author =
+            std::any_of(mark.versions.begin(), mark.versions.end(),
+                        [&](const auto& other) { return other.author == version.author; });
+        if (!has_author && mark.versions.size() < kAuthorsMax) mark.versions.push_back(version);
     }
     return mark;
 }
@@ -46,6 +51,7 @@ bool Marks::take(const Mark& mark, Instant now) {
     if (mark.kept_until <= now) return false;
     if (std::any_of(marks_.begin(), marks_.end(), [&](const Mark& known) { return has_seen(known, mark); }))
         return false;
+
     std::erase_if(marks_, [&](const Mark& known) { return has_seen(mark, known); });
     if (marks_.size() == kMarksMax) return false;
     marks_.push_back(mark);

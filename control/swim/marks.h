@@ -1,4 +1,5 @@
-// Holds the marks that operators have put on endpoints, and decides which endpoints are avoided. Pure.
+// Holds the marks that operators have put on endpoints. A mark tells all sidecars to avoid an endpoint for a
+// time, or to use it again. Pure.
 //
 // Marks carry dotted version vectors (Preguica et al., 2010): a mark replaces exactly those that its author
 // had seen.
@@ -18,15 +19,24 @@ namespace outrider::swim {
 
 class Marks {
   public:
-    // Completes a new mark, whose only version is its own: the result replaces all marks of its endpoint.
+    // Returns `mark` with the version vector and `kept_until` that make it replace all held marks of its
+    // endpoint. `mark.versions` must hold only the mark's own version. The result is not stored.
     Mark successor(Mark mark) const;
-    // Returns false for a known, replaced or expired mark, and when kMarksMax others are held.
+
+    // Stores `mark`, and removes the marks that it replaces. Returns false if the mark is known, replaced or
+    // expired, or if kMarksMax other marks are held.
     bool take(const Mark& mark, Instant now);
+
+    // Removes the marks whose `kept_until` has passed.
     void forget_old(Instant now);
 
     const std::vector<Mark>& all() const { return marks_; }
-    // Lists the endpoints by the age of their marks, oldest first. The order is the same for all members.
+
+    // Returns the endpoints to avoid at `now`, oldest mark first. The order is the same for all members. An
+    // endpoint with concurrent marks may appear more than once.
     std::vector<std::string> avoided(Instant now) const;
+
+    // Returns a hash that is equal for members that hold the same marks.
     std::uint64_t digest() const;
 
   private:

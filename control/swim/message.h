@@ -1,4 +1,5 @@
-// Defines the member records and the gossip messages. wire.h serializes a Message.
+// Defines what gossip spreads: the members' records, the operators' marks, and the messages that carry them.
+// swim.h explains the protocol, and wire.h serializes a Message.
 #pragma once
 
 #include <compare>
@@ -15,28 +16,40 @@ inline constexpr std::size_t kLivingMax = 16384;  // further members are ignored
 inline constexpr std::size_t kGoneMax = 4096;     // then the oldest is forgotten
 inline constexpr std::size_t kMarksMax = 1024;    // further marks are refused
 inline constexpr std::size_t kAuthorsMax = 24;    // in one version vector
+
+// Bounds an encoded message that travels by UDP, before its encryption.
 inline constexpr std::size_t kDatagramBytesMax = 1140;
+
+// Bounds how long one mark avoids an endpoint.
 inline constexpr Duration kAvoidMax = std::chrono::hours(24 * 30);
 
 // Each process draws its id at random, so the order of ids is a hash ring. All zeros mean no member.
 struct Id {
-    std::uint64_t high = 0, low = 0;
+    std::uint64_t high = 0;
+    std::uint64_t low = 0;
     auto operator<=>(const Id&) const = default;
 };
 
 // At the same incarnation, a later state in this list overrules an earlier one.
 enum class State : std::uint8_t { kAlive, kDead, kLeft };
 
+// Describes one sidecar process. A restarted sidecar is a new member with a new id.
 struct Member {
     Id id{};
-    std::uint64_t incarnation = 0;  // only the member raises it
+
+    // Numbers the versions of this record. Only the member itself raises the number.
+    std::uint64_t incarnation = 0;
+
     State state = State::kAlive;
-    std::uint64_t joined = 0;  // Lamport number; 0: not yet
+
+    // Holds the Lamport time at which the member first met another member, or 0 before then.
+    std::uint64_t joined = 0;
+
     std::string name{};
     std::string service{};
     std::string address{};   // "ip:port" for gossip
     std::string endpoint{};  // "ip:port" for callers, or empty
-    bool ready = false;
+    bool ready = false;      // `endpoint` takes requests
     bool operator==(const Member&) const = default;
 };
 
@@ -48,29 +61,39 @@ struct Mark {
         auto operator<=>(const Version&) const = default;
     };
     std::string endpoint{};
-    std::string by{};  // the member's name
+    std::string by{};  // the author's member name
     bool avoid = false;
-    // The version vector. Its first entry names this mark, and the others name what its author had seen.
+
+    // Holds the version vector. Its first entry identifies this mark, and the other entries identify the
+    // marks that its author had seen.
     std::vector<Version> versions{};
+
     Instant until{};       // `avoid` ends
     Instant kept_until{};  // the mark is forgotten
     bool operator==(const Mark&) const = default;
 };
 
+// The order matters: among the helpers' reports, kRefused outranks kTimedOut.
 enum class ProbeResult : std::uint8_t { kTimedOut, kRefused, kAcked };
 
-// Maps what is checked (a hash of cluster and endpoint) to whether it is healthy.
+// Maps the subject of a health check, which is a hash of cluster and endpoint, to true if that
+// endpoint is healthy.
 using HealthResults = std::map<std::uint64_t, bool>;
 
-// Says where a member stands in the rollouts of its service.
+// Says which rolled-out configuration a member serves.
 struct VersionStatus {
-    std::uint64_t serves = 0;
-    bool registered = false;  // in the quorum
-    std::string commit{};     // opaque; the receiver verifies it
+    std::uint64_t serves = 0;  // the version's number
+    bool registered = false;   // in the quorum
+
+    // Holds the member's record of a committed version, or is empty. Gossip does not interpret the text; its
+    // receiver verifies it.
+    std::string commit{};
+
     bool operator==(const VersionStatus&) const = default;
 };
 
 struct Message {
+    // The comment beside each kind lists the members of Message that the kind uses.
     enum class Kind : std::uint8_t {
         kPing,           // number (0: to any receiver)
         kAck,            // number, digest, members
@@ -81,6 +104,7 @@ struct Message {
         kState,          // all members and marks
         kVersion,        // version, number (0: a response)
     };
+
     Kind kind = Kind::kPing;
     std::uint64_t clock = 0;   // the sender's Lamport number
     std::uint64_t number = 0;  // echoed in the response

@@ -1,4 +1,5 @@
-// Chooses the member that health-checks endpoints for its service, and distributes its results.
+// Implements Swim's prober: the one member of a service that health-checks endpoints, and sends the results
+// to the others.
 //
 // Results go straight to the members of the service. They repeat at each interval, so gossiping them would
 // crowd out all other news.
@@ -10,8 +11,9 @@
 namespace outrider::swim {
 namespace {
 
-constexpr std::size_t kResultsPerDatagram = (kDatagramBytesMax - kEnvelopeBytesMax) / 8;
+constexpr std::size_t kResultsPerDatagram = (kDatagramBytesMax - kEnvelopeBytesMax) / sizeof(std::uint64_t);
 constexpr Duration kResultsInterval = std::chrono::milliseconds(100);
+
 // The prober sends at most a thousand datagrams a second.
 constexpr Duration kResultsDelayPerDatagram = std::chrono::milliseconds(1);
 
@@ -47,7 +49,8 @@ void Swim::send_health_results() {
 }
 
 void Swim::on_health_results(const Message& message) {
-    // Two probers that relied on each other would both stop checking.
+    // Older results are ignored. A prober ignores all results, because two probers that relied on each other
+    // would both stop checking.
     if (message.clock < health_results_clock_ || prober() == self_.id) return;
     health_results_clock_ = message.clock;
     for (const auto& [subject, healthy] : message.health_results)

@@ -38,7 +38,7 @@ const Member& Ring::at(std::size_t index) const {
     return (**arc)[index];
 }
 
-Ring::Arc& Ring::own_arc(Id id) {
+Ring::Arc& Ring::writable_arc(Id id) {
     std::shared_ptr<Arc>& arc = arcs_[arc_of(id)];
     if (arc.use_count() > 1) arc = std::make_shared<Arc>(*arc);
     return *arc;
@@ -48,7 +48,7 @@ void Ring::put(Member member) {
     erase(member.id);
     ++size_;
     digest_ ^= mix64(member.id.low + member.incarnation);
-    Arc& arc = own_arc(member.id);
+    Arc& arc = writable_arc(member.id);
     const auto index = static_cast<std::ptrdiff_t>(index_in_arc(member.id));
     arc.insert(arc.begin() + index, std::move(member));
 }
@@ -58,7 +58,7 @@ void Ring::erase(Id id) {
     if (member == nullptr) return;
     --size_;
     digest_ ^= mix64(id.low + member->incarnation);
-    Arc& arc = own_arc(id);
+    Arc& arc = writable_arc(id);
     arc.erase(arc.begin() + static_cast<std::ptrdiff_t>(index_in_arc(id)));
 }
 

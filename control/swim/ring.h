@@ -1,4 +1,4 @@
-// Holds the living members in the order of their ids. Pure.
+// Holds Swim's living members in the order of their ids. The last member is followed by the first. Pure.
 //
 // Copies share unchanged parts, so a simulation can hold 10,000 members that each know 10,000.
 // put() and erase() invalidate all references to members.
@@ -16,13 +16,20 @@ class Ring {
   public:
     Ring();
     std::size_t size() const { return size_; }
+
     // Two rings with the same members at the same incarnations have the same digest.
     std::uint64_t digest() const { return digest_; }
+
+    // Returns null if no member has this id.
     const Member* find(Id id) const;
-    // Counts the members before `id`.
+
+    // Returns the number of members with a lower id. `id` need not be in the ring.
     std::size_t index_of(Id id) const;
-    // The index wraps around. The ring must not be empty.
+
+    // Returns the member at `index` modulo size(). The ring must not be empty.
     const Member& at(std::size_t index) const;
+
+    // Calls `visit` with each member, in order. `visit` must not change the ring.
     template <typename F>
     void for_each(F&& visit) const {
         for (const auto& arc : arcs_) {
@@ -31,16 +38,22 @@ class Ring {
         }
     }
 
+    // Adds the member, or replaces the member with the same id.
     void put(Member member);
+
+    // Does nothing if no member has this id.
     void erase(Id id);
 
   private:
+    // An arc holds the members whose ids begin with the same kArcBits bits. Arcs are copied on write.
     using Arc = std::vector<Member>;
-    static std::size_t arc_of(Id id) { return id.high >> 57; }
-    std::size_t index_in_arc(Id id) const;
-    Arc& own_arc(Id id);
+    static constexpr int kArcBits = 7;
 
-    std::array<std::shared_ptr<Arc>, 128> arcs_;
+    static std::size_t arc_of(Id id) { return id.high >> (64 - kArcBits); }
+    std::size_t index_in_arc(Id id) const;
+    Arc& writable_arc(Id id);
+
+    std::array<std::shared_ptr<Arc>, std::size_t{1} << kArcBits> arcs_;
     std::size_t size_ = 0;
     std::uint64_t digest_ = 0;
 };

@@ -21,13 +21,18 @@ constexpr std::size_t kLeaveFanOut = 8;
 constexpr std::size_t kNewsMax = 256;  // full exchanges bring the rest
 constexpr Duration kDeadKept = 24h;
 constexpr Duration kLeftKept = 5min;
+
 // An Ack with a different digest adds 2, and a matching one subtracts 1. So news has three seconds to arrive
 // before a full exchange starts.
 constexpr int kMismatchScoreMax = 14;
+
 // An ack by TCP alone adds 2, and one by UDP subtracts 1. So blocked UDP shows after eight seconds.
 constexpr int kTcpOnlyScoreMax = 30;
-// The pause between repairs grows with the state, so their bandwidth stays constant.
+
+// A repair is a full exchange after differing digests. The pause between repairs grows with the number of
+// members, so their bandwidth stays constant.
 constexpr Duration kRepairDelayPerMember = 10ms;
+
 // All members together ping each seed or dead member about this often per second.
 constexpr std::size_t kPingsPerAddress = 4;
 
@@ -56,7 +61,7 @@ void Swim::advertise(const std::string& endpoint, bool ready) {
     if (self_.endpoint == endpoint && self_.ready == ready) return;
     self_.endpoint = endpoint;
     self_.ready = ready;
-    renew_self();
+    raise_incarnation();
 }
 
 void Swim::leave() {
@@ -68,11 +73,12 @@ void Swim::leave() {
 
 bool Swim::mark(const std::string& endpoint, std::optional<Duration> avoid_for, Instant now) {
     now_ = now;
-    const Mark made = marks_.successor({endpoint,
-                                        self_.name,
-                                        avoid_for.has_value(),
-                                        {{self_.id.high, ++clock_}},
-                                        now + avoid_for.value_or(0s)});
+    ++clock_;
+    const Mark made = marks_.successor({.endpoint = endpoint,
+                                        .by = self_.name,
+                                        .avoid = avoid_for.has_value(),
+                                        .versions = {{.author = self_.id.high, .count = clock_}},
+                                        .until = now + avoid_for.value_or(0s)});
     if (!marks_.take(made, now)) return false;
     spread(made);
     return true;
@@ -85,7 +91,7 @@ void Swim::send(Peer to, Message message) {
     effects_.send.push_back({std::move(to), std::move(message)});
 }
 
-// Draws different living members, but neither this one nor `except`.
+// Returns up to `count` distinct random living members, but neither this member nor `except`.
 std::vector<Peer> Swim::pick(std::size_t count, Id except) {
     count = std::min(count, living_.size() - (living_.find(except) != nullptr ? 2 : 1));
     std::vector<Peer> out;
@@ -104,29 +110,38 @@ void Swim::on_message(const Peer& from, const Message& message, Instant now) {
     clock_ = std::max(clock_, message.clock);
     switch (message.kind) {
         case Message::Kind::kPing:
-            return on_ping(from, message);
+            on_ping(from, message);
+            return;
         case Message::Kind::kAck:
-            return on_ack(from, message);
+            on_ack(from, message);
+            return;
         case Message::Kind::kPingReq:
-            return on_ping_req(from, message);
+            on_ping_req(from, message);
+            return;
         case Message::Kind::kReport:
-            return on_report(message);
+            on_report(message);
+            return;
         case Message::Kind::kNews:
         case Message::Kind::kState:
-            return take_all(message);
+            merge_all(message);
+            return;
         case Message::Kind::kHealthResults:
-            return on_health_results(message);
+            on_health_results(message);
+            return;
         case Message::Kind::kVersion:
             if (message.number != 0) send(from, version_response());
-            return on_version(from.id, message.version);
+            on_version(from.id, message.version);
+            return;
     }
 }
 
 void Swim::on_ping(const Peer& from, const Message& ping) {
     Message ack{.kind = Message::Kind::kAck, .number = ping.number, .digest = digest()};
     if (ping.number == 0) {
+        // The sender is looking for unknown members; see look_for_others().
         ack.members = {self_};
     } else if (const auto accused = gone_.find(from.id); accused != gone_.end()) {
+        // The sender counts as dead here. It must learn that, so that it can refute its death.
         ack.members = {accused->second.member};
     }
     send(from, std::move(ack));
@@ -139,16 +154,19 @@ void Swim::on_ack(const Peer& from, const Message& ack) {
         effects_.exchange.push_back(ack.members.front().address);
         return;
     }
-    take_all(ack);
+
+    merge_all(ack);
     on_result(from.id, ack.number, ProbeResult::kAcked);
     note_ack(from.id, ack.digest);
 }
 
-// An ack by TCP has no digest. It counts as a mismatch, because news travels by UDP, too.
-void Swim::note_ack(Id member, std::optional<std::uint64_t> its_digest) {
-    tcp_only_score_ = std::clamp(tcp_only_score_ + (its_digest ? -1 : 2), 0, kTcpOnlyScoreMax);
+// Updates the scores for blocked UDP and differing digests, and starts a repair if one is due. An ack by TCP
+// has no digest. That ack counts as a mismatch, because news needs UDP.
+void Swim::note_ack(Id member, std::optional<std::uint64_t> peer_digest) {
+    tcp_only_score_ = std::clamp(tcp_only_score_ + (peer_digest ? -1 : 2), 0, kTcpOnlyScoreMax);
     udp_blocked_ = udp_blocked_ ? tcp_only_score_ > 0 : tcp_only_score_ == kTcpOnlyScoreMax;
-    mismatch_score_ = std::clamp(mismatch_score_ + (its_digest == digest() ? -1 : 2), 0, kMismatchScoreMax);
+
+    mismatch_score_ = std::clamp(mismatch_score_ + (peer_digest == digest() ? -1 : 2), 0, kMismatchScoreMax);
     const Member* const other = living_.find(member);
     if (mismatch_score_ < kMismatchScoreMax || now_ < repair_at_ || other == nullptr) return;
     mismatch_score_ = 0;
@@ -161,8 +179,8 @@ void Swim::note_ack(Id member, std::optional<std::uint64_t> its_digest) {
 Message Swim::state() const {
     Message out{.kind = Message::Kind::kState, .clock = clock_, .marks = marks_.all()};
     living_.for_each([&](const Member& member) { out.members.push_back(member); });
-    for (const auto& [id, one] : gone_)
-        out.members.push_back(one.member);
+    for (const auto& [id, entry] : gone_)
+        out.members.push_back(entry.member);
     return out;
 }
 
@@ -170,55 +188,68 @@ void Swim::on_state(const Message& state, Instant now) {
     if (state.kind == Message::Kind::kState) on_message({}, state, now);
 }
 
-void Swim::take_all(const Message& message) {
+void Swim::merge_all(const Message& message) {
     // A joining member learns only what the others know already, so it gossips none of that.
     const bool spreads = !alone();
     for (const Member& member : message.members) {
         if (message.kind == Message::Kind::kState && member.state != State::kAlive && member.id != self_.id) {
-            // Otherwise members would pass dead members back and forth for ever.
+            // The death of an unknown member is ignored. Otherwise members would pass dead members back and
+            // forth for ever.
             const Member* const known = living_.find(member.id);
             if (known == nullptr || !overrules(member, *known)) continue;
             if (member.state == State::kDead && !bug(Bug::kBelievesOldDeaths)) {
                 send({member.id, member.address}, {.kind = Message::Kind::kNews, .members = {member}});
-                inquire(*known, true);
+                inquire(*known, /*own=*/true);
                 continue;
             }
         }
-        take(member, spreads);
+        merge_member(member, spreads);
     }
-    for (const Mark& one : message.marks) {
-        if (marks_.take(one, now_) && spreads) spread(one);
+
+    for (const Mark& entry : message.marks) {
+        if (marks_.take(entry, now_) && spreads) spread(entry);
     }
+
+    // The first contact with another member fixes this member's rank in the choice of the prober.
     if (self_.joined != 0 || alone()) return;
     self_.joined = ++clock_;
-    renew_self();
+    raise_incarnation();
 }
 
-void Swim::take(Member member, bool spreads) {
+// Stores the record if it overrules the known one, and gossips it if `spreads` is true. A report of this
+// member's own death is refuted.
+void Swim::merge_member(Member member, bool spreads) {
     if (member.id == self_.id) {
         if (member.state == State::kAlive) return;
         // The sender has missed an earlier refutation.
-        if (!overrules(member, self_)) return spread(self_);
+        if (!overrules(member, self_)) {
+            spread(self_);
+            return;
+        }
         self_.incarnation = member.incarnation;
         effects_.notes.push_back({Effects::Note::Kind::kDeclaredDead, self_});
-        return renew_self();
+        raise_incarnation();
+        return;
     }
-    // Only this process can know that it has replaced the one before it.
+
+    // Another member at this process's address must be its predecessor, and only this process can know that.
     if (member.address == self_.address && member.state == State::kAlive) {
         member.state = State::kLeft;
         member.ready = false;
         spreads = true;
     }
+
     const Member* known = living_.find(member.id);
     if (known == nullptr && member.state == State::kAlive && living_.size() == kLivingMax) return;
-    if (const auto one = gone_.find(member.id); one != gone_.end()) known = &one->second.member;
+    if (const auto entry = gone_.find(member.id); entry != gone_.end()) known = &entry->second.member;
     if (known != nullptr && !overrules(member, *known)) return;
+
     const bool same_state = known != nullptr && known->state == member.state;
     effects_.notes.push_back(
         {same_state ? Effects::Note::Kind::kDetails : Effects::Note::Kind::kState, member});
     store(member);
     // A member with the same name is usually this sidecar's dead predecessor.
-    if (member.state == State::kAlive && has_same_name(member)) inquire(member, true);
+    if (member.state == State::kAlive && has_same_name(member)) inquire(member, /*own=*/true);
     if (spreads) spread(std::move(member));
 }
 
@@ -226,7 +257,11 @@ void Swim::store(const Member& member) {
     prober_.reset();
     inquiries_.erase(member.id);
     gone_.erase(member.id);
-    if (member.state == State::kAlive) return living_.put(member);
+    if (member.state == State::kAlive) {
+        living_.put(member);
+        return;
+    }
+
     living_.erase(member.id);
     if (gone_.size() == kGoneMax)
         gone_.erase(std::min_element(gone_.begin(), gone_.end(), [](const auto& a, const auto& b) {
@@ -235,7 +270,7 @@ void Swim::store(const Member& member) {
     gone_[member.id] = {member, now_};
 }
 
-void Swim::renew_self() {
+void Swim::raise_incarnation() {
     ++self_.incarnation;
     store(self_);
     effects_.notes.push_back({Effects::Note::Kind::kDetails, self_});
@@ -269,8 +304,11 @@ void Swim::send_news() {
             message.marks.push_back(std::get<Mark>(news.item));
         }
     }
+
     for (Peer& peer : pick(kFanOut))
         send(std::move(peer), message);
+
+    // As in SWIM, the number of retransmissions grows with the logarithm of the cluster's size.
     const double rounds = 4 * std::log10(static_cast<double>(living_.size()));
     std::erase_if(news_, [&](const News& news) { return news.rounds >= rounds; });
     std::stable_sort(news_.begin(), news_.end(),
@@ -285,11 +323,13 @@ void Swim::look_for_others() {
     if (is_due(seeds_.size())) {
         const std::size_t first = random_.below(seeds_.size());
         for (std::size_t i = 0; i < std::min(seeds_.size(), alone() ? kFanOut : 1); ++i)
-            send({{}, seeds_[(first + i) % seeds_.size()]}, {});
+            send({.address = seeds_[(first + i) % seeds_.size()]}, {.kind = Message::Kind::kPing});
     }
+
     if (!is_due(gone_.size()) || bug(Bug::kNeverAsksTheDead)) return;
-    const auto one = std::next(gone_.begin(), static_cast<std::ptrdiff_t>(random_.below(gone_.size())));
-    if (one->second.member.address != self_.address) send({{}, one->second.member.address}, {});
+    const auto entry = std::next(gone_.begin(), static_cast<std::ptrdiff_t>(random_.below(gone_.size())));
+    const std::string& address = entry->second.member.address;
+    if (address != self_.address) send({.address = address}, {.kind = Message::Kind::kPing});
 }
 
 // ---- time ----
@@ -300,13 +340,14 @@ void Swim::on_time(Instant now) {
     if (now >= round_at_) {
         round_at_ = now + kRound;
         marks_.forget_old(now);
-        std::erase_if(gone_, [&](const auto& one) {
-            return now - one.second.since >=
-                   (one.second.member.state == State::kDead ? kDeadKept : kLeftKept);
+        std::erase_if(gone_, [&](const auto& entry) {
+            return now - entry.second.since >=
+                   (entry.second.member.state == State::kDead ? kDeadKept : kLeftKept);
         });
         start_round();
         look_for_others();
     }
+
     if (!news_.empty() && now >= news_at_) send_news();
     if (!health_results_.empty() && now >= health_results_at_) send_health_results();
     if (now >= versions_at_) exchange_versions();

@@ -1,9 +1,14 @@
-// Keeps one member's view of all others, without a quorum. Pure: the caller carries out take_effects() after
-// each input, and calls on_time() at wake_at().
+// Implements gossip: each sidecar learns which other sidecars are alive, without a quorum. Pure: the caller
+// carries out take_effects() after each input, and calls on_time() at wake_at().
 //
-// The source is Das, Gupta and Motivala, "SWIM" (DSN 2002). A second witness replaces SWIM's suspicion
-// period. swim.cc spreads news, inquiries.cc detects failures, and prober.cc distributes health results.
-// versions.cc exchanges the versions of rollouts.
+// The source is Das, Gupta and Motivala, "SWIM" (DSN 2002). Instead of SWIM's suspicion period, a second
+// member must confirm each death. The code uses these terms:
+//   * News is a changed member record or mark, which is sent to random members by UDP (swim.cc).
+//   * In a full exchange, two members swap all their records and marks by TCP (swim.cc).
+//   * An inquiry probes one member in steps. Its requester asks other members, the helpers, to probe that
+//     member too (inquiries.cc).
+//   * The prober of a service runs the health checks for all members of that service (prober.cc).
+//   * A watched member is regularly asked which rolled-out version it serves (versions.cc).
 //
 // Invariants:
 //   * A death is spread only when the requester and a helper have both found it. A requester that hears from
@@ -11,8 +16,8 @@
 //   * A death in a full exchange may stem from the other side of a partition. It only starts an inquiry.
 //   * A member that hears of its own death refutes it with a higher incarnation.
 //   * Timeouts are counted in this member's own steps, so its own pause never marks others dead.
-//   * While nothing changes, a member's traffic does not grow with the cluster, but for the watched
-//     members of versions.cc.
+//   * While nothing changes, a member's traffic does not grow with the cluster. Only the traffic to its
+//     watched members may grow.
 #pragma once
 
 #include <map>
@@ -28,21 +33,25 @@
 
 namespace outrider::swim {
 
+// Names the sender or the receiver of a message.
 struct Peer {
-    Id id{};  // zero: any receiver
-    std::string address{};
+    Id id{};                // zero: any receiver
+    std::string address{};  // "ip:port"
 };
 
-// The order does not matter. Sends, probes and exchanges may fail silently.
+// Lists what the caller must do, in any order. Sends, probes and exchanges may fail silently.
 struct Effects {
     struct Datagram {
         Peer to;
         Message message;  // at most kDatagramBytesMax
     };
+
     struct Probe {
         Peer to;
-        std::uint64_t number = 0;
+        std::uint64_t number = 0;  // pass it to on_probe()
     };
+
+    // Reports an event about a member, for the log and for discovery.
     struct Note {
         enum class Kind : std::uint8_t {
             kState,         // new member, or new state
@@ -54,14 +63,26 @@ struct Effects {
         Kind kind = Kind::kState;
         Member member;
     };
+
+    // Passes on another member's VersionStatus::commit. The configuration's text can be
+    // fetched from `address`.
     struct Offer {
         std::string address;  // has the text
         std::string commit;
     };
+
     std::vector<Datagram> send;
-    std::vector<Probe> probe;           // by TCP; then on_probe()
-    std::vector<std::string> exchange;  // swap state() with these addresses
-    std::vector<Peer> version_calls;    // by TCP; then on_version()
+
+    // The caller connects to each of these peers by TCP, and passes the result to on_probe().
+    std::vector<Probe> probe;
+
+    // The caller sends state() to each of these addresses by TCP, and passes the response to on_state().
+    std::vector<std::string> exchange;
+
+    // The caller asks each of these peers for its VersionStatus by TCP, and passes the
+    // response to on_version().
+    std::vector<Peer> version_calls;
+
     std::vector<Offer> offers;
     std::vector<Note> notes;
     HealthResults health_results;  // from the prober
@@ -69,34 +90,54 @@ struct Effects {
 
 class Swim {
   public:
+    // Describes a member that has died or left.
     struct Gone {
         Member member;
         Instant since{};
     };
 
-    // `known` holds the members that are known from the start.
+    // `seed` determines all random choices. `known` holds the members that are known from the start.
     Swim(Member self, std::uint64_t seed, Instant now, Ring known = {});
 
-    // Sets the addresses of `join`. They are pinged for the life of the process, so two clusters that share a
-    // seed merge.
+    // Sets the seeds: the "ip:port" addresses from the setting `join`. They are pinged for the life of the
+    // process, so two clusters that share a seed merge.
     void set_seeds(std::vector<std::string> addresses);
+
+    // Sets Member::endpoint and Member::ready of this member, and spreads a change.
     void advertise(const std::string& endpoint, bool ready);
-    // Notifies some members at once. No input may follow.
+
+    // Tells some members that this one leaves. Only take_effects() may follow.
     void leave();
-    // An empty `avoid_for` allows the endpoint again. Returns false when kMarksMax other marks exist.
+
+    // Makes all members avoid `endpoint` for `avoid_for`, or allows the endpoint again with nullopt. Returns
+    // false if kMarksMax other marks exist.
     bool mark(const std::string& endpoint, std::optional<Duration> avoid_for, Instant now);
+
     // Sends a health result to the members of this service. Does nothing unless this member is their prober.
     void publish_health(std::uint64_t subject, bool healthy);
-    // Sets what this member tells its service. With `spreads` it exchanges commits with random members.
+
+    // Sets the VersionStatus that this member reports. If `spreads` is true, the member also swaps statuses
+    // with random members of its service.
     void announce(VersionStatus status, bool spreads);
 
+    // Takes a message that arrived by UDP and has passed decode().
     void on_message(const Peer& from, const Message& message, Instant now);
-    // kRefused means that the connection was refused, or that another process accepted it.
+
+    // Takes the result of an Effects::Probe. kRefused means that the connection was refused, or that another
+    // process accepted the connection.
     void on_probe(Id member, std::uint64_t number, ProbeResult finding, Instant now);
-    // In a full exchange the callee merges the caller's state first, and then responds with its own.
+
+    // Returns all records and marks, for a full exchange. The callee calls on_state() first, and then
+    // responds with state().
     Message state() const;
+
+    // Merges the other member's state() in a full exchange. A message of another kind is ignored.
     void on_state(const Message& state, Instant now);
+
+    // Takes another member's VersionStatus. It is ignored unless `from` is a living member of
+    // the same service.
     void on_version(Id from, const VersionStatus& status);
+
     void on_time(Instant now);
     Instant wake_at() const;
     Effects take_effects();
@@ -105,15 +146,23 @@ class Swim {
     const Ring& living() const { return living_; }  // includes this member
     const std::map<Id, Gone>& gone() const { return gone_; }
     const Marks& marks() const { return marks_; }
+
     // True while more than a third of the probes succeed only by TCP. News then spreads by full exchanges,
     // which take seconds.
     bool udp_blocked() const { return udp_blocked_ && !alone(); }
-    // True until the first contact with another member, if `join` names one.
+
+    // True if this member has seeds, but has not met any other member yet.
     bool isolated() const { return self_.joined == 0 && !seeds_.empty(); }
-    // Returns the living member of the own service that joined first.
+
+    // Returns the prober: the living member of this member's service that joined first. That may
+    // be this member.
     Id prober() const;
+
+    // Returns the response to another member's request for the VersionStatus.
     Message version_response() const { return {.kind = Message::Kind::kVersion, .version = version_}; }
-    // Maps each watched member that is silent or not registered to the version that it named last.
+
+    // Returns the watched members that are silent or not registered in the quorum. Each name maps to the
+    // version that the member last reported.
     std::map<std::string, std::uint64_t> unregistered() const;
 
   private:
@@ -122,6 +171,7 @@ class Swim {
         Item item;
         int rounds = 0;  // sent so far
     };
+
     // Pings one member until it responds or is found dead: for this member, for others, or for both.
     struct Inquiry {
         struct Requester {
@@ -132,17 +182,24 @@ class Swim {
         std::uint64_t number = 0;
         Instant step_at{};
         int steps = 0;
-        std::optional<int> own_since;  // a step; nothing: only helping
-        int helps_until = 0;           // a step
+
+        // Holds the step at which this member became a requester. It is empty while this member only helps.
+        std::optional<int> own_since;
+
+        // A helper gives up at this step.
+        int helps_until = 0;
+
         std::map<Id, Requester> requesters;
-        bool refused = false;
+        bool refused = false;                // this member's connection was refused
         std::optional<ProbeResult> witness;  // what a helper found
     };
+
+    // Holds what a watched member last reported.
     struct Watched {
         std::uint64_t serves = 0;
         std::optional<bool> registered;  // nothing: not known yet
         int misses = 0;                  // requests since its last message
-        std::uint64_t due = 0;           // a tick
+        std::uint64_t due = 0;           // tick of the next request
     };
 
     void send(Peer to, Message message);
@@ -151,21 +208,21 @@ class Swim {
     std::uint64_t digest() const { return living_.digest() ^ marks_.digest(); }
     void on_ping(const Peer& from, const Message& ping);
     void on_ack(const Peer& from, const Message& ack);
-    void note_ack(Id member, std::optional<std::uint64_t> its_digest);
-    void take_all(const Message& message);
-    void take(Member member, bool spreads);
+    void note_ack(Id member, std::optional<std::uint64_t> peer_digest);
+    void merge_all(const Message& message);
+    void merge_member(Member member, bool spreads);
     void store(const Member& member);
-    void renew_self();
+    void raise_incarnation();
     void spread(Item item);
     void send_news();
     void look_for_others();
 
     void start_round();
     Inquiry* inquire(const Member& target, bool own);
-    void step(Inquiry& inquiry);
+    void step_inquiry(Inquiry& inquiry);
     void step_inquiries();
     void on_result(Id member, std::uint64_t number, ProbeResult finding);
-    void on_ping_req(const Peer& from, const Message& help);
+    void on_ping_req(const Peer& from, const Message& request);
     void on_report(const Message& message);
     void report(const Inquiry& inquiry, ProbeResult finding);
     void conclude(Inquiry& inquiry);
@@ -187,20 +244,25 @@ class Swim {
     std::map<Id, Gone> gone_;
     Marks marks_;
     std::vector<std::string> seeds_;
-    std::uint64_t clock_ = 0;  // Lamport's
+    std::uint64_t clock_ = 0;  // the Lamport clock
     Effects effects_;
 
     std::vector<News> news_;  // the least sent first
     Instant news_at_{};
     Instant round_at_{};
-    Instant meet_at_{};       // earliest exchange with unknown members
-    Instant repair_at_{};     // earliest exchange for digest mismatch
+
+    // An ack from an unknown member starts no full exchange before this time.
+    Instant meet_at_{};
+
+    // Differing digests start no full exchange before this time.
+    Instant repair_at_{};
+
     int mismatch_score_ = 0;  // grows while digests differ
     int tcp_only_score_ = 0;  // grows while UDP is lost
     bool udp_blocked_ = false;
 
     std::map<Id, Inquiry> inquiries_;
-    std::uint64_t numbers_ = 0;
+    std::uint64_t inquiry_number_ = 0;  // of the latest inquiry
 
     mutable std::optional<Id> prober_;  // nothing: not yet computed
     HealthResults health_results_;      // not yet sent
@@ -211,10 +273,13 @@ class Swim {
     bool spreads_commits_ = false;
     Instant versions_at_ = Instant::max();
     std::uint64_t version_ticks_ = 0;
-    int eager_ticks_ = 0;
-    // Holds the ring indexes of the service's other members, for the ring with this digest.
+    int eager_ticks_ = 0;  // quick ticks left
+
+    // Caches the ring indexes of the service's other members, starting after this member. The cache is valid
+    // for the ring with this digest.
     std::vector<std::uint32_t> successors_;
     std::uint64_t successors_digest_ = 0;
+
     std::map<Id, Watched> watched_;
 };
 

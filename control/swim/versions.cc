@@ -2,8 +2,8 @@
 // because each rollout would then cause as much news as the service has members.
 //
 // Commits spread by push and pull with random members (Demers et al., "Epidemic Algorithms", 1987). Each
-// registered member also watches its successors in the ring, up to the next registered one. So every
-// unregistered member has one watcher, which can report it to the quorum.
+// member that is registered in the quorum also watches its successors in the ring, up to the next registered
+// member. So every unregistered member has one watcher, which can report that member to the quorum.
 #include <algorithm>
 #include <utility>
 
@@ -13,11 +13,13 @@ namespace outrider::swim {
 namespace {
 
 constexpr Duration kVersionTick = std::chrono::milliseconds(200);
-constexpr std::uint64_t kIdleTicks = 5;
-constexpr int kEagerTicks = 10;  // after a change
+constexpr std::uint64_t kIdleTicks = 5;  // between requests, without changes
+constexpr int kEagerTicks = 10;          // after a change
 constexpr int kEagerFanOut = 3;
 constexpr std::size_t kWatchDatagramsMax = 100;  // in one tick
 constexpr std::size_t kWatchCallsMax = 4;        // in one tick
+
+// After these numbers of unanswered requests, a watched member is asked by TCP, and then counts as silent.
 constexpr int kMissesForTcp = 2;
 constexpr int kMissesForSilence = 4;
 
@@ -35,19 +37,24 @@ void Swim::on_version(Id from, const VersionStatus& status) {
     const Member* const member = living_.find(from);
     if (member == nullptr || member->service != self_.service) return;
     if (const auto it = watched_.find(from); it != watched_.end())
-        it->second = {status.serves, status.registered, 0, it->second.due};
+        it->second = {
+            .serves = status.serves, .registered = status.registered, .misses = 0, .due = it->second.due};
     if (!status.commit.empty()) effects_.offers.push_back({member->address, status.commit});
 }
 
 void Swim::request_version(const Member& member, bool by_tcp) {
-    if (by_tcp) return effects_.version_calls.push_back({member.id, member.address});
+    if (by_tcp) {
+        effects_.version_calls.push_back({member.id, member.address});
+        return;
+    }
     send({member.id, member.address}, {.kind = Message::Kind::kVersion, .number = 1, .version = version_});
 }
 
 void Swim::exchange_versions() {
     versions_at_ = now_ + kVersionTick;
     ++version_ticks_;
-    if (std::exchange(successors_digest_, living_.digest()) != living_.digest()) {
+    if (successors_digest_ != living_.digest()) {
+        successors_digest_ = living_.digest();
         successors_.clear();
         std::uint32_t index = 0;
         living_.for_each([&](const Member& member) {
@@ -59,7 +66,9 @@ void Swim::exchange_versions() {
     }
     watch_successors();
     if (successors_.empty()) return;
-    const int count = eager_ticks_ > 0 ? kEagerFanOut : version_ticks_ % kIdleTicks == 0 ? 1 : 0;
+
+    const int idle_count = version_ticks_ % kIdleTicks == 0 ? 1 : 0;
+    const int count = eager_ticks_ > 0 ? kEagerFanOut : idle_count;
     for (int i = 0; spreads_commits_ && i < count; ++i)
         request_version(living_.at(successors_[random_.below(successors_.size())]), udp_blocked_);
     if (eager_ticks_ > 0) --eager_ticks_;
@@ -73,24 +82,29 @@ void Swim::watch_successors() {
     std::size_t sent = 0;
     for (std::size_t i = 0; i < std::min(size_max, successors_.size()); ++i) {
         const Member& member = living_.at(successors_[i]);
-        Watched& one = watched_[member.id] = before[member.id];
-        const bool awaited = eager_ticks_ > 0 && one.misses == 0 && one.serves != version_.serves;
-        if ((awaited || version_ticks_ >= one.due) && sent++ < kWatchDatagramsMax) {
-            request_version(member,
-                            one.misses >= kMissesForTcp && effects_.version_calls.size() < kWatchCallsMax);
-            one.misses = std::min(one.misses + 1, kMissesForSilence);
-            one.due = version_ticks_ + interval;
+        Watched& watched = watched_[member.id];
+        watched = before[member.id];
+
+        // Right after a change, a member that still serves another version is asked at every tick.
+        const bool lags = eager_ticks_ > 0 && watched.misses == 0 && watched.serves != version_.serves;
+        if ((lags || version_ticks_ >= watched.due) && sent < kWatchDatagramsMax) {
+            ++sent;
+            const bool by_tcp =
+                watched.misses >= kMissesForTcp && effects_.version_calls.size() < kWatchCallsMax;
+            request_version(member, by_tcp);
+            watched.misses = std::min(watched.misses + 1, kMissesForSilence);
+            watched.due = version_ticks_ + interval;
         }
-        if (one.misses == kMissesForSilence) one.registered = false;
-        if (one.registered == true) return;
+        if (watched.misses == kMissesForSilence) watched.registered = false;
+        if (watched.registered == true) return;
     }
 }
 
 std::map<std::string, std::uint64_t> Swim::unregistered() const {
     std::map<std::string, std::uint64_t> out;
-    for (const auto& [id, one] : watched_) {
+    for (const auto& [id, watched] : watched_) {
         const Member* const member = living_.find(id);
-        if (member != nullptr && one.registered == false) out[member->name] = one.serves;
+        if (member != nullptr && watched.registered == false) out[member->name] = watched.serves;
     }
     return out;
 }

@@ -10,8 +10,13 @@ namespace {
 namespace pb = control::swim;
 
 constexpr std::size_t kNameBytesMax = 253;
-constexpr std::size_t kWordBytesMax = 64;  // addresses
+constexpr std::size_t kAddressBytesMax = 64;
 constexpr std::size_t kCommitBytesMax = 512;
+
+// These bound what protobuf needs for tags, lengths and numbers, beside the bytes of the strings.
+constexpr std::size_t kMemberOverheadBytes = 57;
+constexpr std::size_t kMarkOverheadBytes = 28;
+constexpr std::size_t kMarkVersionBytes = 18;
 
 bool is_printable(const std::string& text, std::size_t size_max) {
     return text.size() <= size_max &&
@@ -36,12 +41,18 @@ void write_member(const Member& member, pb::Member& out) {
 
 bool read_member(const pb::Member& in, Member& out) {
     if (in.id().size() != sizeof(Id) || in.state() > static_cast<std::uint32_t>(State::kLeft)) return false;
-    out = {id_of(in.id()), in.incarnation(), static_cast<State>(in.state()),
-           in.joined(),    in.name(),        in.service(),
-           in.address(),   in.endpoint(),    in.ready()};
+    out = {.id = id_of(in.id()),
+           .incarnation = in.incarnation(),
+           .state = static_cast<State>(in.state()),
+           .joined = in.joined(),
+           .name = in.name(),
+           .service = in.service(),
+           .address = in.address(),
+           .endpoint = in.endpoint(),
+           .ready = in.ready()};
     return out.id != Id{} && is_printable(out.name, kNameBytesMax) &&
-           is_printable(out.service, kNameBytesMax) && is_printable(out.address, kWordBytesMax) &&
-           is_printable(out.endpoint, kWordBytesMax);
+           is_printable(out.service, kNameBytesMax) && is_printable(out.address, kAddressBytesMax) &&
+           is_printable(out.endpoint, kAddressBytesMax);
 }
 
 void write_mark(const Mark& mark, Instant now, pb::Mark& out) {
@@ -60,15 +71,15 @@ bool read_mark(const pb::Mark& in, Instant now, Mark& out) {
     if (in.authors().empty() || in.authors_size() > static_cast<int>(kAuthorsMax) ||
         in.authors_size() != in.counts_size())
         return false;
-    out = {in.endpoint(),
-           in.by(),
-           in.avoid(),
-           {},
-           now + std::chrono::milliseconds(in.lasts()),
-           now + std::chrono::milliseconds(in.kept())};
+
+    out = {.endpoint = in.endpoint(),
+           .by = in.by(),
+           .avoid = in.avoid(),
+           .until = now + std::chrono::milliseconds(in.lasts()),
+           .kept_until = now + std::chrono::milliseconds(in.kept())};
     for (int i = 0; i < in.authors_size(); ++i)
         out.versions.push_back({in.authors(i), in.counts(i)});
-    return is_printable(out.endpoint, kWordBytesMax) && is_printable(out.by, kNameBytesMax);
+    return is_printable(out.endpoint, kAddressBytesMax) && is_printable(out.by, kNameBytesMax);
 }
 
 }  // namespace
@@ -106,8 +117,12 @@ std::optional<Message> decode(std::string_view bytes, Instant now) {
         in.members_size() > static_cast<int>(kLivingMax + kGoneMax) ||
         in.marks_size() > static_cast<int>(kMarksMax))
         return std::nullopt;
-    Message out{static_cast<Message::Kind>(in.kind()), in.clock(), in.number(), in.digest(),
-                static_cast<ProbeResult>(in.finding())};
+
+    Message out{.kind = static_cast<Message::Kind>(in.kind()),
+                .clock = in.clock(),
+                .number = in.number(),
+                .digest = in.digest(),
+                .finding = static_cast<ProbeResult>(in.finding())};
     out.version = {in.serves(), in.registered(), in.commit()};
     for (const pb::Member& member : in.members()) {
         if (!read_member(member, out.members.emplace_back())) return std::nullopt;
@@ -123,11 +138,13 @@ std::optional<Message> decode(std::string_view bytes, Instant now) {
 }
 
 std::size_t bytes_max(const Member& member) {
-    return 57 + member.name.size() + member.service.size() + member.address.size() + member.endpoint.size();
+    return kMemberOverheadBytes + member.name.size() + member.service.size() + member.address.size() +
+           member.endpoint.size();
 }
 
 std::size_t bytes_max(const Mark& mark) {
-    return 28 + mark.endpoint.size() + mark.by.size() + 18 * mark.versions.size();
+    return kMarkOverheadBytes + mark.endpoint.size() + mark.by.size() +
+           kMarkVersionBytes * mark.versions.size();
 }
 
 std::string to_bytes(Id id) {

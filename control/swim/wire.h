@@ -1,4 +1,4 @@
-// Turns messages into bytes (control/proto/swim.proto) and back. Pure.
+// Encodes and decodes the gossip messages (control/proto/swim.proto). Pure.
 #pragma once
 
 #include <optional>
@@ -9,16 +9,19 @@
 
 namespace outrider::swim {
 
+// The times of marks are encoded as durations from `now`.
 std::string encode(const Message& message, Instant now);
-// Returns nothing unless every field is within its bounds. All strings are then printable ASCII, and any
-// member or mark fits a datagram.
+
+// Returns nullopt if the bytes are malformed or a field is out of bounds. In a result, all strings are
+// printable ASCII, and each member or mark fits a datagram. The times of marks count from `now`.
 std::optional<Message> decode(std::string_view bytes, Instant now);
 
-// A message needs at most kEnvelopeBytesMax, and bytes_max() for each member and mark.
+// An encoded message has at most kEnvelopeBytesMax bytes, plus bytes_max() for each of its members and marks.
 inline constexpr std::size_t kEnvelopeBytesMax = 48;
 std::size_t bytes_max(const Member& member);
 std::size_t bytes_max(const Mark& mark);
 
+// These convert between an Id and its 16 big-endian bytes, which is a process's id in control/mesh.
 std::string to_bytes(Id id);
 Id id_of(std::string_view sixteen_bytes);
 
