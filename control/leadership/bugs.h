@@ -1,5 +1,8 @@
-// Deliberate bugs that prove the simulators find them: sim_paxos up to 299, sim_leader_keys from 301 on, and
-// sim_leader_lease from 701 on. See control/raft/bugs.h.
+// Lists the deliberate bugs that prove that the simulators find faults. base/deliberate_bug.h says how they
+// are enabled.
+//   * The bugs from 201 on are in Election, for sim_paxos. Their comments cite the rules in election.h.
+//   * The bugs from 301 on are in KeyElection, for sim_leader_keys.
+//   * The bugs from 701 on are in LeaseElection, for sim_leader_lease.
 #pragma once
 
 #include "base/deliberate_bug.h"
@@ -50,7 +53,8 @@ enum class Bug : int {
     // A member that has accepted a failed candidate's higher token refuses the leader's renewals.
     kRefusesLowRenewal = 225,
 
-    kKeysTrustWholeLease = 301,  // as 201
+    // A leader does not subtract the 5 % by which clocks may differ.
+    kKeysTrustWholeLease = 301,
     // A lease counts from the arrival of the quorum's response.
     kKeysCountFromResponse = 302,
     // A process leads if `leader` holds its name, whatever the lease.
@@ -70,8 +74,10 @@ enum class Bug : int {
     // A process that does not lead renews its lease for ever, although no response arrives.
     kRenewsUnheard = 310,
 
-    kLeaseTrustedWhole = 701,        // as 201
-    kLeaseCountsFromResponse = 702,  // as 302
+    // A leader does not subtract the 5 % by which clocks may differ.
+    kLeaseTrustedWhole = 701,
+    // A lease counts from the arrival of the API server's response.
+    kLeaseCountsFromResponse = 702,
     // The holder is a node's name, so a second process of that name inherits the Lease.
     kHolderIsName = 703,
     // A process waits for its own lease, not for the one that the holder has recorded.

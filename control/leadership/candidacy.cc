@@ -16,8 +16,11 @@ void Candidacy::set_healthy(bool healthy, Instant now, HandOver kind) {
     // A repeated report may make a hand-over urgent.
     if (healthy == healthy_ && (healthy || !lead_)) return;
     healthy_ = healthy;
-    if (!healthy) return step_down(kind);
-    if (!lead_) try_after(0ms, kTryWithin);
+    if (!healthy) {
+        step_down(kind);
+        return;
+    }
+    if (!lead_) schedule_round(0ms, kCampaignJitter);
 }
 
 void Candidacy::set_eligible(bool eligible, Instant now) {
@@ -27,7 +30,7 @@ void Candidacy::set_eligible(bool eligible, Instant now) {
     // Two rivals that hear each other's proposal must not both abort their rounds.
     if (lead_ || (!eligible && leader(now))) return;
     if (!eligible) abort_round();
-    try_after(0ms, kTryWithin);
+    schedule_round(0ms, kCampaignJitter);
 }
 
 void Candidacy::drain(Instant now) {
@@ -55,7 +58,7 @@ void Candidacy::invite(Instant now) {
     now_ = now;
     if (lead_ || now >= aside_until_) return;
     aside_until_ = now;
-    try_after(0ms, kTryWithin);
+    schedule_round(0ms, kCampaignJitter);
 }
 
 void Candidacy::outdated(Token token, Instant now) {
@@ -64,6 +67,7 @@ void Candidacy::outdated(Token token, Instant now) {
     if (lead_ && token > lead_->token) step_down(HandOver::kUrgent);
 }
 
+// A leader begins a hand-over, and any other member stops its campaign.
 void Candidacy::step_down(HandOver kind) {
     if (lead_) {
         if (hand_over_ != HandOver::kUrgent) hand_over_ = kind;
@@ -76,7 +80,7 @@ void Candidacy::on_quiesced(Instant now) {
     now_ = now;
     if (!hand_over_) return;
     if (transferring_) aside_until_ = now + kAsideAfterTransfer;
-    end_lead(true);
+    end_lead(/*released=*/true);
 }
 
 void Candidacy::on_stuck(Instant now) {
@@ -100,11 +104,11 @@ void Candidacy::end_lead(bool released) {
     transferring_ = false;
     renews_ = true;
     lead_ended(released);
-    try_after(0ms, kTryWithin);
+    schedule_round(0ms, kCampaignJitter);
 }
 
-void Candidacy::try_after(Duration delay_min, Duration delay_max) {
-    try_at_ = now_ + uniform(delay_min, delay_max, random_);
+void Candidacy::schedule_round(Duration delay_min, Duration delay_max) {
+    next_round_at_ = now_ + uniform(delay_min, delay_max, random_);
 }
 
 }  // namespace outrider::leadership

@@ -1,10 +1,14 @@
 // Tracks whether a sidecar wants to lead its group, and whether it does. Pure.
 //
 // Three subclasses decide who leads: Election by the members' votes, KeyElection by keys in a quorum, and
-// LeaseElection by a Kubernetes Lease. All acquire and renew leadership in rounds.
+// LeaseElection by a Kubernetes Lease. They share these terms:
+//   * A round is one attempt to acquire or renew the lease. A member campaigns when it tries to
+//     acquire the lease.
+//   * A term is the time in which one process leads with one fencing token.
+//   * In a hand-over, the leader lets its requests finish, and then releases the lease early.
 //
-// All instants use CLOCK_BOOTTIME, which keeps running while the machine sleeps. `wall` is used only for
-// tokens.
+// All instants use CLOCK_BOOTTIME, which keeps running while the machine sleeps. The wall time is used only
+// to make tokens.
 //
 // Invariants, with clocks that differ in speed by at most 5 %:
 //   * at most one process of a group has lead() with `until` in the future
@@ -24,18 +28,28 @@
 
 namespace outrider::leadership {
 
-enum class State : std::uint8_t { kAside, kFollowing, kLeading, kReleasing };
+enum class State : std::uint8_t {
+    kAside,      // unhealthy, draining, or just transferred
+    kFollowing,  // could lead, but does not
+    kLeading,
+    kReleasing,  // in a hand-over
+};
 
+// Describes a member that leads.
 struct Leader {
     std::string name;
-    std::string host;  // see ElectionBackend::address_of()
+
+    // These name the listener of the leader's guarded routes; ElectionBackend::address_of() makes an address
+    // of them. The port is 0 if the leader has no guarded route.
+    std::string host;
     std::uint16_t port = 0;
+
     Token token = 0;
-    Instant since{};
+    Instant since{};  // first known to this process
     Instant until{};  // lease end; Instant::max(): unknown
 };
 
-// Returns the maximum drift between two clocks within `time`.
+// Returns by how much two clocks may drift apart within `time`, which is 5 %.
 inline Duration drift(Duration time) {
     return time / 20;
 }
@@ -44,57 +58,82 @@ class Candidacy {
   public:
     virtual ~Candidacy() = default;
 
+    // Handles everything that is due at `now`: it ends an expired term, and begins the next round.
     virtual void on_time(Instant now, WallTime wall) = 0;
+
     // Returns when on_time() is due.
     virtual Instant wake_at() const = 0;
-    // The member that leads, as far as this process knows. It may be this process.
+
+    // Returns the member that leads as far as this process knows, which may be this process. Returns nullopt
+    // if no leader is known.
     virtual std::optional<Leader> leader(Instant now) const = 0;
 
-    // Starts as false. A sidecar with an unhealthy application does not lead, and releases leadership if it
-    // has it. An operator or a wrapper that withdraws a working application passes kPlanned.
+    // Reports the application's health, which starts as false. An unhealthy member does not campaign, and an
+    // unhealthy leader begins a hand-over of this `kind`. Pass kPlanned if the application still works, but
+    // an operator or a wrapper withdraws it.
     void set_healthy(bool healthy, Instant now, HandOver kind = HandOver::kUrgent);
-    // Starts as true. While it is false, this process begins no campaign, because another member should lead.
-    // It does not affect a leader, or state().
+
+    // Pass false to keep this process from campaigning, because another member should lead. A process starts
+    // as eligible. The value affects neither a running term nor state().
     void set_eligible(bool eligible, Instant now);
-    // Releases leadership permanently, because the process is stopping.
+
+    // Begins a planned hand-over and stops campaigning for good, because the process is stopping.
     void drain(Instant now);
-    // Releases leadership and does not campaign for a second. Returns false if this process does not lead.
+
+    // Begins a hand-over, after which this process does not campaign for one second. Returns false if this
+    // process does not lead.
     bool transfer(Instant now, HandOver kind = HandOver::kPlanned);
-    // Lets the term go on. Returns false if the hand-over has another reason than a planned transfer.
+
+    // Cancels the hand-over that transfer() began, so the term continues. Returns false and changes nothing
+    // unless a planned transfer is the hand-over's only reason.
     bool cancel_transfer();
+
     // Ends the pause after a transfer, because the lead is transferred back to this process.
     void invite(Instant now);
-    // Reports a token that the application knows. A leader with a lower token releases, and the next token is
-    // higher.
+
+    // Reports a token that the application has seen. A leader with a lower token begins an urgent hand-over.
+    // The next token of this process will be above `token`.
     void outdated(Token token, Instant now);
-    // In kReleasing, reports that no request of this leader is in flight, so the next leader may start.
+
+    // Reports that a hand-over has no more requests in flight, and releases the lease. Does
+    // nothing outside kReleasing.
     void on_quiesced(Instant now);
-    // In kReleasing, reports that a request does not finish. Renewals stop, and leadership ends with the
-    // lease.
+
+    // Reports that a request of a hand-over cannot be ended. Renewals stop, so the term ends when
+    // the lease expires.
     void on_stuck(Instant now);
 
     State state() const;
+
     // Has a value exactly in kReleasing. A planned hand-over may become urgent, but never the reverse.
     std::optional<HandOver> hand_over() const { return hand_over_; }
-    // True if this process would campaign, at the latest after a short pause.
+
+    // True if this process is healthy and not draining. It may still be ineligible, or pause
+    // after a transfer.
     bool willing() const { return healthy_ && !draining_; }
-    // If this process leads, even in kReleasing, returns its token and until when it may admit requests.
+
+    // Returns this process's own term, also in kReleasing. Returns nullopt if the process does not lead, or
+    // its lease has expired at `now`.
     std::optional<Leader> lead(Instant now) const;
 
   protected:
-    // This jitter spares most elections a second candidate. Progress does not depend on it.
-    static constexpr Duration kTryWithin = std::chrono::milliseconds(20);
+    // A campaign begins after a random delay up to this limit, so most elections have only one candidate.
+    // Progress does not depend on the delay.
+    static constexpr Duration kCampaignJitter = std::chrono::milliseconds(20);
 
+    // `known` is the highest token that this member has stored, or 0. `seed` determines the random delays.
     Candidacy(Token known, std::uint64_t seed, Instant now)
-        : random_(seed), now_(now), tokens_(known), try_at_(now) {}
+        : random_(seed), now_(now), tokens_(known), next_round_at_(now) {}
 
     // Abandons the round in progress, if any.
     virtual void abort_round() = 0;
-    // Called after lead_ is reset. With `released` the lease is still running, so the other members must be
-    // notified.
+
+    // Runs after lead_ is reset. If `released` is true, the lease has not expired yet, so the subclass must
+    // notify the other members.
     virtual void lead_ended(bool released) = 0;
+
     // Schedules the next round after a random delay within these bounds. An override may delay it further.
-    virtual void try_after(Duration delay_min, Duration delay_max);
+    virtual void schedule_round(Duration delay_min, Duration delay_max);
 
     bool may_lead() const { return healthy_ && !draining_ && now_ >= aside_until_; }
     void end_lead(bool released);
@@ -102,12 +141,13 @@ class Candidacy {
     Random random_;
     Instant now_{};  // of the latest input
     HybridClock tokens_;
-    std::optional<Leader> lead_;
-    bool renews_ = true;  // false: let the lease expire
-    bool healthy_ = false, draining_ = false;
+    std::optional<Leader> lead_;  // this process's own term
+    bool renews_ = true;          // false: let the lease expire
+    bool healthy_ = false;
+    bool draining_ = false;
     bool eligible_ = true;
-    Instant aside_until_{};
-    Instant try_at_{};  // the next round
+    Instant aside_until_{};    // no campaign before then
+    Instant next_round_at_{};  // the next round
 
   private:
     void step_down(HandOver kind);

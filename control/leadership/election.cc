@@ -14,7 +14,7 @@ using namespace std::chrono_literals;
 using Kind = Message::Kind;
 
 constexpr Ballot kMemberSlots = 16;  // see Ballot
-constexpr int kDoublings = 6;
+constexpr int kBackoffDoublingsMax = 6;
 
 Duration resend_interval(Duration lease) {
     return std::min<Duration>(lease / 20, 100ms);
@@ -43,51 +43,60 @@ Election::Election(Settings settings, std::uint64_t boot, Token known, std::uint
     require(self != members.end() && members.size() < kMemberSlots,
             "an election needs its own name among at most 15 members");
     member_index_ = static_cast<std::uint32_t>(self - members.begin());
-    // The wait outlasts a forgotten vote. It is also the clock-bound wait for a forgotten token.
+
+    // Rule 4: the wait outlasts a vote that the previous process gave. It also lets the wall clock pass a
+    // forgotten token (hybrid_clock.h).
     votes_at_ = bug(Bug::kVotesAtOnce) ? now : now + settings_.lease + drift(settings_.lease);
-    try_after(0ms, kTryWithin);
+    schedule_round(0ms, kCampaignJitter);
 }
 
 void Election::on_message(const Message& message, Instant now, WallTime wall) {
     on_time(now, wall);
     if (message.group != settings_.group) return;
-    if (message.members != settings_.members_text || message.lease != settings_.lease)
-        return on_settings_mismatch(message);
+    if (message.members != settings_.members_text || message.lease != settings_.lease) {
+        on_settings_mismatch(message);
+        return;
+    }
+
     const auto& members = settings_.members;
     const auto from = std::find(members.begin(), members.end(), message.from);
     if (from == members.end()) return;
+
     counter_ = std::max(counter_, message.ballot / kMemberSlots);
     switch (message.kind) {
         case Kind::kPropose:
             note_proposal(message);
             [[fallthrough]];
         case Kind::kPrepare:
-            return vote(message);
+            vote(message);
+            return;
         case Kind::kRelease:
-            return release(message);
+            on_release(message);
+            return;
         case Kind::kPromise:
         case Kind::kAccept:
         case Kind::kRefuse:
         case Kind::kHello:
-            return count(message, static_cast<std::uint32_t>(from - members.begin()));
+            on_reply(message, static_cast<std::uint32_t>(from - members.begin()));
+            return;
     }
 }
 
-// Handles everything that was due by `now`.
 void Election::on_time(Instant now, WallTime wall) {
     now_ = now;
     wall_ = token_at(wall);
     if (!votes(now)) {
         if (now < hello_at_) return;
-        broadcast(make(Kind::kHello, 0));
+        broadcast(make_message(Kind::kHello, 0));
         hello_at_ = now + 5 * resend_interval(settings_.lease);
         return;
     }
+
     disagreement_.clear();
-    if (lead_ && now >= lead_->until) end_lead(false);
+    if (lead_ && now >= lead_->until) end_lead(/*released=*/false);
     if (round_ && (now >= round_->ends || (!round_->proposed && !wants_rounds()))) abort_round();
     if (round_ && round_->waits_until) propose_if_ready();
-    // A member has promised a higher ballot. The round may find a majority without it until the next resend.
+    // An outbid round had until now to find a majority among the other members.
     if (round_ && now >= round_->resend_at) {
         if (round_->outbid) {
             abort_round();
@@ -95,7 +104,7 @@ void Election::on_time(Instant now, WallTime wall) {
             send_request();
         }
     }
-    if (!round_ && now >= try_at_ && wants_rounds()) begin_round();
+    if (!round_ && now >= next_round_at_ && wants_rounds()) begin_round();
 }
 
 Instant Election::wake_at() const {
@@ -104,7 +113,7 @@ Instant Election::wake_at() const {
     if (round_) {
         at = std::min({round_->resend_at, round_->ends, round_->waits_until.value_or(round_->ends)});
     } else if (wants_rounds()) {
-        at = try_at_;
+        at = next_round_at_;
     }
     return lead_ ? std::min(at, lead_->until) : at;
 }
@@ -113,7 +122,7 @@ Effects Election::take_effects() {
     return std::exchange(effects_, {});
 }
 
-// ---- what the sidecar asks ----
+// ---- queries ----
 
 std::optional<Leader> Election::leader(Instant now) const {
     if (auto own = lead(now)) return own;
@@ -128,85 +137,105 @@ const std::string& Election::disagreement() const {
     return disagreement_;
 }
 
-// ---- the member: one vote ----
+// ---- the acceptor ----
 
 void Election::vote(const Message& message) {
     const bool prepare = message.kind == Kind::kPrepare;
     if (!votes(now_)) {
         // This member cannot vote yet, but its time may outvote the wrong clock of an older pod.
-        if (prepare) reply(message, make(Kind::kHello, message.ballot));
+        if (prepare) reply(message, make_message(Kind::kHello, message.ballot));
         return;
     }
-    const bool taken =
+
+    const bool held_by_other =
         now_ < vote_.until && vote_.process != process_of(message) && !bug(Bug::kReplacesRunningLease);
     // A restarted process may use a ballot of its predecessor.
     const bool reused = message.ballot == promised_ && promised_to_ != process_of(message);
     // While a leader renews, a higher token can only stem from a round that has failed.
-    const bool low = message.token < accepted_ && (!message.renews || bug(Bug::kRefusesLowRenewal));
-    const bool late = message.ballot < promised_ || (prepare ? reused : low);
-    if (taken || late) {
-        Message refusal = make(Kind::kRefuse, message.ballot);
+    const bool token_too_low = message.token < accepted_ && (!message.renews || bug(Bug::kRefusesLowRenewal));
+    const bool is_stale = message.ballot < promised_ || (prepare ? reused : token_too_low);
+    if (held_by_other || is_stale) {
+        Message refusal = make_message(Kind::kRefuse, message.ballot);
         refusal.promised = promised_ + (reused ? 1 : 0);
         refusal.token = tokens_.highest();
-        return reply(message, std::move(refusal));
+        reply(message, std::move(refusal));
+        return;
     }
+
     promised_ = message.ballot;
     promised_to_ = process_of(message);
     if (prepare) {
         if (message.boot != boot_ && (!round_ || message.ballot > ballot_)) yield();
-        Message promise = make(Kind::kPromise, message.ballot);
+        Message promise = make_message(Kind::kPromise, message.ballot);
         promise.token = tokens_.highest();
-        return reply(message, std::move(promise));
+        reply(message, std::move(promise));
+        return;
     }
+
     accepted_ = std::max(accepted_, message.token);
-    vote_ = {process_of(message), message.ballot, now_ + settings_.lease};
-    reply(message, make(Kind::kAccept, message.ballot));
+    vote_ = {.process = process_of(message), .ballot = message.ballot, .until = now_ + settings_.lease};
+    reply(message, make_message(Kind::kAccept, message.ballot));
     effects_.send.back().durable = message.token;
 }
 
 // Leaves the other candidate time for its round, which a higher ballot of this member would spoil.
 void Election::yield() {
     if (lead_ || bug(Bug::kNeverYields) || (yields_until_ && !bug(Bug::kAlwaysYields))) return;
-    // Its Propose may need three trips of a tenth of the lease each, and a quarter of the lease for clocks.
-    // A longer time would outlast the lease of a leader that dies in a renewal, and delay its successor.
+    // The other candidate may need three trips of a tenth of the lease each, and a quarter of the lease to
+    // compare clocks. A longer wait would outlast the lease of a leader that dies in a renewal, and
+    // delay its successor.
     yields_until_ = now_ + settings_.lease * 2 / 3;
-    if (round_) return abort_round();
-    try_after(0ms, kTryWithin);
+    if (round_) {
+        abort_round();
+        return;
+    }
+    schedule_round(0ms, kCampaignJitter);
 }
 
-// A majority has promised this sender its ballot, so it probably leads.
+// Records the sender of a Propose as the leader. A majority has promised its ballot, so the
+// sender probably wins.
 void Election::note_proposal(const Message& message) {
     tokens_.observe(message.token);
-    // Ballots start again when a majority restarts. That takes more than a lease.
+    // Ballots start again from zero when a majority restarts, which takes more than a lease. So only a recent
+    // ballot can outrank this one.
     const bool recent = now_ < heard_at_ + settings_.lease || bug(Bug::kRemembersOldBallot);
     if (message.boot == boot_ || (message.ballot <= heard_.ballot && recent)) return;
     if (process_of(message) == released_.process && message.ballot <= released_.ballot) return;
+
     heard_at_ = now_;
     yields_until_.reset();
     failures_ = 0;
-    const bool same =
+
+    const bool same_term =
         heard_.process == process_of(message) && heard_leader_.token == message.token && now_ < heard_.until;
-    heard_ = {process_of(message), message.ballot, now_ + settings_.lease};
-    heard_leader_ = {
-        message.from, message.host, message.port, message.token, same ? heard_leader_.since : now_,
-        heard_.until};
-    if (!lead_ && !round_) try_after(0ms, kTryWithin);
+    heard_ = {.process = process_of(message), .ballot = message.ballot, .until = now_ + settings_.lease};
+    heard_leader_ = {.name = message.from,
+                     .host = message.host,
+                     .port = message.port,
+                     .token = message.token,
+                     .since = same_term ? heard_leader_.since : now_,
+                     .until = heard_.until};
+    if (!lead_ && !round_) schedule_round(0ms, kCampaignJitter);
 }
 
-void Election::release(const Message& message) {
-    const auto end = [&](Lease& lease) {
+void Election::on_release(const Message& message) {
+    // Ends `lease` and returns true, if the Release applies to that lease.
+    const auto end_if_released = [&](Lease& lease) {
         if (lease.process != process_of(message)) return false;
         if (message.ballot < lease.ballot && !bug(Bug::kLateReleaseEndsAll)) return false;
         lease.until = std::min(lease.until, now_);
         return true;
     };
+
     // A leader may release in the middle of a renewal, after this member has yielded to its Prepare.
     const bool yielded = yields_until_ && promised_to_ == process_of(message) && promised_ <= message.ballot;
     if (yielded) yields_until_.reset();
+
     promised_ = std::max(promised_, message.ballot + 1);  // refuses this ballot's late Propose
-    released_ = {process_of(message), message.ballot, now_};
-    end(vote_);
-    if ((end(heard_) || yielded) && !lead_ && !round_) try_after(0ms, kTryWithin);
+    released_ = {.process = process_of(message), .ballot = message.ballot, .until = now_};
+    end_if_released(vote_);
+    const bool leader_released = end_if_released(heard_);
+    if ((leader_released || yielded) && !lead_ && !round_) schedule_round(0ms, kCampaignJitter);
 }
 
 // The sender has different members or a different lease. A running process continues; a starting one waits
@@ -215,7 +244,7 @@ void Election::on_settings_mismatch(const Message& message) {
     if (votes(now_)) {
         const bool request =
             message.kind == Kind::kHello || message.kind == Kind::kPrepare || message.kind == Kind::kPropose;
-        if (request) reply(message, make(Kind::kRefuse, message.ballot));
+        if (request) reply(message, make_message(Kind::kRefuse, message.ballot));
     } else if (message.kind != Kind::kHello) {
         const Duration lease = std::max(settings_.lease, message.lease);
         votes_at_ = now_ + lease + drift(lease);
@@ -226,10 +255,11 @@ void Election::on_settings_mismatch(const Message& message) {
                     describe(settings_.members_text, settings_.lease);
 }
 
-// ---- the candidate: rounds that take the lead, or renew it ----
+// ---- the proposer: rounds that acquire or renew the lease ----
 
 void Election::begin_round() {
-    ballot_ = ++counter_ * kMemberSlots + member_index_;
+    ++counter_;
+    ballot_ = counter_ * kMemberSlots + member_index_;
     round_.emplace();
     clocks_.begin_round();
     // A member forgets its promise in a restart, so a round must end before that member votes again.
@@ -240,14 +270,16 @@ void Election::begin_round() {
 
 // Sends the round's Prepare or Propose to each member that has not agreed to it yet.
 void Election::send_request() {
-    Message message = make(round_->proposed ? Kind::kPropose : Kind::kPrepare, ballot_);
+    Message message = make_message(round_->proposed ? Kind::kPropose : Kind::kPrepare, ballot_);
     if (round_->proposed) {
         message.token = round_->token;
         message.renews = lead_.has_value();
         message.host = settings_.host;
         message.port = settings_.port;
     }
-    // A round that waits for clocks asks all members again, because a quicker reply proves more.
+
+    // A round that waits for clocks asks all members again, because a quicker reply bounds a clock more
+    // tightly. No member has accepted at that stage.
     const std::uint32_t agreed =
         round_->proposed || round_->waits_until ? round_->accepted : round_->promised;
     for (std::size_t i = 0; i < settings_.members.size(); ++i) {
@@ -256,18 +288,21 @@ void Election::send_request() {
     round_->resend_at = bug(Bug::kNoResend) ? round_->ends : now_ + resend_interval(settings_.lease);
 }
 
-void Election::count(const Message& message, std::uint32_t member) {
+void Election::on_reply(const Message& message, std::uint32_t member) {
     if (message.asked != boot_ && !bug(Bug::kLeaseOfName)) return;
     tokens_.observe(message.token);
     counter_ = std::max(counter_, message.promised / kMemberSlots);
     if (message.ballot != ballot_) return;
+
     clocks_.on_reply(member, message.wall, message.asked_at, now_);
     if (lead_ && clocks_.token_is_behind() && !bug(Bug::kKeepsLowToken)) outdated(clocks_.time(now_), now_);
     if (!round_) return;
+
     const int majority = static_cast<int>(settings_.members.size()) / 2 + 1;
     const std::uint32_t bit = 1u << member;
     if (message.kind == Kind::kRefuse) {
-        // A proposal does not need the members that have not promised. It may only be waiting for disks.
+        // After the Propose, only the refusal of a member that has promised counts. The promised majority may
+        // merely be waiting for its disks.
         if (message.promised > ballot_ && (!round_->proposed || (round_->promised & bit) != 0))
             round_->outbid = true;
     } else if (message.kind == Kind::kAccept) {
@@ -279,7 +314,8 @@ void Election::count(const Message& message, std::uint32_t member) {
     if (round_ && !round_->proposed && std::popcount(round_->promised) >= majority) propose_if_ready();
 }
 
-// A majority has promised. A renewal keeps its token, so it needs no clocks.
+// Sends the Propose after a majority has promised, unless a new token must wait for more clocks. A renewal
+// keeps its token.
 void Election::propose_if_ready() {
     if (lead_) {
         round_->token = lead_->token;
@@ -289,6 +325,7 @@ void Election::propose_if_ready() {
         round_->token = tokens_.next(bug(Bug::kOwnWallClock) ? wall_ : clocks_.time(now_));
         clocks_.on_proposed(round_->token, wall_, now_);
     }
+
     round_->proposed = true;
     round_->outbid = false;
     round_->sent = now_;
@@ -296,12 +333,19 @@ void Election::propose_if_ready() {
 }
 
 void Election::win() {
-    const Duration trust =
+    const Duration trusted_for =
         settings_.lease - (bug(Bug::kTrustsWholeLease) ? Duration{} : drift(settings_.lease));
-    const Instant until = (bug(Bug::kCountsFromResponse) ? now_ : round_->sent) + trust;
-    if (!lead_) lead_ = Leader{settings_.self, {}, settings_.port, round_->token, now_, until};
+    const Instant until = (bug(Bug::kCountsFromResponse) ? now_ : round_->sent) + trusted_for;
+    if (!lead_) {
+        lead_ = Leader{.name = settings_.self,
+                       .host = {},
+                       .port = settings_.port,
+                       .token = round_->token,
+                       .since = now_};
+    }
     lead_->until = until;
-    try_at_ = round_->sent + settings_.lease / 3;
+
+    next_round_at_ = round_->sent + settings_.lease / 3;
     heard_.until = std::min(heard_.until, now_);  // that leader is gone
     failures_ = 0;
     round_.reset();
@@ -310,30 +354,34 @@ void Election::win() {
 void Election::abort_round() {
     if (!round_) return;
     // Some members may have accepted. A Release saves them from waiting for the lease to end.
-    if (round_->proposed && !lead_) broadcast(make(Kind::kRelease, ballot_));
+    if (round_->proposed && !lead_) broadcast(make_message(Kind::kRelease, ballot_));
     const bool outbid = round_->outbid;
     round_.reset();
-    if (lead_ || !outbid) return try_after(0ms, lead_ ? 0ms : kTryWithin);
+    if (lead_ || !outbid) {
+        schedule_round(0ms, lead_ ? 0ms : kCampaignJitter);
+        return;
+    }
+
     // Two candidates that do not hear each other cannot yield. A growing random delay separates their rounds.
-    try_after(0ms, std::min(kTryWithin * (1 << failures_), settings_.lease / 2));
-    failures_ = std::min(failures_ + 1, kDoublings);
+    schedule_round(0ms, std::min(kCampaignJitter * (1 << failures_), settings_.lease / 2));
+    failures_ = std::min(failures_ + 1, kBackoffDoublingsMax);
 }
 
 void Election::lead_ended(bool released) {
-    if (released) broadcast(make(Kind::kRelease, ballot_));
+    if (released) broadcast(make_message(Kind::kRelease, ballot_));
     if (!bug(Bug::kReusesEndedLease)) round_.reset();
 }
 
 // A process that does not lead first waits for the known lease to end.
-void Election::try_after(Duration delay_min, Duration delay_max) {
+void Election::schedule_round(Duration delay_min, Duration delay_max) {
     const Instant from =
         lead_ ? now_ : std::max({now_, votes_at_, aside_until_, heard_.until, yields_until_.value_or(now_)});
-    try_at_ = from + uniform(delay_min, delay_max, random_);
+    next_round_at_ = from + uniform(delay_min, delay_max, random_);
 }
 
 // ---- messages ----
 
-Message Election::make(Kind kind, Ballot ballot) const {
+Message Election::make_message(Kind kind, Ballot ballot) const {
     Message out;
     out.kind = kind;
     out.group = settings_.group;

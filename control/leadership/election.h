@@ -1,5 +1,14 @@
-// Elects a leader in a group without a quorum. This sidecar votes, and leads when a majority has voted for
-// it. Pure.
+// Elects a leader by the members' own votes, for backend = "members". Pure. candidacy.h defines the terms.
+//
+// The algorithm is PaxosLease (see message.h). A candidate sends Prepare with a new ballot. After a majority
+// of Promises it sends Propose, and after a majority of Accepts it leads. A renewal is the same round again.
+// Six rules keep two leases from overlapping:
+//   1. A lease belongs to a process, not to a member's name.
+//   2. While a lease that a member has accepted runs, that member refuses all other processes.
+//   3. A leader counts its lease from before it sent the Propose, and subtracts the drift.
+//   4. Votes are not stored, so a member does not vote for one lease plus the drift after its start.
+//   5. A late Accept does not revive a term that has ended.
+//   6. A Release ends no lease with a higher ballot.
 //
 // Timing follows the lease. A round may take nearly a whole lease, and resends its request to the members
 // that have not agreed yet. Of two candidates the lower ballot yields. So a connected majority elects a
@@ -20,85 +29,109 @@ namespace outrider::leadership {
 struct Settings {
     std::string group;
     std::string self;                  // a name in `members`
-    std::vector<std::string> members;  // sorted names
+    std::vector<std::string> members;  // at most 15 names, sorted
     std::string members_text;          // Message::members
     Duration lease{};
+
+    // This is the port of this member's guarded listener, or 0 without one.
     std::uint16_t port = 0;
+
     std::string host{};  // Message::host
 };
 
+// Lists the messages that the caller must send. Any of them may be lost.
 struct Effects {
     struct Outgoing {
-        // Names a member, possibly this one. The caller feeds such a message to on_message(), but not
-        // reentrantly. A reply to a process with a different member list may name a non-member; it goes to
-        // the request's source address.
+        // Names the receiving member. The caller passes a message for this member itself to on_message(), but
+        // not reentrantly. A reply to a process with a different member list may name a non-member.
         std::string to;
+
         Message message;
-        // This token must be durable in `state` before the message is sent; if the write fails, the message
-        // is dropped. Each Accept has one. The caller writes it only if `state` holds a lower token.
+
+        // This token must be durable in the state directory before the message is sent. If the write fails,
+        // the caller drops the message. Each Accept has a token, but only a token above the stored one needs
+        // a write.
         std::optional<Token> durable;
     };
     std::vector<Outgoing> send;
 };
 
-// What this member knows of another process's lease, or has voted for.
+// Describes a lease that this member has accepted, or has seen proposed or released.
 struct Lease {
-    std::uint64_t process = 0;
+    std::uint64_t process = 0;  // the holder's Message::boot
     Ballot ballot = 0;
     Instant until{};
 };
-// Prepare and Propose with one ballot, until a majority has accepted.
+
+// Tracks a candidate's Prepare and Propose with one ballot, until a majority has accepted.
 struct Round {
-    bool proposed = false;
+    bool proposed = false;  // false: still preparing
     Token token = 0;
     Instant sent{};  // the first Propose
     Instant resend_at{};
     Instant ends{};
-    // A majority has promised, but more clocks may reply until then.
+
+    // Has a value if a majority has promised, but their clocks disagree. The round then waits for more
+    // replies until this time.
     std::optional<Instant> waits_until{};
-    std::uint32_t promised = 0, accepted = 0;  // one bit per member index
+
+    // These have one bit for each member's index.
+    std::uint32_t promised = 0;
+    std::uint32_t accepted = 0;
+
     // A member whose vote this round needs has promised a higher ballot.
     bool outbid = false;
 };
 
 class Election final : public Candidacy {
   public:
-    // `known`: the highest token in `state`.
+    // `boot` is a random number that identifies this process. `known` is the token in the state
+    // directory, or 0.
     Election(Settings settings, std::uint64_t boot, Token known, std::uint64_t seed, Instant now);
 
+    // Takes a message whose sender the transport has authenticated. A message for another group is ignored.
     void on_message(const Message& message, Instant now, WallTime wall);
+
     void on_time(Instant now, WallTime wall) override;
     Instant wake_at() const override;
+
+    // Returns the messages that have accumulated since the last call.
     Effects take_effects();
 
     std::optional<Leader> leader(Instant now) const override;
+
     // True once this member has listened long enough after its start (rule 4), and no running member has
     // different settings.
     bool votes(Instant now) const;
+
     // Describes how another member's settings differ, for the log. Empty if no mismatch was seen recently.
     const std::string& disagreement() const;
-    // While this process leads with a token that may be too low, says how the members' clocks differed.
+
+    // Says how the members' clocks differed, if this process leads with a token that may be too low
+    // (hybrid_clock.h). Returns an empty string otherwise.
     std::string_view token_doubt() const { return lead_ ? clocks_.doubt() : std::string_view(); }
 
   private:
     bool wants_rounds() const { return lead_ ? renews_ : healthy_ && !draining_ && eligible_; }
-    // The acceptor's role.
+
+    // These implement the acceptor.
     void vote(const Message& message);
     void yield();
     void note_proposal(const Message& message);
-    void release(const Message& message);
+    void on_release(const Message& message);
     void on_settings_mismatch(const Message& message);
-    // The proposer's role.
+
+    // These implement the proposer.
     void begin_round();
     void send_request();
-    void count(const Message& message, std::uint32_t member);
+    void on_reply(const Message& message, std::uint32_t member);
     void propose_if_ready();
     void win();
     void abort_round() override;
     void lead_ended(bool released) override;
-    void try_after(Duration delay_min, Duration delay_max) override;
+    void schedule_round(Duration delay_min, Duration delay_max) override;
 
-    Message make(Message::Kind kind, Ballot ballot) const;
+    Message make_message(Message::Kind kind, Ballot ballot) const;
     void reply(const Message& request, Message message);
     void broadcast(const Message& message);
 
@@ -108,20 +141,28 @@ class Election final : public Candidacy {
     Effects effects_;
     Token wall_ = 0;  // of the latest input
 
-    Instant votes_at_{};
+    Instant votes_at_{};  // end of rule 4's wait
     Instant hello_at_{};
     std::string disagreement_;
     Ballot promised_ = 0;            // a lower ballot is refused
     std::uint64_t promised_to_ = 0;  // the process
-    Token accepted_ = 0;             // a new leader needs no less
-    Lease vote_;
-    // The latest Propose of another process, whether or not this member voted for it.
+
+    // Holds the highest accepted token. A new leader with a lower token is refused.
+    Token accepted_ = 0;
+
+    Lease vote_;  // the latest accepted lease
+
+    // These describe the latest Propose of another process, whether or not this member accepted that Propose.
     Lease heard_;
     Leader heard_leader_;
     Instant heard_at_{};
-    Lease released_;  // a Release may overtake its Propose
-    // This member has promised another candidate's ballot, and does not campaign until then. It yields only
-    // once between two proposals or rounds, because a candidate that receives nothing never stops preparing.
+
+    // Remembers the latest Release, because a Release may overtake its Propose.
+    Lease released_;
+
+    // After promising another candidate's ballot, this member does not campaign until this time. The member
+    // yields only once until the next Propose or its own next round. Otherwise a candidate that receives
+    // nothing, and so prepares for ever, would block the election.
     std::optional<Instant> yields_until_;
 
     Ballot ballot_ = 0;          // the latest of this process

@@ -1,10 +1,11 @@
 // Decides whether a follower's application may serve a read (reads = "followers"). Pure.
 //
-// A follower's sidecar polls the leader's sidecar for its last position. An application at that position has
-// every write acknowledged before the poll was sent. So staleness counts from the poll, on one clock.
+// A position (position.h) names the last write that an application has applied. A follower's sidecar polls
+// the leader's sidecar for the leader's position. An application at that position has every write that was
+// acknowledged before the poll was sent. So staleness counts from the poll, on the follower's clock alone.
 //
-// Invariant: a response at or after min_position(now) reflects every write acknowledged max_staleness before
-// `now`.
+// Invariant: a response at or after min_position(now) reflects every write acknowledged
+// max_staleness before `now`.
 #pragma once
 
 #include <deque>
@@ -17,18 +18,20 @@ namespace outrider::leadership {
 
 class Freshness {
   public:
-    // With 0, followers serve no reads.
+    // Sets how old the data of a follower's read may be. With zero, followers serve no reads.
     void configure(Duration max_staleness) { max_staleness_ = max_staleness; }
 
     // Records the leader's response to a poll sent at `asked`. Responses arrive in the order of their polls.
     void on_leader(Position last, Instant asked);
+
     // Records the local application's position, which may decrease after a restart.
     void on_applied(Position applied, Instant now);
 
-    // Returns the lowest position that the response to a new read must report. Returns nothing if no sample
+    // Returns the lowest position that the response to a new read must report. Returns nullopt if no sample
     // from the leader is recent enough, or the application recently reported a lower position.
     std::optional<Position> min_position(Instant now) const;
-    // The highest position of which this sidecar knows.
+
+    // Returns the highest position that the leader or the local application has reported.
     Position newest() const { return newest_; }
 
   private:

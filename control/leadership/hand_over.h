@@ -9,6 +9,8 @@
 
 namespace outrider::leadership {
 
+// A hand-over is the orderly end of a term: the leader admits no more requests, waits for those in flight,
+// and releases its lease. The kind decides how long the leader waits.
 enum class HandOver : std::uint8_t {
     // The application works, so its requests may finish: a transfer, a drain, a partition's placement.
     kPlanned,
@@ -19,13 +21,15 @@ enum class HandOver : std::uint8_t {
 // An urgent hand-over waits this long for requests in flight.
 inline constexpr Duration kUrgentWait = std::chrono::seconds(1);
 
-// A planned hand-over waits at most this long for a member to have the last position.
+// A planned hand-over waits at most this long for another member to apply the leader's last write.
 inline constexpr Duration kSuccessorWaitMax = std::chrono::seconds(5);
 
+// Derives the time limits of one group from its settings.
 struct HandOverLimits {
     Duration lease{};
     Duration configured_hold{};  // 0: the default
     Duration drain_timeout{};
+
     // These belong to the program of a cold standby, and are 0 for a hot one.
     Duration start_timeout{};
     Duration stop_timeout{};
@@ -36,14 +40,16 @@ struct HandOverLimits {
         if (configured_hold != Duration(0)) return configured_hold;
         return std::max(lease, kUrgentWait + stop_timeout) + std::chrono::seconds(2) + start_timeout;
     }
+
     // Returns how long a hand-over waits for requests in flight. A long stop timeout does not make a planned
     // hand-over harsher than an urgent one.
     Duration request_wait(HandOver kind) const {
         if (kind == HandOver::kUrgent) return kUrgentWait;
         return std::max(drain_timeout - stop_timeout, std::min(drain_timeout, kUrgentWait));
     }
-    // Returns how long a planned hand-over may stop the clock of `hold`. One that lasts longer is stuck, as
-    // with a program that hangs on its storage and survives SIGKILL.
+
+    // Returns for how long a planned hand-over does not count against a request's `hold`. A hand-over that
+    // lasts longer is stuck, for example on a program that hangs on its storage and survives SIGKILL.
     Duration planned_time_max() const {
         return request_wait(HandOver::kPlanned) + kSuccessorWaitMax + lease + stop_timeout;
     }
@@ -52,19 +58,22 @@ struct HandOverLimits {
 // Times the wait of one hand-over for its requests in flight.
 class RequestWait {
   public:
+    // Says what the caller must do now.
     enum class Step : std::uint8_t {
         kWait,
         kSweep,  // end streams and unsent requests
         kAbort,  // end all requests
         kStuck,  // let the lease expire
     };
-    // A request in flight may become a stream at any time.
+
+    // Sweeps repeat at this interval, because a request in flight may become a stream at any time.
     static constexpr Duration kSweepInterval = std::chrono::milliseconds(100);
+
     // A request that is still in flight this long after the abort cannot be aborted.
     static constexpr Duration kAbortGrace = std::chrono::seconds(1);
 
-    // Call this often while requests are in flight. `limit` is request_wait(), and counts from this call. The
-    // earliest end applies, so a hand-over that becomes urgent waits less.
+    // Call it often while requests are in flight. `limit` is HandOverLimits::request_wait(), and counts from
+    // `now`. The earliest deadline of all calls applies, so a hand-over that becomes urgent waits less.
     Step step(Instant now, Duration limit) {
         if (aborted_at_) return now >= *aborted_at_ + kAbortGrace ? Step::kStuck : Step::kWait;
         abort_at_ = std::min(abort_at_, now + limit);
@@ -87,23 +96,28 @@ class RequestWait {
 // so neither a slow upload nor a lost attempt shortens the wait for the next leader.
 class HoldClock {
   public:
+    // Starts the clock, unless it already runs.
     void run(Instant now) {
         if (!since_) since_ = now;
     }
+
+    // Pauses the clock, and keeps the time spent so far.
     void stop(Instant now) {
         before_ = spent(now);
         since_.reset();
     }
-    // Forgets the time so far, because a planned hand-over is in progress.
+
+    // Starts again from zero, because a planned hand-over does not count against `hold`.
     void restart(Instant now) {
         before_ = {};
         since_ = now;
     }
+
     Duration spent(Instant now) const { return before_ + (now - since_.value_or(now)); }
 
   private:
-    Duration before_{};
-    std::optional<Instant> since_;
+    Duration before_{};             // total of the earlier waits
+    std::optional<Instant> since_;  // set while the clock runs
 };
 
 }  // namespace outrider::leadership

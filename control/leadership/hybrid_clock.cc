@@ -41,11 +41,13 @@ void MajorityClock::begin_round() {
 }
 
 void MajorityClock::on_reply(std::size_t member, Token wall, Instant asked, Instant now) {
-    const Offset offset{clock_offset(wall, bug(Bug::kClockReadAtPrepare) ? asked : now),
-                        clock_offset(wall, bug(Bug::kClockReadAtReply) ? now : asked)};
+    const Offset offset{.min = clock_offset(wall, bug(Bug::kClockReadAtPrepare) ? asked : now),
+                        .max = clock_offset(wall, bug(Bug::kClockReadAtReply) ? now : asked)};
     std::optional<Offset>& known = offsets_[member];
-    if (asked > now || (known && known->max - known->min < offset.max - offset.min)) return;
+    const bool known_is_tighter = known && known->max - known->min < offset.max - offset.min;
+    if (asked > now || known_is_tighter) return;
     known = offset;
+
     // Clocks that agree later do not raise a token that was too low.
     const bool high_enough =
         majority_within(std::numeric_limits<std::int64_t>::min(), token_offset_ + tolerance_millis_);
@@ -68,6 +70,7 @@ std::optional<Instant> MajorityClock::wait_until(Instant now) {
         wait_began_.reset();
         return std::nullopt;
     }
+
     if (!wait_began_ || now >= *wait_began_ + lease_) wait_began_ = now;
     const Instant until = *wait_began_ + lease_ / 4;
     return now < until ? std::optional(until) : std::nullopt;
@@ -78,11 +81,14 @@ void MajorityClock::on_proposed(Token token, Token wall, Instant now) {
     doubt_ = agreed() ? std::string() : describe(clock_offset(wall, now));
 }
 
+// Returns the highest offset that a majority has provably reached, or nullopt while too few
+// members have replied.
 std::optional<std::int64_t> MajorityClock::majority_offset() const {
     std::vector<std::int64_t> reached;
     for (const std::optional<Offset>& offset : offsets_)
         if (offset) reached.push_back(offset->min);
     if (reached.size() <= members_.size() / 2) return std::nullopt;
+
     std::sort(reached.begin(), reached.end(), std::greater<>());
     return reached[(bug(Bug::kMajorityOfReplies) ? reached.size() - 1 : members_.size()) / 2];
 }

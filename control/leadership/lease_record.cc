@@ -26,7 +26,9 @@ constexpr std::size_t kProcessDigits = 16;
 constexpr std::size_t kLeaseTextMax = 512;
 constexpr std::size_t kLeaseSecretMin = 32;
 constexpr std::uint64_t kLeaseSecondsMax = 3600;
-// Writing JSON is recursive. The API server's managedFields have about eight levels.
+
+// The depth is bounded because writing JSON is recursive. The API server's managedFields have
+// about eight levels.
 constexpr int kLeaseDepthMax = 32;
 
 bool is_within_depth(const LeaseJson& value, int depth) {
@@ -64,7 +66,7 @@ std::string lease_address(const LeaseRecord& record) {
     return (ipv6 ? "[" + record.host + "]" : record.host) + ":" + std::to_string(record.port);
 }
 
-// The API server requires exactly six decimals.
+// Formats a Kubernetes MicroTime, for which the API server requires exactly six decimals.
 std::string micro_time(WallTime wall) {
     const std::int64_t micros = std::max<std::int64_t>(wall.unix_micros, 0);
     const std::time_t seconds = micros / 1'000'000;
@@ -74,6 +76,7 @@ std::string micro_time(WallTime wall) {
                        utc.tm_mday, utc.tm_hour, utc.tm_min, utc.tm_sec, micros % 1'000'000);
 }
 
+// Returns the object under `key`, which is created if it is absent or has another type.
 LeaseJson& lease_table(LeaseJson& object, const char* key) {
     LeaseJson& out = object[key];
     if (!out.is_object()) out = LeaseJson::object();
@@ -86,6 +89,11 @@ void set_or_erase(LeaseJson& object, const char* key, const std::string& text) {
     } else {
         object[key] = text;
     }
+}
+
+// Invalid UTF-8 is replaced, because dump() would otherwise throw.
+std::string dump_lease(const LeaseJson& object) {
+    return object.dump(/*indent=*/-1, ' ', /*ensure_ascii=*/false, LeaseJson::error_handler_t::replace);
 }
 
 }  // namespace
@@ -102,8 +110,13 @@ std::string node_of_holder(const std::string& identity) {
 }
 
 std::string workload_of_pod(std::string pod, std::uint64_t suffixes) {
-    // Kubernetes cuts a long name at 58 characters, and appends the five random ones without a dash.
-    if (pod.size() == 63 && pod.find('-', 57) == std::string::npos) pod.insert(58, "-");
+    // Kubernetes truncates a long name, and then appends its five random characters without a dash.
+    constexpr std::size_t kTruncatedSize = 58;
+    constexpr std::size_t kRandomSize = 5;
+    const bool truncated =
+        pod.size() == kTruncatedSize + kRandomSize && pod.find('-', kTruncatedSize - 1) == std::string::npos;
+    if (truncated) pod.insert(kTruncatedSize, "-");
+
     for (; suffixes > 0 && pod.rfind('-') != std::string::npos; --suffixes)
         pod.resize(pod.rfind('-'));
     return pod;
@@ -113,13 +126,16 @@ std::optional<LeaseRecord> decode_lease(const LeaseJson& object) {
     const LeaseJson& metadata = json::at(object, "metadata");
     const LeaseJson& annotations = json::at(metadata, "annotations");
     const LeaseJson& spec = json::at(object, "spec");
+
     LeaseRecord out;
     out.uid = lease_text(metadata, "uid");
     out.version = lease_text(metadata, "resourceVersion");
     if (out.uid.empty() || out.version.empty() || !is_within_depth(object, kLeaseDepthMax)) return {};
+
     out.holder = lease_text(spec, "holderIdentity");
     if (const LeaseJson& seconds = json::at(spec, "leaseDurationSeconds"); seconds.is_number_unsigned())
         out.lease = std::chrono::seconds(std::min(seconds.get<std::uint64_t>(), kLeaseSecondsMax));
+
     out.token = decimal_or_zero<Token>(lease_text(annotations, kTokenAnnotation));
     // A token near the maximum counts as garbage, because later tokens could not rise above it.
     if (out.token >= kTokenMax / 4 * 3) out.token = 0;
@@ -129,12 +145,12 @@ std::optional<LeaseRecord> decode_lease(const LeaseJson& object) {
     out.workload = lease_text(annotations, kWorkloadAnnotation);
     out.secret = lease_text(annotations, kSecretAnnotation);
     if (out.secret.size() < kLeaseSecretMin) out.secret.clear();
-    out.object = object.dump(-1, ' ', false, LeaseJson::error_handler_t::replace);
+    out.object = dump_lease(object);
     return out;
 }
 
 std::string encode_lease(const LeaseRecord& record, const std::string& name) {
-    LeaseJson out = LeaseJson::parse(record.object, nullptr, false);
+    LeaseJson out = LeaseJson::parse(record.object, nullptr, /*allow_exceptions=*/false);
     if (!out.is_object()) out = LeaseJson::object();
     out["apiVersion"] = "coordination.k8s.io/v1";
     out["kind"] = "Lease";
@@ -159,7 +175,7 @@ std::string encode_lease(const LeaseRecord& record, const std::string& name) {
     set_or_erase(spec, "holderIdentity", record.holder);
     spec["leaseDurationSeconds"] = std::chrono::ceil<std::chrono::seconds>(record.lease).count();
     spec["renewTime"] = micro_time(record.renewed);
-    return out.dump(-1, ' ', false, LeaseJson::error_handler_t::replace);
+    return dump_lease(out);
 }
 
 }  // namespace outrider::leadership

@@ -22,34 +22,45 @@
 
 namespace outrider::leadership {
 
+// Holds the fields above, for one version of the Lease.
 struct LeaseRecord {
     std::string uid{};      // empty: no Lease exists
-    std::string version{};  // opaque
+    std::string version{};  // the opaque resourceVersion
     std::string holder{};   // empty: none
     Duration lease{};       // whole seconds; 0: unknown
-    WallTime renewed{};     // only written
+    WallTime renewed{};     // written, but never decoded
     Token token = 0;
     std::string host{};  // an IP address
     std::uint16_t port = 0;
+
     // True only after a holder's own release. A Lease that a person has created, emptied or copied also has
     // no holder, but a member may still lead.
     bool released = false;
     std::string successor{};
     std::string secret{};
+
     // Holds the JSON text that was read, so that a write keeps the labels and annotations of other programs.
     std::string object{};
     std::string workload{};
 };
 
+// Returns the holderIdentity of a sidecar. `process` is a random number of its process.
 std::string holder_identity(const std::string& node, std::uint64_t process);
-// Returns the node's name, or an empty string if no sidecar has this identity.
+
+// Returns the node's name in a holderIdentity. Returns an empty string if holder_identity() did not
+// make that identity.
 std::string node_of_holder(const std::string& identity);
-// Returns a pod's name without the parts that controllers append, such as a Deployment's two.
+
+// Returns the name of a pod's workload: the pod's name without its last `suffixes` parts, which dashes
+// separate. A Deployment appends two parts.
 std::string workload_of_pod(std::string pod, std::uint64_t suffixes);
 
-// Returns nothing for an object without a uid or a version. A malformed field counts as absent.
+// Returns nullopt if the object lacks a uid or a version, or is nested too deeply. A malformed field counts
+// as absent.
 std::optional<LeaseRecord> decode_lease(const nlohmann::json& object);
-// Returns the body of a PUT. With a uid the PUT is a compare-and-swap. Without one it only creates the Lease.
+
+// Returns the body of a PUT for the Lease `name`. If the record has a uid, the PUT is a compare-and-swap.
+// Otherwise the PUT can only create the Lease.
 std::string encode_lease(const LeaseRecord& record, const std::string& name);
 
 }  // namespace outrider::leadership

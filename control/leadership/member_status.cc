@@ -51,8 +51,8 @@ ReachStatus from_proto(const StatusProto::Reach& in) {
 
 bool in_bounds(const StatusProto::Reach& in) {
     const int most = std::max({in.unreachable_size(), in.reporters_size(), in.reached_size()});
-    return in.host().size() <= kHostBytesMax && in.port() <= 65535 && in.leader().size() <= kNameBytesMax &&
-           most <= int{MemberSet::kSizeMax};
+    return in.host().size() <= kHostBytesMax && in.port() <= UINT16_MAX &&
+           in.leader().size() <= kNameBytesMax && most <= int{MemberSet::kSizeMax};
 }
 
 StatusProto::Standing standing_to_proto(const Standing& in) {
@@ -72,10 +72,10 @@ StatusProto::Standing standing_to_proto(const Standing& in) {
 
 Standing standing_from_proto(const StatusProto::Standing& in) {
     const auto read = [](const StatusProto::Position& from) { return Position{from.token(), from.number()}; };
-    return {in.has_position() ? std::optional(read(in.position())) : std::nullopt,
-            in.willing(),
-            in.paused(),
-            {in.leader(), read(in.last()), read(in.required())}};
+    return {.position = in.has_position() ? std::optional(read(in.position())) : std::nullopt,
+            .willing = in.willing(),
+            .paused = in.paused(),
+            .heard = {.leader = in.leader(), .last = read(in.last()), .required = read(in.required())}};
 }
 
 StatusProto to_proto(const MemberStatus& in) {
@@ -140,7 +140,8 @@ bool any_has_route(const MemberStatuses& members) {
 }
 
 std::string standby_mismatch(const std::string& self, bool cold, const MemberStatuses& others) {
-    std::string same = self, different;
+    std::string same = self;
+    std::string different;
     for (const auto& [name, status] : others) {
         if (!status.cold) continue;
         std::string& names = *status.cold == cold ? same : different;

@@ -18,87 +18,111 @@ namespace outrider::leadership {
 
 // Asks the leader to hand over.
 struct TransferRequest {
-    Token leader = 0;      // applies only to the leader with this token; 0: there was none
-    std::string to;        // a member's name; empty: any member
-    bool force = false;    // `to` leads even if it lacks acknowledged writes
+    // The request applies only to the leader with this token. The token is 0 if no member led.
+    Token leader = 0;
+
+    // Names the member that should lead next. An empty name means any member.
+    std::string to;
+
+    // If true, `to` leads even if it lacks acknowledged writes.
+    bool force = false;
+
     std::uint64_t id = 0;  // random
     friend bool operator==(const TransferRequest&, const TransferRequest&) = default;
 };
 
-// Holds the leader's reply to a TransferRequest; see transfers.h.
+// Holds the leader's reply to a TransferRequest. handover/transfers.h explains the stages.
 struct TransferReply {
     enum class Stage : std::uint8_t { kOffered, kAccepted, kRefused };
     TransferRequest request{};
     Stage stage = Stage::kOffered;
-    std::string refusal{};
+    std::string refusal{};  // the reason, with kRefused
     friend bool operator==(const TransferReply&, const TransferReply&) = default;
 };
+
 inline constexpr std::size_t kRefusalBytesMax = 240;
 
 // Holds what a member knows of the latest leader's writes.
 struct LeaderPosition {
-    Token leader = 0;  // 0: it knows none
-    Position last{};
-    // A member below this position does not stand. It is the leader's position of max_staleness before the
-    // member last heard that leader.
+    Token leader = 0;  // its token; 0: none known
+    Position last{};   // its highest known position
+
+    // A member below this position does not campaign. The leader had this position max_staleness before its
+    // latest known report.
     Position required{};
+
     friend bool operator==(const LeaderPosition&, const LeaderPosition&) = default;
 };
 
-// Holds what a member says about positions in a change of leader; see succession.h.
+// Holds what a member says about positions during a change of leader. handover/succession.h explains how they
+// are compared.
 struct Standing {
-    // The member's application has just reported this position. {} means no write yet.
+    // Holds what the member's application has just reported, and is empty without a response. Position{}
+    // means that the application has no write yet.
     std::optional<Position> position{};
+
     // True if this member will campaign soon, so that members with a lower position may wait for it.
     bool willing = false;
-    // True if this member is the leader in `heard`, and admits no more writes. It asks for the others'
-    // positions.
+
+    // True if this member is the leader in `heard`, and admits no more writes. The other members respond by
+    // publishing their positions.
     bool paused = false;
+
     LeaderPosition heard{};
     friend bool operator==(const Standing&, const Standing&) = default;
 };
 
 struct MemberStatus {
-    // True if this member would campaign: it is healthy, has joined the election, does not drain,
-    // and is not failed by an operator.
+    // True if this member would campaign: it is healthy, has joined the election, does not drain, and has not
+    // got /health/fail.
     bool may_lead = false;
 
-    Token leads = 0;  // its token, while it leads
+    // Holds the member's token while it leads, and otherwise 0.
+    Token leads = 0;
 
-    std::optional<TransferRequest> transfer;
-    std::optional<TransferReply> reply;
-    std::uint64_t confirms = 0;  // the id of an offered transfer
+    std::optional<TransferRequest> transfer;  // this member's own request
+    std::optional<TransferReply> reply;       // its reply as the leader
 
-    // True if the group has positions, so that a member without any does not campaign before the comparison.
+    // Holds the id of the offered transfer that this member confirms, or 0.
+    std::uint64_t confirms = 0;
+
+    // True if this member knows that the group's applications report positions. A member without a position
+    // then does not campaign before the positions are compared.
     bool knows_positions = false;
+
     // Has a value only during a change of leader, in a group with positions.
     std::optional<Standing> standing;
 
     ReachStatus reach{};
 
-    std::optional<bool> cold{};  // its `standby`; no value: not known
-    bool start_stalls = false;   // see ColdStandby
+    // True for standby = "cold", and false for "hot". It is empty if the member does not say.
+    std::optional<bool> cold{};
+
+    bool start_stalls = false;  // see ColdStandby::start_stalls()
 
     friend bool operator==(const MemberStatus&, const MemberStatus&) = default;
 };
 
-// The latest status of each other member that is known to run, by node name.
+// Maps the node name of each other running member to its latest status.
 using MemberStatuses = std::map<std::string, MemberStatus, std::less<>>;
 
 // Returns true if one of the members serves a route that the group guards.
 bool any_has_route(const MemberStatuses& members);
 
-// Says which members are hot standbys and which are cold ones. Empty if all agree.
+// Returns a message that names the hot members and the cold members, or an empty string if all agree. `self`
+// and `cold` describe this member.
 std::string standby_mismatch(const std::string& self, bool cold, const MemberStatuses& others);
 
-// Every status whose fields are in bounds fits. Members that vote are few and have short names, so their
-// statuses also fit in a datagram.
+// Every encoded status whose fields are in bounds fits this size. With backend = "members", the members are
+// few and have short names, so a status also fits a datagram.
 inline constexpr std::size_t kStatusBytesMax = 1536;
+
 inline constexpr std::size_t kNodeNameBytesMax = 253;
 
-// Both backends use this encoding (control/proto/leadership.proto).
+// Returns the status as protobuf bytes (control/proto/leadership.proto).
 std::string encode(const MemberStatus& status);
-// Returns nothing if the bytes are malformed or a field is out of bounds.
+
+// Returns nullopt if the bytes are malformed or a field is out of bounds.
 std::optional<MemberStatus> decode_status(std::string_view bytes);
 
 }  // namespace outrider::leadership

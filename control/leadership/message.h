@@ -1,4 +1,5 @@
-// The messages with which a group's sidecars elect a leader (PaxosLease: Trencseni, Gazso, Reinhardt, 2012).
+// Defines the fencing token, and the messages with which a group's sidecars vote for a leader (election.h).
+// The source is Trencseni, Gazso and Reinhardt, "PaxosLease" (2012).
 #pragma once
 
 #include <cstdint>
@@ -8,41 +9,67 @@
 
 namespace outrider::leadership {
 
-// A counter x 16 + the sender's index in `members`, so no two members use the same ballot. 0 is none.
+// A ballot numbers a round. It is 16 times a counter, plus the candidate's index among the members, so no two
+// members use the same ballot. The value 0 means no ballot.
 using Ballot = std::uint64_t;
 inline constexpr Ballot kBallotMax = (Ballot{1} << 60) - 1;
-// Rises with each new leader and stays below 2^53. 0 is none.
+
+// A fencing token rises with each new leader, so storage can refuse the writes of a former leader. It stays
+// below 2^53, so a JSON number holds it exactly. The value 0 means no token.
 using Token = std::uint64_t;
 inline constexpr Token kTokenMax = (Token{1} << 53) - 1;
-// The highest token that an application may report. It leaves room for tokens to rise.
+
+// Bounds the tokens that an application may report, which leaves room for later tokens to rise.
 inline constexpr Token kReportedTokenMax = Token{1} << 52;
 
 struct Message {
-    enum class Kind : std::uint8_t { kPrepare, kPromise, kPropose, kAccept, kRelease, kRefuse, kHello };
+    enum class Kind : std::uint8_t {
+        kPrepare,  // a candidate begins a round
+        kPromise,  // agrees to a Prepare
+        kPropose,  // asks for the lease
+        kAccept,   // agrees to a Propose
+        kRelease,  // gives the lease up early
+        kRefuse,   // rejects a request
+        kHello,    // the sender cannot vote yet
+    };
     Kind kind{};
-    // The sender. `boot` is a random number that its process drew.
+
+    // These identify the sender. `boot` is a random number that its process drew at the start.
     std::string group;
     std::string from;
     std::uint64_t boot = 0;
-    // All members must have the same values.
-    // Lists sorted names and addresses: "ledger-0=ledger-0.ledger:7946 ledger-1=...".
+
+    // These repeat the sender's settings, which must be equal at all members. `members` lists the sorted
+    // names and addresses: "ledger-0=ledger-0.ledger:7946 ledger-1=...".
     std::string members;
     Duration lease{};
 
     Ballot ballot = 0;  // a reply echoes the request's
-    // Promise and Refuse carry the highest known token. Propose carries the leader's.
+
+    // Promise and Refuse carry the highest token that their sender knows. Propose carries the token
+    // of the term.
     Token token = 0;
-    std::uint16_t port = 0;  // Propose: the leader's guarded listener
+
+    // Propose carries the port of the leader's guarded listener.
+    std::uint16_t port = 0;
+
     // Promise, Accept and Refuse echo the `boot` of the requesting process.
     std::uint64_t asked = 0;
-    Ballot promised = 0;  // Refuse: the highest ballot known
+
+    // Refuse carries the highest ballot that its sender has promised.
+    Ballot promised = 0;
+
     // Propose carries the IP address of the leader's guarded listener, which may be 0.0.0.0 or ::.
     std::string host{};
+
     // A reply carries its sender's wall clock, in milliseconds since 1970.
     Token wall = 0;
+
     // A request carries its sender's monotonic clock, and a reply echoes that value.
     Instant asked_at{};
-    bool renews = false;  // Propose: the sender leads
+
+    // True in a Propose whose sender already leads.
+    bool renews = false;
 };
 
 }  // namespace outrider::leadership

@@ -11,7 +11,8 @@
 
 namespace outrider::leadership {
 
-// Returns the member index for each partition. `members` holds at least one name, sorted.
+// Returns for each partition the index in `members` of its preferred leader. `members` must be sorted, and
+// must not be empty.
 std::vector<std::uint32_t> place_partitions(std::uint32_t partitions,
                                             const std::vector<std::string>& members);
 

@@ -1,4 +1,5 @@
-// An application's position: its last applied write, and the token of the leader that made the write. Pure.
+// Defines an application's position: the number of its last applied write, and the token of the leader that
+// made the write. Applications report positions in the header field Outrider-Applied. Pure.
 #pragma once
 
 #include <compare>
@@ -11,14 +12,16 @@
 
 namespace outrider::leadership {
 
-// A newer leader's writes come after all of an older one's. {} comes before all of them.
+// A newer leader's writes sort after all writes of an older leader. Position{} means no write,
+// and sorts first.
 struct Position {
     Token token = 0;
     std::uint64_t number = 0;  // the application counts its writes
     friend auto operator<=>(const Position&, const Position&) = default;
 };
 
-// A write on top of old data has the newest token, so only its number shows the loss.
+// Returns true if an application that reported `earlier` and then `position` has lost writes. operator< is
+// not enough: a write on top of old data has the newest token, so only its number shows the loss.
 inline bool is_behind(Position position, Position earlier) {
     return position.token < earlier.token || position.number < earlier.number;
 }
@@ -28,13 +31,19 @@ struct ReportedPositions {
     Position latest{};
     Position highest{};      // since this member's term began
     bool in_checks = false;  // health checks carry them, too
-    // Has a value once the application has lost writes in this member's latest term. `highest` then stays.
+
+    // Holds the position to which the application fell back, if it lost writes in this member's latest term.
+    // `highest` then stops changing.
     std::optional<Position> fell_to{};
 };
 
-// Parses "1766019600123.42", as in Outrider-Applied and Outrider-Session. Returns nothing for any other form.
+// Parses TOKEN.NUMBER, such as "1766019600123.42", as in Outrider-Applied and Outrider-Session. Returns
+// nullopt for any other form, and for a token of 0 or above kTokenMax.
 std::optional<Position> parse_position(std::string_view text);
+
+// Returns the form that parse_position() reads.
 std::string to_text(const Position& position);
+
 // Returns "position 1766019600123.42", or "no position", for messages.
 std::string describe(const Position& position);
 

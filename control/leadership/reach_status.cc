@@ -1,8 +1,8 @@
 #include "control/leadership/reach_status.h"
 
-#include <algorithm>
-
 #include <xxhash.h>
+
+#include "base/contains.h"
 
 namespace outrider::leadership {
 
@@ -11,7 +11,7 @@ void MemberSet::insert(std::string_view member) {
 }
 
 bool MemberSet::contains(std::string_view member) const {
-    return std::count(hashes.begin(), hashes.end(), XXH32(member.data(), member.size(), 0)) != 0;
+    return outrider::contains(hashes, XXH32(member.data(), member.size(), 0));
 }
 
 }  // namespace outrider::leadership

@@ -1,4 +1,5 @@
-// Holds the part of a member's status that says whose guarded listeners it reaches; see reachability.h.
+// Defines the part of a MemberStatus that says to which members this member can forward requests.
+// handover/reachability.h explains its use.
 #pragma once
 
 #include <cstdint>
@@ -12,9 +13,12 @@ namespace outrider::leadership {
 struct MemberSet {
     static constexpr std::size_t kSizeMax = 24;
 
-    // Does nothing if the set is full.
+    // Adds the member with this name, unless the set is full. Duplicates are not detected.
     void insert(std::string_view member);
+
+    // A collision of hashes can cause a false positive.
     bool contains(std::string_view member) const;
+
     bool empty() const { return hashes.empty(); }
     friend bool operator==(const MemberSet&, const MemberSet&) = default;
 
@@ -22,17 +26,23 @@ struct MemberSet {
 };
 
 struct ReachStatus {
-    // These name this member's guarded listener, as in Leader. Port 0: the member has none.
+    // These name the listener of this member's guarded routes, as in Leader. The port is 0 if the member has
+    // no guarded route.
     std::string host{};
     std::uint16_t port = 0;
-    // Names the leader whose renewals this member hears. It is empty with a quorum.
+
+    // Names the leader whose renewals this member receives. Only backend = "members" sets the name.
     std::string leader{};
+
     // Names the leaders that this member has failed to reach for a whole lease.
     MemberSet unreachable{};
-    // A leader acknowledges the members that report it as unreachable.
+
+    // Names the members that report this leader as unreachable. The list shows them that the leader is alive.
     MemberSet reporters{};
+
     // Names the members that this one reaches, among the possible successors and those that are aside.
     MemberSet reached{};
+
     // True while this member takes no partitions, because no member reached it.
     bool aside = false;
     friend bool operator==(const ReachStatus&, const ReachStatus&) = default;

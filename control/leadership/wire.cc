@@ -54,8 +54,9 @@ std::optional<Message> decode(std::string_view bytes) {
     control::leadership::Message in;
     if (bytes.size() > kMessageBytesMax || !in.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
         return std::nullopt;
-    if (in.kind() > static_cast<std::uint32_t>(Message::Kind::kHello) || in.port() > 65535)
+    if (in.kind() > static_cast<std::uint32_t>(Message::Kind::kHello) || in.port() > UINT16_MAX)
         return std::nullopt;
+
     Message out;
     out.kind = static_cast<Message::Kind>(in.kind());
     out.group = in.group();
@@ -86,8 +87,9 @@ std::string status_to_json(const MemberStatus& status) {
 }
 
 std::optional<MemberStatus> status_from_json(std::string_view text) {
-    // An escape sequence has six characters.
+    // JSON needs up to six characters for one byte, and adds the names of the fields.
     if (text.size() > 8 * kStatusBytesMax) return std::nullopt;
+
     control::leadership::Status message;
     google::protobuf::util::JsonParseOptions options;
     options.ignore_unknown_fields = true;
@@ -98,7 +100,9 @@ std::optional<MemberStatus> status_from_json(std::string_view text) {
 
 std::string with_proof(std::span<const std::string> secrets, std::string_view key, std::int64_t lease,
                        std::string_view object) {
-    const std::string rest = object.size() > 2 ? fmt::format("\",{}", object.substr(1)) : "\"}";
+    // The object's own fields follow the proof, without their opening brace.
+    const bool has_fields = object.size() > std::string_view("{}").size();
+    const std::string rest = has_fields ? fmt::format("\",{}", object.substr(1)) : "\"}";
     return fmt::format("{}{}{}", kBeforeProof, record_proof(secrets, key, lease, rest), rest);
 }
 

@@ -1,4 +1,5 @@
-// Election messages as bytes, and statuses as text (control/proto/leadership.proto).
+// Encodes and decodes what the members of a group exchange: election messages as protobuf
+// (control/proto/leadership.proto), and the quorum's records as authenticated JSON. Pure.
 #pragma once
 
 #include <optional>
@@ -17,18 +18,23 @@ inline constexpr std::size_t kMembersBytesMax = 768;  // bounds Message::members
 inline constexpr std::size_t kHostBytesMax = 45;      // the longest IPv6 address
 
 std::string encode(const Message& message);
-// Returns nothing if the bytes are malformed or a field is out of bounds.
+
+// Returns nullopt if the bytes are malformed or a field is out of bounds.
 std::optional<Message> decode(std::string_view bytes);
 
-// The quorum keeps a status as JSON, because operators read its keys with etcdctl.
+// Returns the status as JSON, or an empty string if protobuf cannot print it. The quorum keeps JSON because
+// operators read its keys with etcdctl.
 std::string status_to_json(const MemberStatus& status);
-// Returns nothing if the text is malformed or a field is out of bounds. Unknown fields are ignored.
+
+// Returns nullopt if the text is malformed or a field is out of bounds. Unknown fields are ignored.
 std::optional<MemberStatus> status_from_json(std::string_view text);
 
-// Makes a record for the quorum from a JSON object. Its first field, "proof", has one HMAC for each secret.
-// An HMAC covers the lease, all other fields, and the key, which names prefix, group and partition.
+// Returns the JSON text `object` with an added first field "proof", which has one HMAC for each secret. Each
+// HMAC covers all other fields, the quorum's `key`, and the id of its `lease`. So the record is invalid under
+// any other key or lease.
 std::string with_proof(std::span<const std::string> secrets, std::string_view key, std::int64_t lease,
                        std::string_view object);
+
 // Returns true if with_proof() made `record` for this key and lease, with at least one of these secrets.
 bool is_proven(std::span<const std::string> secrets, std::string_view key, std::int64_t lease,
                std::string_view record);

@@ -11,12 +11,16 @@ namespace {
 
 // A standby copes with one crash. Repeated failures, and a failed start, need an operator.
 constexpr unsigned kFailuresToReport = 2;
+
 // A member that never leads again cannot show that its program works, so its alert ends after this time.
 constexpr Duration kFailuresReportedFor = std::chrono::minutes(5);
+
 // SIGKILL follows the stop timeout, and ends any process that is not stuck in the kernel within this time.
 constexpr Duration kKillWaitMax = std::chrono::seconds(5);
+
 // A port that is taken is probed this often.
 constexpr Duration kProbeAgainAfter = std::chrono::seconds(1);
+
 // A program dies with its wrapper. After this silence, the wrapper is the likely cause of a failed check.
 constexpr Duration kWrapperSuspectAfter = 5 * kReportInterval;
 constexpr const char* kWrapperSilent = "its wrapper stopped reporting";
@@ -27,12 +31,15 @@ void ColdStandby::advance(const Lead& lead, Instant now) {
     now_ = now;
     lead_ = now < lead.until ? lead : Lead{};
     if (!program_) return;
+
     if (program_->token != lead_.token) stop_program();
     if (now >= gone_at()) {
         fail(kWrapperSilent);
         if (program_->failed) failure_ = kWrapperSilent;
-        return end_program();
+        end_program();
+        return;
     }
+
     if (!program_->healthy_since) {
         if (now >= program_->ordered_at + start_timeout_)
             fail("it was not healthy within " + to_string(start_timeout_) +
@@ -46,17 +53,21 @@ WrapperOrder ColdStandby::on_report(const WrapperReport& report, const Lead& lea
     advance(lead, now);
     const bool own = program_ && program_->wrapper == report.wrapper;
     const bool idle = !report.running && !report.leaving;
-    note(idle_, report.wrapper, idle);
-    note(stray_, report.wrapper, report.running && !own);
+    update_sighting(idle_, report.wrapper, idle);
+    update_sighting(stray_, report.wrapper, report.running && !own);
     if (!report.leaving) count_wrappers(report.wrapper);
+
     if (own) return on_own_report(report);
     if (program_) return {};
+
     start_timeout_ = report.start_timeout;
     stop_timeout_ = report.stop_timeout;
     if (!idle || lead_.token == 0 || lead_.releasing || !may_lead() || !port_probed()) return {};
-    probing_ = false;  // a later response may be the program's
-    used_ = lead_.token;
-    program_ = Program{.wrapper = report.wrapper, .token = used_, .ordered_at = now};
+
+    // The probe is abandoned, because a later response may come from the new program.
+    probing_ = false;
+    used_token_ = lead_.token;
+    program_ = Program{.wrapper = report.wrapper, .token = used_token_, .ordered_at = now};
     return on_own_report(report);
 }
 
@@ -67,27 +78,32 @@ WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
     // A report without the token proves nothing: an order to run may still be on its way to the wrapper.
     const bool has_order = report.token == program.token;
     if (!report.running && (has_order || report.leaving)) {
-        // Renewals normally leave more than half of the lease. With much less, the wrapper killed the
-        // program.
+        // Renewals normally leave more than half of the lease. If much less is left, the wrapper has killed
+        // the program, which is not the program's failure.
         const bool lease_ran_out = program.granted_until - now_ < lease_ / 3;
         if (!report.leaving && !lease_ran_out) fail("it exited");
         end_program();
         return {};
     }
+
     if (has_order) {
         program.started = true;
         program.ready = report.ready;
-        if (!checked_) on_health(true, now_);
+        if (!checked_) on_health(/*healthy=*/true, now_);
     }
+
     if (program.token != lead_.token) return {};
-    // The wrapper confirms that it will never start this program, or else its lease runs out.
-    if (program.stopping && !has_order) return {WrapperOrder::Action::kStop, program.token, {}};
+    // The wrapper has not confirmed the start, so it gets no more lease. It either confirms that it will
+    // never start this program, or its lease runs out.
+    if (program.stopping && !has_order)
+        return {.action = WrapperOrder::Action::kStop, .token = program.token};
     program.granted_until = std::max(program.granted_until, lead_.until);
-    return {program.stopping ? WrapperOrder::Action::kStop : WrapperOrder::Action::kRun, program.token,
-            lead_.until - now_};
+    return {.action = program.stopping ? WrapperOrder::Action::kStop : WrapperOrder::Action::kRun,
+            .token = program.token,
+            .lease_left = lead_.until - now_};
 }
 
-void ColdStandby::note(Sighting& sighting, std::uint64_t wrapper, bool seen) const {
+void ColdStandby::update_sighting(Sighting& sighting, std::uint64_t wrapper, bool seen) const {
     if (seen) {
         sighting = {wrapper, now_ + kConnectedFor};
     } else if (sighting.wrapper == wrapper) {
@@ -96,31 +112,35 @@ void ColdStandby::note(Sighting& sighting, std::uint64_t wrapper, bool seen) con
 }
 
 void ColdStandby::count_wrappers(std::uint64_t wrapper) {
-    if (wrapper == latest_.wrapper) return;
-    if (now_ >= latest_.until) changing_since_ = now_;
-    latest_ = {wrapper, now_ + kConnectedFor};
+    if (wrapper == latest_wrapper_.wrapper) return;
+    if (now_ >= latest_wrapper_.until) changing_since_ = now_;
+    latest_wrapper_ = {wrapper, now_ + kConnectedFor};
 }
 
 bool ColdStandby::several_wrappers() const {
-    return now_ < latest_.until && now_ >= changing_since_ + kReportAfter;
+    return now_ < latest_wrapper_.until && now_ >= changing_since_ + kReportAfter;
 }
 
 bool ColdStandby::begin_probe() {
     if (!checked_ || program_) return false;
-    const bool won = lead_.token != 0 && lead_.token != probed_;
-    if (!won && !(port_taken_ && !probing_ && now_ >= probed_at_ + kProbeAgainAfter)) return false;
-    probed_ = lead_.token;
+    const bool won = lead_.token != 0 && lead_.token != probed_token_;
+    const bool repeat_is_due = port_taken_ && !probing_ && now_ >= probed_at_ + kProbeAgainAfter;
+    if (!won && !repeat_is_due) return false;
+
+    probed_token_ = lead_.token;
     probed_at_ = now_;
     probing_ = true;
     return true;
 }
 
 void ColdStandby::on_probed(bool passed) {
-    if (std::exchange(probing_, false)) port_taken_ = passed;
+    if (!probing_) return;
+    probing_ = false;
+    port_taken_ = passed;
 }
 
 bool ColdStandby::port_probed() const {
-    return !checked_ || (probed_ == lead_.token && (!probing_ || now_ >= probed_at_ + kProbeWaitMax));
+    return !checked_ || (probed_token_ == lead_.token && (!probing_ || now_ >= probed_at_ + kProbeWaitMax));
 }
 
 void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {
@@ -131,6 +151,7 @@ void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {
         program_->start_succeeded = true;
         start_failed_ = false;
     }
+
     if (!program_->healthy_since) {
         if (healthy) program_->healthy_since = now;
         if (program_->check_failure.empty()) program_->check_fails_since = now;
@@ -141,7 +162,8 @@ void ColdStandby::on_health(bool healthy, Instant now, std::string reason) {
     }
 }
 
-// A leader whose program does not become healthy ends its term after the start timeout.
+// A leader whose program does not become healthy ends its term after the start timeout. So only a longer term
+// shows that the other member's program works.
 void ColdStandby::on_other_lead(Duration lasted) {
     if (lasted >= std::max(kForgivenAfter, start_timeout_ + stop_timeout_ + lease_)) start_failed_ = false;
 }
@@ -153,7 +175,9 @@ void ColdStandby::stop_program() {
 void ColdStandby::fail(std::string reason) {
     if (program_->stopping) return;
     failure_ = std::move(reason);
-    if (std::exchange(program_->failed, true)) return;
+    if (program_->failed) return;
+
+    program_->failed = true;
     ++failures_;
     start_failed_ = !program_->start_succeeded;
 }
@@ -166,29 +190,30 @@ void ColdStandby::end_program() {
     program_.reset();
 }
 
-// The other members wait a drift longer than the leader counts. That margin lets a killed program end.
+// Returns when the program is certainly gone. The other members wait longer than the leader's lease by the
+// drift, and that margin lets a killed program end.
 Instant ColdStandby::gone_at() const {
     return program_->granted_until + drift(lease_);
 }
 
 Instant ColdStandby::wake_at() const {
     Instant at = Instant::max();
-    const auto consider = [&](Instant one) {
-        if (one > now_) at = std::min(at, one);
+    const auto consider = [&](Instant deadline) {
+        if (deadline > now_) at = std::min(at, deadline);
     };
     if (program_) {
         consider(gone_at());
         consider(program_->ordered_at + start_timeout_);
     }
-    for (const Instant one : {idle_.until, stray_.until, aside_until_})
-        consider(one);
+    for (const Instant deadline : {idle_.until, stray_.until, aside_until_})
+        consider(deadline);
     return at;
 }
 
 bool ColdStandby::may_lead() const {
     if (program_) return !program_->failed && program_->token == lead_.token;
-    const bool spent = lead_.token != 0 && lead_.token == used_;
-    return !spent && phase() == Phase::kStandingBy;
+    const bool token_is_used = lead_.token != 0 && lead_.token == used_token_;
+    return !token_is_used && phase() == Phase::kStandingBy;
 }
 
 ColdStandby::Phase ColdStandby::phase() const {

@@ -13,7 +13,7 @@ namespace {
 
 nlohmann::json parse_exec_message(std::string_view text) {
     if (text.size() > kExecMessageBytesMax) return nullptr;
-    return nlohmann::json::parse(text, nullptr, false);
+    return nlohmann::json::parse(text, nullptr, /*allow_exceptions=*/false);
 }
 
 std::optional<std::uint64_t> exec_token(const nlohmann::json& message) {
@@ -57,9 +57,11 @@ std::optional<WrapperReport> decode_report(std::string_view json) {
     const auto start_timeout = exec_duration(message, "start_timeout_ms");
     const auto stop_timeout = exec_duration(message, "stop_timeout_ms");
     const auto ready = json::flag_of(json::at(message, "ready"));
+
     if (wrapper == 0 || !token || !start_timeout || !stop_timeout) return std::nullopt;
     if (!running.has_value() || !leaving.has_value()) return std::nullopt;
     if (message.contains("ready") && !ready.has_value()) return std::nullopt;
+
     return WrapperReport{.wrapper = wrapper,
                          .token = *token,
                          .running = *running,
@@ -75,6 +77,7 @@ std::optional<WrapperOrder> decode_order(std::string_view json) {
     const auto token = exec_token(message);
     const auto lease_left = exec_duration(message, "lease_left_ms");
     if (!token || !lease_left) return std::nullopt;
+
     const bool runs = action == "run" && *token != 0;
     if (!runs && action != "stop") return std::nullopt;
     return WrapperOrder{.action = runs ? WrapperOrder::Action::kRun : WrapperOrder::Action::kStop,

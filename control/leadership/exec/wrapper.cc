@@ -25,12 +25,14 @@ bool Wrapper::on_order(const WrapperOrder& order, Instant now) {
             run_.ordered_terminate_at = std::min(run_.ordered_terminate_at, now + kTerminateDelay);
         return false;
     }
+
     if (order.token == 0 || order.token == state_.token) return false;
     if (!runs || state_.leaving) {
         // The next report tells the sidecar that this lead will never have a program.
         state_.token = order.token;
         return false;
     }
+
     run_ = {.lease_ends = lease_ends, .lease_longest = order.lease_left};
     // A late order does not use up its token, so the next order may still start the program.
     if (now >= lease_terminate_at()) return false;
@@ -84,12 +86,15 @@ Wrapper::Effects Wrapper::step(Instant now) {
         }
         effects.kill = now >= kill_at();
     }
+
     if (finished()) {
         exit_at_ = std::min(exit_at_, now + kReportTimeout);
         effects.exit = now >= exit_at_ || (!in_flight_ && sent_ == state_);
     }
+
     if (!effects.exit && !in_flight_ && (sent_ != state_ || now >= sent_at_ + kReportInterval)) {
-        effects.report = sent_ = state_;
+        sent_ = state_;
+        effects.report = state_;
         sent_at_ = now;
         in_flight_ = true;
     }
@@ -113,8 +118,8 @@ Instant Wrapper::lease_kill_at() const {
     return run_.lease_ends - std::max(run_.lease_longest / 10, kKillMarginMin);
 }
 
-// SIGTERM cannot be taken back, so it comes late: a sidecar that stalls for a third of the lease costs
-// nothing.
+// SIGTERM cannot be taken back, so it comes late. The program then survives a sidecar that stalls for a third
+// of the lease.
 Instant Wrapper::lease_terminate_at() const {
     return lease_kill_at() - std::min(run_.lease_longest * 3 / 20, state_.stop_timeout);
 }

@@ -3,13 +3,16 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/contains.h"
+
 namespace outrider::leadership {
 namespace {
 
 // Bounds the reporters that a member probes as successors. In a large group they all probe the same ones.
 constexpr std::size_t kSuccessorsMax = 4;
 
-// Returns for how long `condition` has held without a break, or a negative time if it does not hold.
+// Returns for how long `condition` has held without a break, or a negative time if it does not hold. `since`
+// keeps the start between calls.
 Duration held_for(bool condition, std::optional<Instant>& since, Instant now) {
     if (!condition) {
         since.reset();
@@ -27,11 +30,11 @@ Reachability::Effects Reachability::step(const Elections& elections, const Membe
     for (const auto& [name, status] : others) {
         if (elections.leads && status.reach.unreachable.contains(settings_.self)) reporters_.push_back(name);
     }
+
     Effects out;
-    const std::vector<std::string> wanted = targets(elections, others, now);
-    std::erase_if(links_, [&](const auto& link) {
-        return !link.second.sent && std::count(wanted.begin(), wanted.end(), link.first) == 0;
-    });
+    const std::vector<std::string> wanted = probe_targets(elections, others, now);
+    std::erase_if(links_,
+                  [&](const auto& link) { return !link.second.sent && !contains(wanted, link.first); });
     for (const std::string& member : wanted) {
         Link& link = links_[member];
         if (link.sent || now < link.probe_at) continue;
@@ -39,6 +42,7 @@ Reachability::Effects Reachability::step(const Elections& elections, const Membe
         link.probe_at = now + settings_.lease / 3;
         out.probe.push_back(member);
     }
+
     compose_status(elections, others);
     problem_ = find_problem(elections, others, now);
     if (status_.aside) {
@@ -53,18 +57,22 @@ Reachability::Effects Reachability::step(const Elections& elections, const Membe
 void Reachability::on_probe(const std::string& member, Outcome outcome, Instant now) {
     const auto found = links_.find(member);
     if (found == links_.end() || !found->second.sent) return;
+
     Link& link = found->second;
     const Instant sent = *std::exchange(link.sent, std::nullopt);
     link.outcome = outcome;
     const bool failed = outcome == Outcome::kFailed || outcome == Outcome::kRefused;
     // A probe also times out when this process was paused, so one failure is never enough.
-    link.lost = held_for(failed, link.failing_since, sent) >= probe_timeout(settings_.lease) &&
-                now - *link.failing_since >= settings_.lease;
+    const Duration failing_for = held_for(failed, link.failing_since, sent);
+    link.lost = failing_for >= probe_timeout(settings_.lease) && now - *link.failing_since >= settings_.lease;
 }
 
 void Reachability::on_response(const std::string& leader, Instant now) {
     Link& link = links_[leader];
-    link = {link.sent, now + settings_.lease / 2, Outcome::kLeads, std::nullopt, false};
+    link.probe_at = now + settings_.lease / 2;
+    link.outcome = Outcome::kLeads;
+    link.failing_since.reset();
+    link.lost = false;
 }
 
 bool Reachability::last_outcome_is(const std::string& member, Outcome outcome) const {
@@ -72,22 +80,25 @@ bool Reachability::last_outcome_is(const std::string& member, Outcome outcome) c
     return found != links_.end() && found->second.outcome == outcome;
 }
 
-std::vector<std::string> Reachability::targets(const Elections& elections, const MemberStatuses& others,
-                                               Instant now) {
+// Returns the members to probe: the leaders, the possible successors, and the members that stand aside.
+std::vector<std::string> Reachability::probe_targets(const Elections& elections, const MemberStatuses& others,
+                                                     Instant now) {
     const bool served =
         settings_.partitioned || elections.leads ||
         (!elections.leaders.empty() && last_outcome_is(elections.leaders.front(), Outcome::kLeads));
     // A member that is cut off from the election may know a former leader, so it looks for the present one.
     const bool searches = held_for(!served, unserved_since_, now) >= settings_.lease;
     const bool involved = !reporters_.empty() || !status_.unreachable.empty();
+
     std::vector<std::string> out = elections.leaders;
     std::size_t successors = 0;
     for (const auto& [name, status] : others) {
-        if (status.reach.port == 0 || std::count(out.begin(), out.end(), name) != 0) continue;
+        if (status.reach.port == 0 || contains(out, name)) continue;
         const bool successor =
-            involved && status.may_lead && !status.reach.unreachable.empty() && successors++ < kSuccessorsMax;
-        const bool room = out.size() < elections.leaders.size() + MemberSet::kSizeMax;
-        if (successor || (room && (searches || status.reach.aside))) out.push_back(name);
+            involved && status.may_lead && !status.reach.unreachable.empty() && successors < kSuccessorsMax;
+        if (successor) ++successors;
+        const bool has_room = out.size() < elections.leaders.size() + MemberSet::kSizeMax;
+        if (successor || (has_room && (searches || status.reach.aside))) out.push_back(name);
     }
     return out;
 }
@@ -102,12 +113,14 @@ void Reachability::compose_status(const Elections& elections, const MemberStatus
     }
     for (const std::string& reporter : reporters_)
         out.reporters.insert(reporter);
+
     for (const auto& [name, status] : others) {
         const bool matters =
             status.reach.aside || (!out.unreachable.empty() && !status.reach.unreachable.empty());
         if (matters && (last_outcome_is(name, Outcome::kLeads) || last_outcome_is(name, Outcome::kReached)))
             out.reached.insert(name);
     }
+
     if (settings_.hears_renewals && elections.leads) out.leader = settings_.self;
     if (settings_.hears_renewals && !elections.leaders.empty()) out.leader = elections.leaders.front();
     status_ = std::move(out);
@@ -118,7 +131,9 @@ std::optional<Reachability::Problem> Reachability::find_problem(const Elections&
     const std::string unheard = unheard_leader(elections, others);
     if (held_for(!unheard.empty(), unheard_since_, now) >= settings_.lease)
         return Problem{Problem::Kind::kUnheard, unheard};
-    // With partitions each member may miss some leader. They then stay ready for the partitions that work.
+
+    // With partitions, every member may fail to reach some leader. All members then stay ready, to serve the
+    // partitions that work.
     const bool unready =
         !settings_.partitioned || std::any_of(others.begin(), others.end(), [](const auto& other) {
             return other.second.reach.port != 0 && other.second.reach.unreachable.empty();
@@ -127,6 +142,7 @@ std::optional<Reachability::Problem> Reachability::find_problem(const Elections&
         if (!links_[leader].lost) continue;
         if (last_outcome_is(leader, Outcome::kRefused))
             return Problem{Problem::Kind::kRefused, leader, unready};
+
         // Only a leader that outlived the whole lease of failures can acknowledge the report.
         const auto status = others.find(leader);
         const bool acknowledged =
@@ -134,7 +150,8 @@ std::optional<Reachability::Problem> Reachability::find_problem(const Elections&
         if (settings_.hears_renewals || acknowledged)
             return Problem{Problem::Kind::kUnreachable, leader, unready};
         // No acknowledgement will come. The leader may be dead, so this member stays ready.
-        if (!settings_.has_statuses) return Problem{Problem::Kind::kUnreachable, leader, false};
+        if (!settings_.has_statuses)
+            return Problem{.kind = Problem::Kind::kUnreachable, .leader = leader, .unready = false};
     }
     return {};
 }
@@ -143,14 +160,17 @@ std::optional<Reachability::Problem> Reachability::find_problem(const Elections&
 std::string Reachability::unheard_leader(const Elections& elections, const MemberStatuses& others) const {
     if (settings_.partitioned || elections.leads) return {};
     for (const auto& [name, status] : others) {
-        const std::string& hearsay = status.reach.leader;
-        if (elections.leaders.empty() && !hearsay.empty() && hearsay != settings_.self) return hearsay;
+        const std::string& reported_leader = status.reach.leader;
+        if (elections.leaders.empty() && !reported_leader.empty() && reported_leader != settings_.self)
+            return reported_leader;
         const bool known = !elections.leaders.empty() && elections.leaders.front() == name;
         if (!known && last_outcome_is(name, Outcome::kLeads)) return name;
     }
     return {};
 }
 
+// If this leader must step down now, returns the reporter that the most members reach, and
+// doubles the backoff.
 std::optional<std::string> Reachability::find_successor(const MemberStatuses& others, Instant now) {
     const auto forwards = [](const auto& other) { return other.second.reach.port != 0; };
     const auto running = static_cast<std::size_t>(std::count_if(others.begin(), others.end(), forwards));
@@ -172,15 +192,18 @@ std::optional<std::string> Reachability::find_successor(const MemberStatuses& ot
         best_count = count;
     }
     if (best.empty()) return {};
+
     stepped_down_at_ = now;
     reported_since_.reset();
     backoff_ = std::clamp(2 * backoff_, settings_.lease, kBackoffLeasesMax * settings_.lease);
     return best;
 }
 
-// A member that is aside takes partitions again once it is reached, or when no other member would.
+// A member that stands aside takes partitions again once another member reaches it, or if no other
+// member may lead.
 bool Reachability::may_return(const MemberStatuses& others, Instant now) const {
-    bool reached = false, needed = true;
+    bool reached = false;
+    bool needed = true;
     for (const auto& [name, status] : others) {
         reached |= status.reach.reached.contains(settings_.self);
         needed &= !status.may_lead;

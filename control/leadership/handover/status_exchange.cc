@@ -32,8 +32,13 @@ std::optional<StatusMessage> decode_status_message(std::string_view bytes) {
         return std::nullopt;
     std::optional<MemberStatus> status = decode_status(in.status());
     if (!status || in.version() == 0 || in.group().size() > kNameBytesMax) return std::nullopt;
-    return StatusMessage{in.group(),     in.boot(),         in.version(),    std::move(*status),
-                         in.seen_boot(), in.seen_version(), in.wants_reply()};
+    return StatusMessage{.group = in.group(),
+                         .boot = in.boot(),
+                         .version = in.version(),
+                         .status = std::move(*status),
+                         .seen_boot = in.seen_boot(),
+                         .seen_version = in.seen_version(),
+                         .wants_reply = in.wants_reply()};
 }
 
 StatusExchange::StatusExchange(std::string group, const std::vector<std::string>& others, Duration lease,
@@ -54,9 +59,12 @@ void StatusExchange::set_status(const MemberStatus& status, Instant now) {
 void StatusExchange::on_message(std::string_view from, const StatusMessage& message, Instant now) {
     const auto found = peers_.find(from);
     if (found == peers_.end() || message.group != group_) return;
+
     Peer& peer = found->second;
-    if (message.boot != peer.boot) peer = {message.boot, 0, 0, {}, now};
+    // A restarted member numbers its statuses anew, and needs this member's status at once.
+    if (message.boot != peer.boot) peer = {.boot = message.boot, .heard_at = std::nullopt, .send_at = now};
     if (message.version < peer.version) return;
+
     peer.version = message.version;
     peer.heard_at = now;
     statuses_[found->first] = message.status;
@@ -72,8 +80,16 @@ std::vector<StatusExchange::Outgoing> StatusExchange::take_due(Instant now) {
             statuses_.erase(name);
         }
         if (now < peer.send_at) continue;
+
         const bool pending = peer.acknowledged != version_;
-        out.push_back({name, {group_, boot_, version_, status_, peer.boot, peer.version, pending}});
+        out.push_back({.to = name,
+                       .message = {.group = group_,
+                                   .boot = boot_,
+                                   .version = version_,
+                                   .status = status_,
+                                   .seen_boot = peer.boot,
+                                   .seen_version = peer.version,
+                                   .wants_reply = pending}});
         peer.send_at = now + (pending && peer.heard_at ? kResendInterval : lease_ / kStatusesPerLease);
     }
     return out;

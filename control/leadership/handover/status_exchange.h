@@ -21,19 +21,27 @@
 
 namespace outrider::leadership {
 
+// Holds one datagram of the exchange.
 struct StatusMessage {
     std::string group;
-    std::uint64_t boot = 0;     // random for each process
-    std::uint64_t version = 0;  // counts its statuses from 1
+    std::uint64_t boot = 0;  // random for each process
+
+    // Numbers the statuses of the sending process, from 1.
+    std::uint64_t version = 0;
+
     MemberStatus status;
-    // These two name the receiver's latest status that the sender has.
+
+    // These acknowledge a status: they are the `boot` and `version` that the sender last got
+    // from the receiver.
     std::uint64_t seen_boot = 0;
     std::uint64_t seen_version = 0;
+
     bool wants_reply = false;  // `version` is not acknowledged yet
 };
 
 std::string encode(const StatusMessage& message);
-// Returns nothing for malformed bytes, and for a message of the election.
+
+// Returns nullopt for malformed bytes, and for an election Message, which shares the transport.
 std::optional<StatusMessage> decode_status_message(std::string_view bytes);
 
 class StatusExchange {
@@ -43,26 +51,36 @@ class StatusExchange {
         StatusMessage message;
     };
 
-    // `others` names all members but this one.
+    // `others` names all members but this one. `boot` is a random number that identifies this process.
     StatusExchange(std::string group, const std::vector<std::string>& others, Duration lease,
                    std::uint64_t boot);
 
+    // Sets this member's status. A changed status is due for all members at once.
     void set_status(const MemberStatus& status, Instant now);
-    // The transport must drop the datagrams of a process that another one has replaced, as the mesh does.
+
+    // Takes a datagram from the member `from`, and ignores unknown members and other groups. The transport
+    // must drop the datagrams of a member's previous process, as mesh::Mesh does.
     void on_message(std::string_view from, const StatusMessage& message, Instant now);
+
     // Forgets silent members, and returns the datagrams to send.
     std::vector<Outgoing> take_due(Instant now);
+
+    // Returns when take_due() is due, or Instant::max() if the group has no other member.
     Instant wake_at() const;
 
     const MemberStatuses& statuses() const { return statuses_; }
+
     // True if each member in statuses() has acknowledged this member's latest status.
     bool delivered() const;
 
   private:
     struct Peer {
-        std::uint64_t boot = 0, version = 0;  // of its latest status
-        std::uint64_t acknowledged = 0;       // a version of this process
-        std::optional<Instant> heard_at;      // empty: not in statuses_
+        // These identify the peer's latest status.
+        std::uint64_t boot = 0;
+        std::uint64_t version = 0;
+
+        std::uint64_t acknowledged = 0;   // a version of this process
+        std::optional<Instant> heard_at;  // empty: not in statuses_
         Instant send_at{};
     };
 

@@ -8,8 +8,10 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// A replica that may stand is at most max_staleness behind, so a planned hand-over waits about that long.
+// A replica that may campaign is at most max_staleness behind. So a planned hand-over waits that long, but at
+// least for this time.
 constexpr Duration kSuccessorWaitMin = 1s;
+
 constexpr Duration kCheckIntervalMin = 10ms;
 constexpr Duration kCheckIntervalMax = 1s;
 constexpr int kSamplesPerStaleness = 8;
@@ -24,8 +26,8 @@ struct Contender {
     Position position;
 };
 
-// Returns the most advanced member that is willing to lead. A `successor` must also be able to lead at once,
-// and have the name in the transfer, if there is one.
+// Returns the most advanced other member that is willing to lead. If `successor` is true, that member must
+// also be able to lead at once, and be the transfer's target if one is named.
 std::optional<Contender> most_advanced(const Succession::Input& input, bool successor) {
     const bool named = input.transfer && !input.transfer->to.empty();
     std::optional<Contender> best;
@@ -49,6 +51,7 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
         if (input.leader != leader_) end_inquiry();
     }
     leader_ = input.leader;
+
     if (input.leads) {
         lead(input, now, out);
     } else if (input.leader != 0) {
@@ -56,6 +59,7 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
     } else {
         campaign(input, now, out);
     }
+
     out.knows_positions = knows_positions();
     if (input.leader != 0 && group_has_positions(input)) {
         // A lease may end between two steps, and the campaign must not begin before the comparison.
@@ -71,8 +75,11 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
 void Succession::begin_term(const Input& input, Instant now, Decision& out) {
     term_ = input.leader;
     // What the application reported before a restore from a backup does not count in this term.
-    out.term_begins_at = reported_.highest = position_.value_or(reported_.latest);
-    gap_ = {reported_.highest, heard_.last};
+    reported_.highest = position_.value_or(reported_.latest);
+    out.term_begins_at = reported_.highest;
+
+    gap_ = {.position = reported_.highest, .known = heard_.last};
+
     for (const auto& [name, status] : input.others) {
         if (status.standing)
             gap_.known = std::max(gap_.known, status.standing->position.value_or(Position{}));
@@ -82,12 +89,13 @@ void Succession::begin_term(const Input& input, Instant now, Decision& out) {
 
 void Succession::lead(const Input& input, Instant now, Decision& out) {
     const Position last = reported_.highest;
-    // Without positions in health checks a follower cannot prove that it keeps up, so nothing is required.
-    // The required position stands still during a hand-over. Otherwise no member could stand after a drain
-    // that waited in vain.
+    // Without positions in health checks a follower cannot prove that it keeps up, so no position is
+    // required. The required position does not advance during a hand-over. Otherwise no member could campaign
+    // after a drain that waited in vain for a successor.
     if (!input.hand_over || heard_.leader != term_)
         on_leader_position(reported_.in_checks ? last : Position{}, now);
     heard_.last = std::max(heard_.last, last);
+
     // The application may still apply older writes. This term's own writes say nothing about those.
     if (last.token < term_) gap_.position = std::max(gap_.position, last);
     if (gap_.position < gap_.known && now < gap_until_) out.gap = gap_;
@@ -101,7 +109,8 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
         // The first write has given the application a position. An extra check spares the followers a wait of
         // one health.interval.
         if (reported_.in_checks || first_checked_at_ || checking_since_) return;
-        first_checked_at_ = checking_since_ = now;
+        first_checked_at_ = now;
+        checking_since_ = now;
         out.checks = true;
     }
 }
@@ -115,15 +124,19 @@ void Succession::hand_over(const Input& input, Instant now, Decision& out) {
     const Instant since = inquiry_->since;
     const bool forced = input.transfer && input.transfer->force;
     paused_ = paused_ || inquiry_->checked || urgent || forced || now >= since + wait / 2;
-    if (!paused_) return wake_by(out, since + wait / 2);
+    if (!paused_) {
+        wake_by(out, since + wait / 2);
+        return;
+    }
     out.standing = Standing{.position = position_, .willing = input.willing, .paused = true, .heard = heard_};
 
-    const std::optional<Contender> best = most_advanced(input, true);
+    const std::optional<Contender> best = most_advanced(input, /*successor=*/true);
     const auto may_lead = [](const auto& other) { return other.second.may_lead; };
-    const bool hopeless =
+    const bool no_successor_possible =
         !input.has_statuses ||
         (!input.transfer && std::none_of(input.others.begin(), input.others.end(), may_lead));
-    if (forced || hopeless || (best && best->position >= heard_.last)) {
+
+    if (forced || no_successor_possible || (best && best->position >= heard_.last)) {
         out.releases = true;
     } else if (now < since + wait) {
         wake_by(out, since + wait);
@@ -140,7 +153,7 @@ std::string Succession::refusal(const Input& input, Duration waited) const {
     const std::string& to = input.transfer->to;
     std::string out = (to.empty() ? "no member reported" : to + " did not report") + " the last " +
                       describe(heard_.last) + " within " + std::to_string(millis_of(waited)) + " ms";
-    if (const std::optional<Contender> best = most_advanced(input, true))
+    if (const std::optional<Contender> best = most_advanced(input, /*successor=*/true))
         out += " (" + best->name + " has " + describe(best->position) + ")";
     out += reported_.in_checks ? ". Repair the replication"
                                : ". Send Outrider-Applied to HTTP health checks, too";
@@ -149,14 +162,19 @@ std::string Succession::refusal(const Input& input, Duration waited) const {
 
 // ---- the other members ----
 
+// A follower publishes its position only while the leader has paused its writes for a hand-over.
 void Succession::follow(const Input& input, Instant now, Decision& out) {
-    const auto asks = [&](const auto& other) {
+    const auto is_paused_leader = [&](const auto& other) {
         const std::optional<Standing>& standing = other.second.standing;
         return standing && standing->paused && standing->heard.leader == input.leader;
     };
-    const auto leader = std::find_if(input.others.begin(), input.others.end(), asks);
-    if (leader == input.others.end()) return end_inquiry();
-    hear(leader->second.standing->heard);
+    const auto leader = std::find_if(input.others.begin(), input.others.end(), is_paused_leader);
+    if (leader == input.others.end()) {
+        end_inquiry();
+        return;
+    }
+
+    merge_leader_position(leader->second.standing->heard);
     inquire(now, out);
     if (position_)
         out.standing = Standing{
@@ -164,13 +182,17 @@ void Succession::follow(const Input& input, Instant now, Decision& out) {
 }
 
 void Succession::campaign(const Input& input, Instant now, Decision& out) {
-    // The members on the other side of a network partition get their time to respond when it ends.
+    // The time for comparing positions restarts when a network partition ends, so the members on its other
+    // side can respond.
     const bool connected = hears_majority(input);
     vacant_since_ = connected ? std::optional(vacant_since_.value_or(now)) : std::nullopt;
     for (const auto& [name, status] : input.others) {
-        if (status.standing) hear(status.standing->heard);
+        if (status.standing) merge_leader_position(status.standing->heard);
     }
-    if (!group_has_positions(input)) return end_inquiry();
+    if (!group_has_positions(input)) {
+        end_inquiry();
+        return;
+    }
 
     inquire(now, out);
     const bool willing = connected && input.willing;
@@ -185,8 +207,8 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     };
     if (position_ >= heard_.last &&
         (paused_ || std::any_of(input.others.begin(), input.others.end(), paused))) {
-        // The former leader withdraws its status when it hears a proposal, and that must not restart the
-        // wait.
+        // The wait for other positions counts as over. It must not restart when the former leader sees a
+        // proposal and withdraws its status.
         vacant_since_ = now - settings_.lease;
         out.stands = true;
         return;
@@ -196,19 +218,25 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     // No member remembers a leader, so the whole group is starting. Its members rarely start together.
     if (heard_.leader == 0 && first_checked_at_)
         compare_until = std::max(compare_until, *first_checked_at_ + settings_.lease);
-    if (now < compare_until) return wake_by(out, compare_until);
+    if (now < compare_until) {
+        wake_by(out, compare_until);
+        return;
+    }
 
-    std::optional<Contender> best = most_advanced(input, false);
+    std::optional<Contender> best = most_advanced(input, /*successor=*/false);
     out.stands = position_ >= heard_.required && (!best || position_ >= best->position);
     if (willing && position_ && (!best || *position_ > best->position)) best = {settings_.self, *position_};
-    if (best && best->position < heard_.required) out.deadlock = {best->name, best->position, heard_.last};
+    if (best && best->position < heard_.required)
+        out.deadlock =
+            Deadlock{.most_advanced = best->name, .position = best->position, .known = heard_.last};
 }
 
 bool Succession::knows_positions() const {
     return reported_.latest != Position{} || heard_.last != Position{};
 }
 
-// A replica that is cut off from the leader's machine may have neither a write nor a response to its polls.
+// The other members' statuses count too. A replica that is cut off from the leader's machine may have neither
+// a write nor a response to its polls.
 bool Succession::group_has_positions(const Input& input) const {
     return knows_positions() || std::any_of(input.others.begin(), input.others.end(), [](const auto& other) {
                const std::optional<Standing>& standing = other.second.standing;
@@ -223,9 +251,12 @@ bool Succession::hears_majority(const Input& input) const {
 // ---- the local application's position ----
 
 void Succession::inquire(Instant now, Decision& out) {
-    if (!inquiry_) inquiry_ = Inquiry{now, now, false};
+    if (!inquiry_) inquiry_ = Inquiry{.since = now, .check_at = now};
     if (checking_since_) return;
-    if (now < inquiry_->check_at) return wake_by(out, inquiry_->check_at);
+    if (now < inquiry_->check_at) {
+        wake_by(out, inquiry_->check_at);
+        return;
+    }
     checking_since_ = now;
     out.checks = true;
 }
@@ -239,11 +270,13 @@ void Succession::end_inquiry() {
 void Succession::on_checked(std::optional<Position> position, Instant now) {
     const std::optional<Instant> asked = std::exchange(checking_since_, std::nullopt);
     if (!inquiry_ || asked < inquiry_->since) return;
+
     // Responses to reads may be the only source of positions.
     position_ = position == Position{} && !reported_.in_checks ? reported_.latest : position;
     // A write on top of old data must not outrank the replicas that have the lost writes.
     if (reported_.fell_to && position_ && position_->token == term_)
         position_->token = reported_.highest.token;
+
     if (position_ && !first_checked_at_) first_checked_at_ = now;
     inquiry_->checked = true;
     inquiry_->check_at = now + std::clamp((now - inquiry_->since) / 8, kCheckIntervalMin, kCheckIntervalMax);
@@ -255,6 +288,7 @@ void Succession::on_leader_position(Position last, Instant now) {
     if (leader_ == 0) return;
     if (leader_ != heard_.leader) replace_leader(leader_, last);
     heard_.last = std::max(heard_.last, last);
+
     while (!samples_.empty() && now - samples_.front().at > settings_.max_staleness) {
         heard_.required = std::max(heard_.required, samples_.front().last);
         samples_.pop_front();
@@ -264,7 +298,7 @@ void Succession::on_leader_position(Position last, Instant now) {
 }
 
 // A sidecar that has restarted, or was cut off, learns from the other members what it has missed.
-void Succession::hear(const LeaderPosition& news) {
+void Succession::merge_leader_position(const LeaderPosition& news) {
     if (news.leader > heard_.leader) replace_leader(news.leader, news.last);
     if (news.leader == heard_.leader) heard_.last = std::max(heard_.last, news.last);
     heard_.required = std::max(heard_.required, std::min(news.required, heard_.last));
@@ -272,7 +306,7 @@ void Succession::hear(const LeaderPosition& news) {
 
 // Writes that a new leader lacks are lost, so no member needs them any more.
 void Succession::replace_leader(Token leader, Position last) {
-    heard_ = {leader, last, std::min(heard_.required, last)};
+    heard_ = {.leader = leader, .last = last, .required = std::min(heard_.required, last)};
     for (Sample& sample : samples_)
         sample.last = std::min(sample.last, last);
 }

@@ -1,4 +1,5 @@
-// Decides who may lead next, in a group whose applications report positions (Outrider-Applied). Pure.
+// Decides who may lead next, so that a change of leader loses as few writes as possible. It compares
+// positions (position.h): the last write that each application reports in Outrider-Applied. Pure.
 //
 // In a hand-over the leader publishes its last position, and releases when another member has that position.
 // Without a leader, the members publish their positions for a tenth of the lease, and the most advanced ones
@@ -9,7 +10,7 @@
 // comes from an extra health check, so no decision waits for health.interval.
 //
 // Invariants:
-//   * without any position in the group, a member always stands and never waits, checks or publishes
+//   * without any position in the group, a member may always campaign, and never waits, checks or publishes
 //   * a transfer without force releases only after another member has reported every acknowledged write
 //   * the lease never depends on this class: it only delays campaigns and releases
 #pragma once
@@ -32,46 +33,65 @@ class Succession {
         std::string self{};
         Duration lease{};
         Duration max_staleness{};
-        std::size_t voters = 0;  // 0: a quorum decides
+
+        // Holds the group's size with backend = "members", and 0 with the other backends.
+        std::size_t voters = 0;
     };
+
+    // Describes the group as this member sees it at one step.
     struct Input {
         const MemberStatuses& others;
         bool has_statuses = true;  // false: the backend carries none
-        Token leader = 0;          // 0: this member knows none
-        Instant leader_until = Instant::max();
-        bool leads = false;
-        bool willing = false;  // see Standing::willing
+
+        // Holds the token of the current leader, or 0 if this member knows no leader.
+        Token leader = 0;
+
+        Instant leader_until = Instant::max();  // end of the leader's lease
+        bool leads = false;                     // this member is that leader
+        bool willing = false;                   // see Standing::willing
+
         // True while an operator forces this member to lead.
         bool forced = false;
-        std::optional<HandOver> hand_over{};
+        std::optional<HandOver> hand_over{};  // see Candidacy::hand_over()
+
         // True if a hand-over has no request in flight. One step with this value is enough.
         bool quiesced = false;
+
         // Has a value if a transfer is the hand-over's only reason, so the leader may refuse it.
         std::optional<TransferRequest> transfer{};
-        ReportedPositions reported{};
+        ReportedPositions reported{};  // by the local application
     };
-    // The leader began without writes that another member knew.
+
+    // Says that writes may be lost: this leader began at `position`, although the group had reached `known`.
     struct Gap {
         Position position{};
         Position known{};
     };
-    // No member stands, because each one that may lead is too far behind.
+
+    // Says that no member campaigns, because all are too far behind. Even the member `most_advanced` is only
+    // at `position`, and the last leader had reached `known`.
     struct Deadlock {
         std::string most_advanced{};
         Position position{};
         Position known{};
     };
+
     struct Decision {
         bool stands = true;     // this member may campaign
         bool releases = false;  // the hand-over may end
         std::string refusal{};  // not empty: cancel the transfer
+
         // The caller sends the application a health check, and passes the result to on_checked().
         bool checks = false;
-        // These two belong in this member's status.
+
+        // The caller copies these two into this member's MemberStatus.
         bool knows_positions = false;
         std::optional<Standing> standing{};
-        // This member has just won. The caller restarts ReportedPositions::highest from this position.
+
+        // Has a value if this member has just won. The caller restarts ReportedPositions::highest
+        // from this position.
         std::optional<Position> term_begins_at{};
+
         std::optional<Gap> gap{};
         std::optional<Deadlock> deadlock{};
         Instant wake_at = Instant::max();
@@ -80,21 +100,28 @@ class Succession {
     explicit Succession(Settings settings) : settings_(std::move(settings)) {}
     void set_max_staleness(Duration max_staleness) { settings_.max_staleness = max_staleness; }
 
-    // Call it after each change of the input, after on_checked(), and at `wake_at`.
+    // Returns what this member may do now. Call it after each change of the input, after on_checked(),
+    // and at Decision::wake_at.
     Decision step(const Input& input, Instant now);
-    // Takes the last position of the previous step's leader, from a poll; {} if the leader has none.
+
+    // Takes the position that a poll got from the leader of the latest step(). Pass Position{} if that leader
+    // has no position.
     void on_leader_position(Position last, Instant now);
-    // Takes the result of a health check: nothing if the application did not respond, and {} if its response
-    // had no position.
+
+    // Takes the result of the health check that Decision::checks asked for. Pass nullopt if the application
+    // did not respond, and Position{} if its response had no position.
     void on_checked(std::optional<Position> position, Instant now);
 
   private:
-    // The local application is asked for its position during an inquiry.
+    // An inquiry repeatedly asks the local application for its position, by health checks. It runs during a
+    // change of leader.
     struct Inquiry {
         Instant since{};
-        Instant check_at{};
-        bool checked = false;
+        Instant check_at{};    // the next check
+        bool checked = false;  // a check has ended
     };
+
+    // Records the leader's position at one time.
     struct Sample {
         Instant at{};
         Position last{};
@@ -107,7 +134,7 @@ class Succession {
     void begin_term(const Input& input, Instant now, Decision& out);
     void inquire(Instant now, Decision& out);
     void end_inquiry();
-    void hear(const LeaderPosition& news);
+    void merge_leader_position(const LeaderPosition& news);
     void replace_leader(Token leader, Position last);
     bool knows_positions() const;
     bool group_has_positions(const Input& input) const;
@@ -121,15 +148,15 @@ class Succession {
     std::deque<Sample> samples_;  // younger than max_staleness
 
     std::optional<Inquiry> inquiry_;
-    std::optional<Position> position_;
+    std::optional<Position> position_;  // from the inquiry's latest check
     std::optional<Instant> first_checked_at_;
     std::optional<Instant> checking_since_;  // a check is in flight
 
-    std::optional<Instant> vacant_since_;
-    Token term_ = 0;       // the latest of this member
-    bool paused_ = false;  // see Standing::paused
+    std::optional<Instant> vacant_since_;  // no leader since then
+    Token term_ = 0;                       // this member's latest token
+    bool paused_ = false;                  // see Standing::paused
     Gap gap_;
-    Instant gap_until_{};
+    Instant gap_until_{};  // end of the gap's alert
 };
 
 }  // namespace outrider::leadership
