@@ -1,6 +1,6 @@
 // Defines how the sidecars of a group elect a leader: by votes among themselves, by keys in the quorum, or by
-// a Kubernetes Lease. Each backend drives a leadership::Candidacy and carries its messages. Runs on the main
-// thread.
+// a Kubernetes Lease. Each backend drives a leadership::Candidacy and carries its messages. Runs on
+// the main thread.
 #pragma once
 
 #include <functional>
@@ -19,6 +19,7 @@
 
 namespace outrider::proxy {
 
+// The log and the alert give this advice after ElectionBackend::token_doubt().
 inline constexpr std::string_view kTokenDoubtAdvice =
     "Correct the wrong clock, or start the members that did not reply. The group then replaces a token that "
     "is too low. Until then the storage may refuse writes, if members lost their state "
@@ -28,71 +29,113 @@ inline constexpr std::string_view kTokenDoubtAdvice =
 class ElectionBackend {
   public:
     virtual ~ElectionBackend() = default;
+
+    // Starts the backend's I/O. Fails if its port cannot be bound, or the client for Kubernetes cannot
+    // be set up.
     virtual Result<void> open() = 0;
-    // The loop must run one more iteration after this call.
+
+    // Stops the backend's I/O, without releasing a lease. The loop must run one more iteration afterwards.
     virtual void close() = 0;
 
+    // Returns the election's pure core, which the backend owns.
     virtual leadership::Candidacy& candidacy() = 0;
+
     // Sends the candidacy's pending messages. Call it after each input.
     virtual void carry_out() = 0;
-    // Returns the address at which the leader's sidecar accepts requests from other members.
+
+    // Returns the address at which the leader's sidecar accepts requests from other members. Returns nullopt
+    // if the leader has no guarded route, or its address is unknown.
     virtual std::optional<config::HostPort> address_of(const leadership::Leader& leader) const = 0;
+
     // True if the leader has this sidecar's name, but another address.
     virtual bool has_same_name(const leadership::Leader&) const { return false; }
-    // Says in a few words why this sidecar has not joined the election yet. Empty once it has joined.
+
+    // Says in a few words why this sidecar has not joined the election yet. Returns an empty string once it
+    // has joined.
     virtual std::string waits_for() const = 0;
-    // True while the settings list other members, and none of them has ever been heard.
+
+    // True while the settings list other members, but no message of any of them has arrived.
     virtual bool alone() const { return false; }
-    // Describes a problem of the group for the log. Empty if there is none.
+
+    // Describes a problem of the election, for the log and an alert. Returns an empty string if
+    // there is none.
     virtual std::string problem() const { return {}; }
-    // Returns the key of a record in the quorum that this sidecar does not believe. Empty if there is none.
+
+    // Returns the key of a record in the quorum that was not written with the group's secret, or
+    // an empty string.
     virtual std::string unproven_key() const { return {}; }
-    // While this sidecar leads with a token that may be too low, says how the members' clocks differed.
+
+    // Says how the members' clocks differed, if this sidecar leads with a token that may be too low. Returns
+    // an empty string otherwise.
     virtual std::string token_doubt() const { return {}; }
-    // Returns the secret that the Lease holds for a group whose file has none. Empty until it is known. It
-    // may change when the Lease is deleted.
+
+    // Returns the secret from the Kubernetes Lease, for a group that has no configured secret. The result is
+    // empty until the secret is known, and may change when the Lease is deleted.
     virtual std::string shared_secret() const { return {}; }
-    // True while a release is on its way. If this process ended now, the others would wait for a whole lease.
+
+    // True while the Lease may still name this process, and a release can succeed. If the process ended now,
+    // the other members would wait for a whole lease.
     virtual bool blocks_others() const { return false; }
 
+    // True if the backend carries each member's MemberStatus. A Kubernetes Lease does not, and neither does
+    // the election of a partition (partitions.h).
     virtual bool has_statuses() const { return false; }
-    // Tells the other members this member's status. Does nothing if it is unchanged. A change arrives within
-    // a few round trips, and makes the other backends call `changed`. With a quorum each change is a write.
+
+    // Sends this member's status to the other members, unless the status is unchanged. A change arrives
+    // within a few round trips. With a quorum each change costs a write.
     virtual void set_status(const leadership::MemberStatus&) {}
-    // Returns the other members' statuses. A member that has died disappears within about a lease.
-    // A partition has none; see partitions.h.
+
+    // Returns the other members' statuses, or an empty map unless has_statuses(). A dead member disappears
+    // within about a lease.
     virtual const leadership::MemberStatuses& statuses() const {
         static const leadership::MemberStatuses none;
         return none;
     }
-    // A backend without statuses may ask whether another member could take over, before a hand-over begins.
+
+    // While the argument is true, the holder of a Kubernetes Lease asks whether another member
+    // could take over.
     virtual void seek_successor(bool) {}
+
+    // True once a member has responded to seek_successor(). The backends that do not ask always return true.
     virtual bool has_successor() const { return true; }
+
     // True once the members in statuses() will learn of this member's latest status before a release.
     virtual bool status_delivered() const { return true; }
 
-    // Only partitions use these two; see partitions.h.
+    // These implement Partitions::Candidate for the election of a partition (partitions.h).
     virtual void on_leader_event(const client::v3::Event&) {}
     virtual void set_takeover_delay(Duration) {}
 };
 
-// Holds what all backends need. A backend calls `changed` after each external input.
+// Holds what all backends need. `loop` must outlive the backend; the settings are read only
+// during its construction.
 struct ElectionContext {
     uv::Loop& loop;
     const config::LeadershipSettings& group;
     std::string partition;  // "ledger", or "ledger/7"
     const config::NodeSettings& node;
-    config::HostPort listener;  // serves the guarded routes; port 0: none
+
+    // This listener serves the group's guarded routes. Its port is 0 if the group has no route.
+    config::HostPort listener;
+
+    // The backend calls this after each input, such as a message, a response or another member's status.
     std::function<void()> changed;
 };
+
+// Makes the backend "members". `files` must be open, and outlive the backend. `known_token` is the group's
+// stored token, or 0.
 std::unique_ptr<ElectionBackend> make_vote_backend(ElectionContext context, TokenFiles& files,
                                                    std::uint64_t known_token);
-// `keys` is the key prefix of this election: PREFIXleadership/ledger/ or PREFIXleadership/ledger/7/. A
-// partition campaigns only after its takeover delay has been set.
-// The partitions of a group share `campaigns`, which counts their in-flight requests for partitions that they
-// do not lead.
+
+// Makes the backend "control". `keys` is the election's key prefix: PREFIXleadership/ledger/ or
+// PREFIXleadership/ledger/7/. A partition campaigns only after set_takeover_delay().
+//
+// All partitions of a group share the counter `campaigns`. It counts their calls in flight for partitions
+// that this member does not lead.
 std::unique_ptr<ElectionBackend> make_quorum_backend(ElectionContext context, client::Client& quorum,
                                                      std::string keys, std::shared_ptr<unsigned> campaigns);
+
+// Makes the backend "kubernetes".
 std::unique_ptr<ElectionBackend> make_lease_backend(ElectionContext context);
 
 }  // namespace outrider::proxy

@@ -6,22 +6,17 @@
 #include <fmt/format.h>
 
 #include "base/log.h"
-#include "base/sha256.h"
 #include "base/uv/acceptor.h"
-#include "config/text/syntax.h"
 
 namespace outrider::proxy {
 
 namespace {
 
 // A hand-over checks its progress this often.
-constexpr Duration kDrainPoll = std::chrono::milliseconds(5);
-constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
+constexpr Duration kHandOverCheckInterval = std::chrono::milliseconds(5);
 
-// Returns one password for each secret, separated by commas. No secret can be computed from them.
-std::string password_of(const std::string& group, const std::vector<std::string>& secrets) {
-    return proofs_of(secrets, "outrider member " + group);
-}
+// The loop's clock may stand still while the machine sleeps, so the timer never waits longer than this.
+constexpr Duration kWakeupDelayMax = std::chrono::seconds(1);
 
 const char* name_of(leadership::State state) {
     switch (state) {
@@ -46,15 +41,20 @@ Leadership::Group::Group(Leadership& owner, const config::LeadershipSettings& se
       name_(partition),
       self_(self),
       routed_(routed),
-      leader_state_(std::make_shared<LeaderState>(partition, password_of(settings.name, settings.secrets))),
+      leader_state_(
+          std::make_shared<LeaderState>(partition, member_password(settings.name, settings.secrets))),
+      gate_(*leader_state_, std::bind_front(owner.hooks_.abort_requests, partition)),
+      publisher_(group_, self, *leader_state_,
+                 {.leader_changed = [this] { owner_.publish_leaders(group_); },
+                  .abort_requests = std::bind_front(owner.hooks_.abort_requests, partition)}),
       transfers_(self, settings.lease, uv::random_seed()),
       succession_(settings, self, leader_state_->reads,
                   std::bind_front(owner.hooks_.probe_application, settings.name), [this] { advance(); }) {
-    if (settings.standby == config::Standby::kCold)
-        standby_.emplace(name_, settings.lease, routed,
-                         Standby::Hooks{owner.hooks_.checks_changed,
-                                        std::bind_front(owner.hooks_.probe_application, settings.name),
-                                        [this] { advance(); }});
+    if (settings.standby != config::Standby::kCold) return;
+    standby_.emplace(name_, settings.lease, routed,
+                     Standby::Hooks{.checks_changed = owner.hooks_.checks_changed,
+                                    .probe = std::bind_front(owner.hooks_.probe_application, settings.name),
+                                    .changed = [this] { advance(); }});
 }
 
 Result<void> Leadership::Group::open(std::unique_ptr<ElectionBackend> backend) {
@@ -84,6 +84,7 @@ void Leadership::Group::configure(const config::LeadershipSettings& group,
 
 void Leadership::Group::advance() {
     if (closed_) return;
+
     if (standby_) advance_standby(uv::read_boot_clock());
     const Instant now = uv::read_boot_clock();
     report_health(now);
@@ -91,46 +92,48 @@ void Leadership::Group::advance() {
     if (leader_state_->reads.lost_writes()) step_down_after_loss(now);
     advance_drain(now);
     backend_->carry_out();
+
     // Workers need the password before they learn where to forward requests.
-    if (std::string secret = backend_->shared_secret(); !secret.empty() && secret != shared_secret_) {
-        shared_secret_ = std::move(secret);
-        leader_state_->set_password(password_of(group_, {shared_secret_}));
-    }
-    update_leader_state(now);
-    publish_leader(now);
+    publisher_.publish_password(backend_->shared_secret());
+    const bool program_serves = !standby_ || standby_->program().serves();
+    gate_.update(candidacy(), program_serves, limits_, now);
+    owner_.check_drained();
+    publisher_.publish_leader(*backend_, gate_.admits(), limits_.hold(), now);
+
     backend_->set_status(own_status());
-    if (const std::string problem_text = backend_->problem();
-        !problem_text.empty() && problem_text != logged_problem_) {
-        logged_problem_ = problem_text;
-        log_error("{}: {}", name_, problem_text);
-    }
-    Duration wait = std::min(candidacy().wake_at(), abort_forwarded_at_) - now;
-    wait = std::min(wait, std::min(transfers_.wake_at(), succession_.decision().wake_at) - now);
-    if (standby_) wait = std::min(wait, standby_->program().wake_at() - now);
-    if (drain_by_) wait = std::min(wait, *drain_by_ - now);
-    if (handing_over()) wait = std::min(wait, kDrainPoll);
-    owner_.loop_.schedule(*this, std::clamp(wait, Duration(0), Duration(std::chrono::seconds(1))));
+    log_backend_problem();
+    schedule_wakeup(now);
+}
+
+void Leadership::Group::log_backend_problem() {
+    const std::string problem_text = backend_->problem();
+    if (problem_text.empty() || problem_text == logged_problem_) return;
+    logged_problem_ = problem_text;
+    log_error("{}: {}", name_, problem_text);
+}
+
+void Leadership::Group::schedule_wakeup(Instant now) {
+    Instant at = std::min(
+        {candidacy().wake_at(), publisher_.wake_at(), transfers_.wake_at(), succession_.decision().wake_at});
+    if (standby_) at = std::min(at, standby_->program().wake_at());
+    if (drain_by_) at = std::min(at, *drain_by_);
+    if (handing_over()) at = std::min(at, now + kHandOverCheckInterval);
+    owner_.loop_.schedule(*this, std::clamp(at - now, Duration(0), kWakeupDelayMax));
 }
 
 void Leadership::Group::on_timeout(Instant) {
     const Instant now = uv::read_boot_clock();
     if (handing_over()) advance_hand_over(now);
-    // This sidecar may have forwarded waiting requests to itself, and those may still finish.
-    if (handing_over()) abort_forwarded_at_ = std::max(abort_forwarded_at_, now + kLastResponsesGrace);
-    if (now >= abort_forwarded_at_) {
-        abort_forwarded_at_ = Instant::max();
-        leader_state_->on_former_leaders_overdue();
-        owner_.hooks_.abort_requests(name_, AbortScope::kForwarded);
-    }
+    publisher_.on_time(handing_over(), now);
     if (now >= candidacy().wake_at()) candidacy().on_time(now, owner_.loop_.wall());
     advance();
 }
 
-// 1. Standing for election
+// 1. Campaigning
 
 void Leadership::Group::set_healthy(bool healthy) {
     healthy_ = healthy;
-    if (!healthy && leads_)
+    if (!healthy && gate_.admits())
         log_warning("{}: the application is not healthy, so this sidecar hands over the lead", name_);
     advance();
 }
@@ -178,11 +181,14 @@ leadership::MemberStatus Leadership::Group::own_status() const {
 }
 
 void Leadership::Group::read_statuses(Instant now) {
-    // A hot member may still lead: its program may be running, so a cold member must not start another.
+    // A mismatch is only reported. A hot member may still lead: its program may be running, so a cold member
+    // must not start a second one.
     const std::string mismatch =
         leadership::standby_mismatch(self_, standby_.has_value(), backend_->statuses());
-    if (std::exchange(standby_mismatch_, mismatch) != mismatch && !mismatch.empty())
+    if (mismatch != standby_mismatch_ && !mismatch.empty())
         log_warning("{}: {}; give all members the same value", name_, mismatch);
+    standby_mismatch_ = mismatch;
+
     advance_transfers(now);
     candidacy().set_eligible(compare_positions(now).stands && transfers_.stands(), now);
 }
@@ -193,6 +199,7 @@ const SuccessionRunner::Decision& Leadership::Group::compare_positions(Instant n
     const bool joins = backend_->waits_for().empty() || backend_->problem().empty();
     const bool withdrawn = transfers_.failed() && !transfers_.stands();
     const bool refusable = candidacy().hand_over() == leadership::HandOver::kPlanned && candidacy().willing();
+
     const SuccessionRunner::Decision& decision =
         succession_.step({.others = backend_->statuses(),
                           .has_statuses = backend_->has_statuses(),
@@ -202,7 +209,7 @@ const SuccessionRunner::Decision& Leadership::Group::compare_positions(Instant n
                           .willing = candidacy().willing() && joins && !withdrawn,
                           .forced = transfers_.forced(),
                           .hand_over = candidacy().hand_over(),
-                          .quiesced = !leads_ && leader_state_->in_flight() == 0,
+                          .quiesced = !gate_.admits() && leader_state_->in_flight() == 0,
                           .transfer = refusable ? transfers_.accepted() : std::nullopt},
                          now);
     if (!decision.refusal.empty()) refuse_transfer(decision.refusal, now);
@@ -217,6 +224,7 @@ void Leadership::Group::advance_standby(Instant now) {
     if (const auto leader = candidacy().leader(now);
         leader && leader->name != self_ && backend_->problem().empty())
         standby_->program().on_other_lead(now - leader->since);
+
     limits_.start_timeout = standby_->program().start_timeout();
     limits_.stop_timeout = standby_->program().stop_timeout();
     leader_state_->set_hold(limits_.hold());
@@ -239,52 +247,10 @@ void Leadership::Group::set_program_healthy(bool healthy, const std::string& sta
     advance();
 }
 
-// 3. Admitting requests
-
-void Leadership::Group::update_leader_state(Instant now) {
-    if (const auto lead = candidacy().lead(now);
-        leads_ && lead && leader_state_->known_token() > lead->token) {
-        log_warning("{}: the application knows token {}, and this sidecar leads with {}: campaigning again",
-                    name_, leader_state_->known_token(), lead->token);
-        candidacy().outdated(leader_state_->known_token(), now);
-    }
-    std::optional<leadership::Leader> lead = candidacy().lead(now);
-    if (standby_ && !had_lead_ && !standby_->program().serves()) lead.reset();
-    const bool open = lead && candidacy().state() == leadership::State::kLeading;
-    // A term that is handed over before it has opened never admits a request.
-    if (!open && !had_lead_) lead.reset();
-    if (lead) leader_state_->open(lead->token, lead->until);
-    // A hand-over that began as planned stays so for the requests that wait.
-    const std::optional<leadership::HandOver> hand_over = candidacy().hand_over();
-    if (!hand_over) planned_until_.reset();
-    if (hand_over == leadership::HandOver::kPlanned && !planned_until_)
-        planned_until_ = now + limits_.planned_time_max();
-    leader_state_->set_hands_over(planned_until_ && now < *planned_until_);
-    if (open && !leads_) {
-        leader_state_->admit();
-        ++changes_["led"];
-        log_info("{}: this sidecar leads, with token {}", name_, lead->token);
-    }
-    if (!open && leads_) {
-        leader_state_->close();
-        owner_.hooks_.abort_requests(name_, AbortScope::kUnsent);
-        request_wait_ = {};
-        ++changes_[lead ? "released" : "lost"];
-        log_info("{}: this sidecar {}", name_,
-                 lead ? "hands over the lead" : "has lost the lead: its lease has ended");
-    }
-    if (!lead && had_lead_) owner_.hooks_.abort_requests(name_, AbortScope::kAdmitted);
-    had_lead_ = lead.has_value();
-    leads_ = open;
-    owner_.check_drained();
-}
+// 3. Admitting requests, which TermGate does
 
 bool Leadership::Group::reserve(Duration time) {
-    const Instant now = uv::read_boot_clock();
-    const std::optional<leadership::Leader> lead = candidacy().lead(now);
-    if (!leads_ || !lead || lead->until < now + time) return false;
-    reserved_until_ = std::max(reserved_until_, now + time);
-    return true;
+    return gate_.reserve(candidacy(), time, uv::read_boot_clock());
 }
 
 // 4. Beginning a hand-over
@@ -296,7 +262,7 @@ void Leadership::Group::drain(Duration successor_wait) {
 
 // Without a successor, a release would only make the last requests wait for a leader that may never come.
 void Leadership::Group::advance_drain(Instant now) {
-    if (drain_by_ && (!routed_ || !leads_ || backend_->has_successor() || now >= *drain_by_)) {
+    if (drain_by_ && (!routed_ || !gate_.admits() || backend_->has_successor() || now >= *drain_by_)) {
         drain_by_.reset();
         candidacy().drain(now);
     }
@@ -306,7 +272,10 @@ void Leadership::Group::advance_drain(Instant now) {
 void Leadership::Group::step_down_after_loss(Instant now) {
     const leadership::Token term = leader_state_->term()->token;
     candidacy().transfer(now, leadership::HandOver::kUrgent);
-    if (std::exchange(loss_term_, term) == term) return;
+
+    // Each term reports its loss only once.
+    if (term == loss_term_) return;
+    loss_term_ = term;
     const leadership::ReportedPositions reported = leader_state_->reads.reported();
     loss_ = fmt::format("the application lost writes while this member led: it reported {} after {}",
                         describe(*reported.fell_to), describe(reported.highest));
@@ -321,7 +290,10 @@ bool Leadership::Group::transfer() {
 
 void Leadership::Group::request_transfer(const leadership::TransferCommand& command, TransferDone done) {
     const Instant now = uv::read_boot_clock();
-    if (const auto result = transfers_.request(command, transfer_input(now), now)) return done(*result);
+    if (const auto result = transfers_.request(command, transfer_input(now), now)) {
+        done(*result);
+        return;
+    }
     transfer_done_ = std::move(done);
     advance();
 }
@@ -344,7 +316,8 @@ void Leadership::Group::advance_transfers(Instant now) {
     if (decision.hands_over) candidacy().transfer(now);
     if (decision.campaigns) candidacy().invite(now);
     if (!decision.warning.empty()) log_warning("{}: {}", name_, decision.warning);
-    // The callback responds to a client, whose next request may arrive at once.
+    // The callback is posted, because it responds to a client whose next request could re-enter this
+    // class at once.
     if (decision.result)
         owner_.loop_.post(
             [done = std::exchange(transfer_done_, nullptr), result = *decision.result] { done(result); });
@@ -367,53 +340,24 @@ void Leadership::Group::step_down_for(const std::string& successor) {
 // 5. Finishing a hand-over
 
 void Leadership::Group::advance_hand_over(Instant now) {
-    if (leader_state_->in_flight() != 0) return wait_for_requests(now);
+    if (leader_state_->in_flight() != 0) {
+        const bool stuck = gate_.wait_for_requests(limits_.request_wait(*candidacy().hand_over()), now);
+        if (stuck && wind_down(now)) candidacy().on_stuck(now);
+        return;
+    }
+
     // wind_down() comes last: a transfer can be refused until then, but a stopped program never resumes.
     if (compare_positions(now).releases && transfers_.may_release(now) && wind_down(now))
         candidacy().on_quiesced(now);
 }
 
-void Leadership::Group::wait_for_requests(Instant now) {
-    using Step = leadership::RequestWait::Step;
-    const Step step = request_wait_.step(now, limits_.request_wait(*candidacy().hand_over()));
-    if (step == Step::kSweep) owner_.hooks_.abort_requests(name_, AbortScope::kUnsent);
-    if (step == Step::kAbort) owner_.hooks_.abort_requests(name_, AbortScope::kAdmitted);
-    if (step == Step::kStuck && wind_down(now)) candidacy().on_stuck(now);
-}
-
 bool Leadership::Group::wind_down(Instant now) {
-    if (now < reserved_until_) return false;
+    if (now < gate_.reserved_until()) return false;
     if (standby_) standby_->program().stop_program();
     return !standby_ || !standby_->program().program_may_run();
 }
 
 // Reporting who leads
-
-void Leadership::Group::publish_leader(Instant now) {
-    const std::optional<leadership::Leader> leader = candidacy().leader(now);
-    std::optional<config::HostPort> address;
-    if (leader && (leader->name != self_ || leads_ || backend_->has_same_name(*leader)))
-        address = backend_->address_of(*leader);
-    // The log follows the token, because the leader of a group without a route has no address.
-    if (const leadership::Token token = leader ? leader->token : 0;
-        std::exchange(logged_token_, token) != token) {
-        // A record that does not prove the group's secret has no name.
-        if (!leader || leader->name.empty()) {
-            log_info("{}: no member leads", name_);
-        } else if (leader->name != self_) {
-            log_info("{}: {} leads, with token {}", name_, leader->name, token);
-        }
-    }
-    if (address == leader_address_) return;
-    leader_address_ = address;
-    leader_state_->set_leader(address ? config::to_string(*address) : std::string());
-    owner_.publish_leaders(group_);
-    if (address) owner_.hooks_.abort_requests(name_, AbortScope::kUnsent);
-    // After an orderly change, the former leader's last responses are still in flight. Each change
-    // restarts this wait. Without a successor the former leader may still work, so the wait also includes
-    // `hold`.
-    abort_forwarded_at_ = now + kLastResponsesGrace + (address ? Duration(0) : limits_.hold());
-}
 
 std::map<std::string, bool> Leadership::Group::members() const {
     std::map<std::string, bool> out{{self_, willing() && !transfers_.failed()}};
@@ -428,6 +372,7 @@ void Leadership::Group::describe_standby(View& out) const {
     out.detail = program.describe();
     if (program.phase() == Phase::kStandingBy && transfers_.failed())
         out.detail = "marked by /health/fail, so it leads only if no other member can";
+
     out.lacks_wrapper = program.phase() == Phase::kNoWrapper && !only_votes();
     out.several_wrappers = program.several_wrappers();
     out.port_taken = program.phase() == Phase::kPortTaken;
@@ -437,7 +382,7 @@ void Leadership::Group::describe_standby(View& out) const {
         if (status.start_stalls && out.program_problem.empty())
             out.program_problem = "the program runs at " + name + ", but fails its health check";
     }
-    if (!leads_ && candidacy().state() == leadership::State::kLeading) out.state = "starting";
+    if (!gate_.admits() && candidacy().state() == leadership::State::kLeading) out.state = "starting";
 }
 
 Leadership::View Leadership::Group::view() const {
@@ -449,17 +394,19 @@ Leadership::View Leadership::Group::view() const {
     out.state = name_of(candidacy().state());
     out.leads = candidacy().lead(now).has_value();
     out.lease = limits_.lease;
-    out.admits = out.leads && leads_;
+    out.admits = out.leads && gate_.admits();
     out.routed = routed_;
     out.standby_mismatch = standby_mismatch_;
+
     if (standby_) {
         describe_standby(out);
-    } else if (handing_over() && now < reserved_until_) {
+    } else if (handing_over() && now < gate_.reserved_until()) {
         out.detail = "waiting for the time that was granted to a job";
     }
     if (drain_by_) out.detail = "draining; waiting for a member that can take over";
     if (only_votes()) out.detail = "other members have a route for this group, and this member has none";
-    out.granted = std::max(reserved_until_ - now, Duration(0));
+
+    out.granted = std::max(gate_.reserved_until() - now, Duration(0));
     if (leader_state_->reads.alerts_loss(now)) out.loss = loss_;
     out.gap = succession_.decision().gap;
     out.deadlock = succession_.decision().deadlock;

@@ -3,13 +3,16 @@
 // This class is the shell around the pure classes of control/leadership/. Each input changes one of them and
 // then calls advance(), which carries out their decisions. A term goes through these steps, and group.cc has
 // them in the same order:
-//   1. The member stands for election while its application is healthy and no other member should lead.
+//   1. The member campaigns while its application is healthy and no other member should lead.
 //   2. It wins. A cold standby now starts its program, and waits until the program is healthy.
 //   3. It admits requests.
 //   4. A hand-over begins, and it admits no more requests.
 //   5. The requests in flight finish, a successor reaches the last position, the time granted to jobs runs
 //      out, and the program stops. Then the member releases the lease, which it has renewed until now.
 // A refused transfer returns from step 5 to step 3. A lease that expires ends the term at any step.
+//
+// Two parts tell the workers the result: TermGate whether to admit requests, and LeaderPublisher where to
+// forward them. The timer runs advance() at the earliest wake_at() of all parts.
 #pragma once
 
 #include <map>
@@ -18,21 +21,28 @@
 #include <string>
 
 #include "proxy/leadership/election_backend.h"
+#include "proxy/leadership/leader_publisher.h"
 #include "proxy/leadership/leadership.h"
 #include "proxy/leadership/standby.h"
+#include "proxy/leadership/term_gate.h"
 
 namespace outrider::proxy {
 
 class Leadership::Group final : public Partitions::Candidate, private Timer {
   public:
-    // `partition` is "ledger" or "ledger/7". `routed` is true if a route of this sidecar names the group.
+    // `partition` names the election: "ledger" or "ledger/7". `self` is the node's name. `routed` is true if
+    // a route of this sidecar names the group.
     Group(Leadership& owner, const config::LeadershipSettings& settings, const std::string& partition,
           const std::string& self, bool routed);
 
+    // Starts the election, or returns the backend's error. Only configure() may be called before open().
     Result<void> open(std::unique_ptr<ElectionBackend> backend);
+
+    // Stops admitting requests and cancels all I/O, without releasing the lease.
     void close();
-    // Carries out the pure classes' decisions, and publishes changes to the workers. Call it after each
-    // input.
+
+    // Carries out the pure classes' decisions, and publishes changes to the workers. Call it
+    // after each input.
     void advance();
 
     // Leadership passes these calls on; leadership.h describes them.
@@ -51,91 +61,92 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     std::string waits_for() const { return backend_->waits_for(); }
     View view() const;
 
-    // ReachWatch calls these two.
+    // Puts ReachWatch's findings into this member's status.
     void set_reach(const leadership::ReachStatus& reach);
+
+    // Begins an urgent hand-over to `successor`, because no member reaches this leader. A
+    // follower begins none.
     void step_down_for(const std::string& successor);
 
     // These implement Partitions::Candidate.
     void on_leader_event(const client::v3::Event& event) override { backend_->on_leader_event(event); }
     void set_takeover_delay(Duration delay) override { backend_->set_takeover_delay(delay); }
-    bool leads() const override { return leads_; }
+    bool leads() const override { return gate_.admits(); }
     bool handing_over() const override { return candidacy().state() == leadership::State::kReleasing; }
     bool transfer() override;
 
     ElectionBackend& backend() const { return *backend_; }
     const std::shared_ptr<LeaderState>& leader_state() const { return leader_state_; }
-    const std::optional<config::HostPort>& leader_address() const { return leader_address_; }
-    const std::map<std::string, std::uint64_t>& changes() const { return changes_; }
+    const std::optional<config::HostPort>& leader_address() const { return publisher_.address(); }
+    const std::map<std::string, std::uint64_t>& changes() const { return gate_.changes(); }
 
   private:
     leadership::Candidacy& candidacy() const { return backend_->candidacy(); }
     void on_timeout(Instant) override;
+    void schedule_wakeup(Instant now);
+    void log_backend_problem();
 
     void report_health(Instant now);
-    // True if only other members have a route. They could not forward their requests to this member.
+
+    // True if only other members have a route. This member then must not lead, because it could not serve
+    // their requests.
     bool only_votes() const;
+
     bool willing() const;
+
     // Composes what this member tells the others.
     leadership::MemberStatus own_status() const;
+
     // Acts on what the other members tell this one.
     void read_statuses(Instant now);
+
     // Decides by the applications' positions whether this member may campaign, or release.
     const SuccessionRunner::Decision& compare_positions(Instant now);
 
     void advance_standby(Instant now);
-    // Tells the workers whether to admit requests, and until when.
-    void update_leader_state(Instant now);
 
     leadership::Transfers::Input transfer_input(Instant now) const;
     void advance_transfers(Instant now);
     void advance_drain(Instant now);
     void step_down_after_loss(Instant now);
+
     // Lets the term go on and tells the operator why, unless the hand-over also has another reason.
     void refuse_transfer(const std::string& reason, Instant now);
 
     void advance_hand_over(Instant now);
-    void wait_for_requests(Instant now);
-    // Stops the program after the time granted to jobs. Returns true once no job or program of this term
-    // runs.
+
+    // Stops the program once the time granted by reserve() is over. Returns true once no job or program of
+    // this term runs.
     bool wind_down(Instant now);
 
     void describe_standby(View& out) const;
-    // Tells the workers where to forward requests.
-    void publish_leader(Instant now);
 
     Leadership& owner_;
     const std::string group_;
-    const std::string name_;
+    const std::string name_;  // the group or its partition
     const std::string self_;
     const bool routed_;
     leadership::HandOverLimits limits_;
     const std::shared_ptr<LeaderState> leader_state_;
+    TermGate gate_;
+    LeaderPublisher publisher_;
     leadership::Transfers transfers_;
     TransferDone transfer_done_;  // set while a command waits
     SuccessionRunner succession_;
     std::unique_ptr<ElectionBackend> backend_;  // set by open()
-    std::optional<config::HostPort> leader_address_;
     leadership::ReachStatus reach_;
-    std::string shared_secret_;
     std::string logged_problem_;
     std::string standby_mismatch_;
+
     // Describes the latest loss of writes by the application, for an alert.
     std::string loss_;
     leadership::Token loss_term_ = 0;
-    leadership::Token logged_token_ = 0;
-    std::map<std::string, std::uint64_t> changes_;
-    // At this time, requests that wait for a former leader are aborted.
-    Instant abort_forwarded_at_ = Instant::max();
-    leadership::RequestWait request_wait_;
-    // Until this time, the present hand-over does not count against `hold`.
-    std::optional<Instant> planned_until_;
+
     // A draining leader without a successor serves until this time.
     std::optional<Instant> drain_by_;
+
     std::optional<Standby> standby_;  // only with standby = "cold"
-    Instant reserved_until_{};        // by jobs; see reserve()
     bool healthy_ = false;
-    bool leads_ = false;     // admits new requests
-    bool had_lead_ = false;  // admitted requests may continue
     bool closed_ = false;
 };
 

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <string_view>
 
+#include "base/contains.h"
+
 namespace outrider::proxy {
 
 namespace {
@@ -35,11 +37,13 @@ void report_leader_health(Leadership& leadership, const Snapshot& snapshot, cons
                 if (!status.start_failure.empty()) start_failure = status.start_failure;
             }
         }
+
         // A cold member may lead without a running application.
         const bool cold = group.standby == config::Standby::kCold;
         leadership.set_healthy(group.name, may_serve_group(snapshot, group.name, member) && (cold || usable));
-        const bool routed = std::ranges::count(snapshot.settings.routes, group.name,
-                                               &config::RouteSettings::leader_guard) != 0;
+
+        const bool routed =
+            contains(snapshot.settings.routes, group.name, &config::RouteSettings::leader_guard);
         // A cluster or an endpoint that a reload has just added must not stop a running program.
         if (cold && routed && checked) leadership.set_program_healthy(group.name, usable, start_failure);
     }

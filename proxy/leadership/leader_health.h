@@ -12,20 +12,28 @@
 
 namespace outrider::proxy {
 
+// Holds what a sidecar needs to serve a group's routes, apart from a healthy application.
 struct MemberCondition {
-    bool has_version = true;  // without one, no request is served
+    // False while the sidecar waits for its first rolled-out version, and so serves no request.
+    bool has_version = true;
+
+    // False while the sidecar has no valid TLS certificate.
     bool has_certificate = true;
 };
-// Tells each group whether this member may lead: an application that is not healthy must not.
+
+// Tells each group whether this member is fit to lead. A hot member needs a usable endpoint in each cluster
+// of its application. For a cold member, that health is reported as its program's. Call it after each change
+// of health.
 void report_leader_health(Leadership& leadership, const Snapshot& snapshot, const HealthChecker& health,
                           MemberCondition member);
 
-// Sends a health check to each endpoint of the group's application now.
+// Sends a health check to each endpoint of the group's application now. Each check calls `done` later.
+// Destroying a returned Fetch cancels its check.
 std::vector<http::Fetch> probe_application(const Snapshot& snapshot, const HealthChecker& health,
                                            const std::string& group, const ProbeDone& done);
 
-// Returns the clusters of the cold groups whose program does not run. Whatever responds at their endpoints is
-// another process, even in a cluster with weight 0.
+// Returns the names of the clusters of those cold groups whose program does not run, including clusters with
+// weight 0. They must get no requests, because only an unrelated process could respond there.
 std::set<std::string> cold_clusters(const Leadership& leadership, const config::Settings& settings);
 
 }  // namespace outrider::proxy

@@ -12,6 +12,7 @@
 
 namespace outrider::proxy {
 
+// Polls the leader of one group. The timer starts the next poll.
 class LeaderPoll::Group final : private Timer {
   public:
     Group(LeaderPoll& owner, std::shared_ptr<LeaderState> leader_state)
@@ -19,22 +20,27 @@ class LeaderPoll::Group final : private Timer {
 
     // `clusters` are the clusters of the group's application.
     void configure(const config::LeadershipSettings& settings, std::set<std::string> clusters) {
-        const bool on = settings.reads == config::Reads::kFollowers;
+        const bool followers_read = settings.reads == config::Reads::kFollowers;
         lease_ = settings.lease;
         max_staleness_ = settings.max_staleness;
         partitioned_ = settings.partitions != 0;
         clusters_ = std::move(clusters);
-        leader_state_->reads.configure(on ? settings.max_staleness : Duration(0));
+        leader_state_->reads.configure(followers_read ? settings.max_staleness : Duration(0));
         owner_.loop_.schedule(*this, Duration(0));
     }
-    // `listener` is the TLS mode of the guarded listener. The other members use the same mode, or soon will.
+
+    // `listener` is the TLS mode of the guarded listener, and `member` is the mode for connections to other
+    // members. The other members' listeners have the same mode, or soon will.
     void use_tls(tls::Mode listener, tls::Mode member) {
         tls_ = {listener == tls::Mode::kOff ? listener : member, owner_.identity_};
         may_fall_back_ = listener == tls::Mode::kOptional;
     }
+
+    // Returns null unless the health checks of `cluster` report this group's positions.
     std::shared_ptr<LeaderState> state_for(const std::string& cluster) const {
         return !partitioned_ && clusters_.contains(cluster) ? leader_state_ : nullptr;
     }
+
     void on_endpoints(const EndpointSet& endpoints) {
         leader_ = endpoints;
         if (endpoints->empty()) return;
@@ -42,6 +48,7 @@ class LeaderPoll::Group final : private Timer {
         owner_.loop_.schedule(*this, Duration(0));
     }
 
+    // If the listener's TLS is optional, a failed handshake is retried once in plain text.
     void send(const uv::SocketAddress& sidecar, http::Fetch& slot, const Done& done, bool plain = false) {
         http::FetchRequest request{.path = "/leader/" + leader_state_->group(),
                                    .authority = sidecar.text(),
@@ -49,10 +56,13 @@ class LeaderPoll::Group final : private Timer {
                                    .timeout = leadership::probe_timeout(lease_)};
         if (const std::string& password = leader_state_->password(); !password.empty())
             request.fields += "Outrider-Member: " + password + "\r\n";
+
         const auto on_done = [this, sidecar, &slot, done, plain](const http::FetchResult& result) {
-            if (!plain && result.failure && result.failure->connection.is_tls_error() && may_fall_back_)
-                return send(sidecar, slot, done, true);
-            done(result);
+            if (!plain && result.failure && result.failure->connection.is_tls_error() && may_fall_back_) {
+                send(sidecar, slot, done, /*plain=*/true);
+            } else {
+                done(result);
+            }
         };
         slot = http::fetch(owner_.loop_, {sidecar, plain ? tls::Options{} : tls_}, std::move(request),
                            {.on_done = on_done});
@@ -65,21 +75,26 @@ class LeaderPoll::Group final : private Timer {
             leader_state_->reads.by_followers() || leader_state_->reads.newest().token != 0;
         return positions ? std::min(lease_ / 3, max_staleness_ / 4) : lease_ / 3;
     }
+
     void on_timeout(Instant) override {
         owner_.loop_.schedule(*this, interval());
-        if (partitioned_ || poll_.in_flight() || !leader_ || leader_->empty() || LeaseGuard(*leader_state_))
-            return;
+        if (partitioned_ || poll_.in_flight() || !leader_ || leader_->empty()) return;
+        const bool leads = static_cast<bool>(LeaseGuard(*leader_state_));
+        if (leads) return;
+
         send(leader_->front().address, poll_,
-             [this, sent_at = uv::read_boot_clock()](const http::FetchResult& result) {
-                 if (result.failure || result.head.status >= 300) return;
-                 const auto field = [&](std::string_view name) {
-                     return leadership::parse_position(result.head.value_of(name));
-                 };
-                 if (const auto applied = field(http::kAppliedField))
-                     leader_state_->reads.on_leader(*applied, sent_at);
-                 leader_state_->reads.on_polled(field(kLastPositionField).value_or(leadership::Position{}));
-             });
+             std::bind_front(&Group::on_polled, this, uv::read_boot_clock()));
     }
+
+    void on_polled(Instant sent_at, const http::FetchResult& result) {
+        if (result.failure || result.head.status >= 300) return;
+
+        const auto applied = leadership::parse_position(result.head.value_of(http::kAppliedField));
+        if (applied) leader_state_->reads.on_leader(*applied, sent_at);
+        const auto last = leadership::parse_position(result.head.value_of(kLastPositionField));
+        leader_state_->reads.on_polled(last.value_or(leadership::Position{}));
+    }
+
     void stop_polling() {
         owner_.loop_.cancel(*this);
         poll_.cancel();
@@ -113,6 +128,7 @@ void LeaderPoll::configure(
         const auto route =
             std::ranges::find(settings.routes, group.name, &config::RouteSettings::leader_guard);
         if (route == settings.routes.end()) continue;
+
         std::unique_ptr<Group>& known = groups_[leader_cluster(group.name)];
         if (!known) known = std::make_unique<Group>(*this, leader_state(group.name));
         known->use_tls(config::listener_tls(settings, *route), config::member_tls(settings));
@@ -121,6 +137,7 @@ void LeaderPoll::configure(
 }
 
 std::function<void(const std::string&)> LeaderPoll::on_check(const std::string& cluster) const {
+    // A leader's application must report at least the position that it had before the check was sent.
     std::map<std::shared_ptr<LeaderState>, leadership::Position> floors;
     for (const auto& [name, group] : groups_) {
         if (const auto state = group->state_for(cluster))

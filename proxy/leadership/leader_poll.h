@@ -1,5 +1,6 @@
-// Feeds each group's Reads with the positions that health checks and the leader's sidecar report. Runs on the
-// main thread.
+// Collects the positions (control/leadership/position.h) of the leader's application and of the local one.
+// Each group's Reads (proxy/snapshot/reads.h) uses them to decide whether a follower may serve a read. Runs
+// on the main thread.
 //
 // A follower polls the leader's sidecar three times in a lease. Where applications report positions, it polls
 // at least four times in max_staleness. The request goes to the guarded listener (proxy/request/members.cc),
@@ -22,20 +23,29 @@ class LeaderPoll {
   public:
     using Done = std::function<void(const http::FetchResult&)>;
 
+    // `identity` supplies the certificates for polls over TLS.
     LeaderPoll(uv::Loop& loop, std::shared_ptr<const tls::Identity> identity);
+
     ~LeaderPoll();
 
-    // `leader_state` returns a group's LeaderState, or null.
+    // Starts or updates the polls of each group that has a route. `leader_state` must return the LeaderState
+    // of each of those groups.
     void configure(const Snapshot& snapshot,
                    const std::function<std::shared_ptr<LeaderState>(const std::string& group)>& leader_state);
-    // Call it before a health check. The result takes the Outrider-Applied field of that check's response.
+
+    // Call it just before a health check of `cluster` is sent. Pass the Outrider-Applied field of the check's
+    // response to the returned function.
     std::function<void(const std::string& applied)> on_check(const std::string& cluster) const;
+
     // Takes the endpoints of a group's leader_cluster(): the leader, or none. Ignores other clusters.
     void on_endpoints(const std::string& cluster, const EndpointSet& endpoints);
-    // Polls any member's guarded listener once; see ReachWatch. `slot` owns the request, and must cancel it
-    // when this object closes.
+
+    // Polls the guarded listener of the member at `sidecar` once, for ReachWatch. `group` must have a route.
+    // The request is stored in `slot`, which the caller must keep until `done` runs, and must
+    // cancel before close().
     void probe(const std::string& group, const uv::SocketAddress& sidecar, http::Fetch& slot,
                const Done& done);
+
     // Cancels all polls in flight. The loop must run one more iteration afterwards.
     void close();
 

@@ -5,6 +5,7 @@
 
 #include <fmt/format.h>
 
+#include "base/contains.h"
 #include "config/text/syntax.h"
 #include "proxy/leadership/group.h"
 
@@ -12,7 +13,8 @@ namespace outrider::proxy {
 
 namespace {
 
-// Names what has one leader each: the group itself, or its partitions "ledger/0", "ledger/1", and so on.
+// Returns the names of a group's elections: the group itself, or its partitions "ledger/0", "ledger/1", and
+// so on.
 std::vector<std::string> partition_names(const config::LeadershipSettings& group) {
     if (group.partitions == 0) return {group.name};
     std::vector<std::string> out;
@@ -35,6 +37,7 @@ Result<void> Leadership::start(const config::Settings& settings,
     if (std::any_of(settings.leadership.begin(), settings.leadership.end(), votes)) {
         if (auto opened = files_.open(settings.node.state); !opened) return opened;
     }
+
     for (const config::LeadershipSettings& group : settings.leadership) {
         const auto listener = listeners.find(group.name);
         const bool routed = listener != listeners.end();
@@ -46,12 +49,13 @@ Result<void> Leadership::start(const config::Settings& settings,
                 std::make_unique<Group>(*this, group, partition, settings.node.name, routed));
             made->configure(group, settings.drain);
             candidates.push_back(made.get());
-            ElectionContext context{loop_,
-                                    group,
-                                    partition,
-                                    settings.node,
-                                    routed ? listener->second : config::HostPort{},
-                                    [one = made.get()] { one->advance(); }};
+
+            ElectionContext context{.loop = loop_,
+                                    .group = group,
+                                    .partition = partition,
+                                    .node = settings.node,
+                                    .listener = routed ? listener->second : config::HostPort{},
+                                    .changed = [election = made.get()] { election->advance(); }};
             std::unique_ptr<ElectionBackend> backend;
             if (votes(group)) {
                 const Result<std::uint64_t> known = files_.read(group.name);
@@ -65,14 +69,19 @@ Result<void> Leadership::start(const config::Settings& settings,
             if (auto opened = made->open(std::move(backend)); !opened)
                 return opened.error().with_context("leadership." + group.name);
         }
+
         if (routed) watch_reach(group, settings.node, listener->second);
         if (group.partitions == 0) continue;
+
+        Roster::Settings roster{.group = group.name,
+                                .keys = keys + group.name + "/",
+                                .self = settings.node.name,
+                                .lease = group.lease,
+                                .secrets = group.secrets};
+        std::string division =
+            fmt::format("{} by {}", group.partitions, config::to_string(*group.partition_by));
         partitions_[group.name] = std::make_unique<Partitions>(
-            *quorum,
-            Partitions::Settings{
-                {group.name, keys + group.name + "/", settings.node.name, group.lease, group.secrets},
-                fmt::format("{} by {}", group.partitions, config::to_string(*group.partition_by))},
-            std::move(candidates));
+            *quorum, Partitions::Settings{std::move(roster), std::move(division)}, std::move(candidates));
     }
     return {};
 }
@@ -83,6 +92,7 @@ void Leadership::watch_reach(const config::LeadershipSettings& group, const conf
     std::vector<ReachWatch::Election> elections;
     for (const auto& partition : partitions)
         elections.push_back({&partition->backend(), partition->leader_state().get()});
+
     ReachWatch::Hooks hooks;
     hooks.probe = hooks_.probe_member;
     hooks.step_down = [&partitions](const std::string& successor) {
@@ -98,6 +108,7 @@ void Leadership::watch_reach(const config::LeadershipSettings& group, const conf
             partitions_.at(name)->set_reach(reach);
         };
     }
+
     reach_watches_.push_back(
         std::make_unique<ReachWatch>(loop_, group, node, listener, std::move(elections), std::move(hooks)));
 }
@@ -129,8 +140,7 @@ void Leadership::publish_leaders(const std::string& group) {
     std::vector<config::HostPort> leaders;
     for (const auto& partition : groups_[group]) {
         const std::optional<config::HostPort>& leader = partition->leader_address();
-        if (leader && std::find(leaders.begin(), leaders.end(), *leader) == leaders.end())
-            leaders.push_back(*leader);
+        if (leader && !contains(leaders, *leader)) leaders.push_back(*leader);
     }
     hooks_.leaders_changed(group, leaders);
 }
@@ -174,8 +184,8 @@ std::optional<leadership::WrapperOrder> Leadership::on_wrapper_report(
 }
 
 bool Leadership::reserve(const std::string& partition, Duration time) {
-    for (Group* const one : all_groups()) {
-        if (one->leader_state()->group() == partition) return one->reserve(time);
+    for (Group* const election : all_groups()) {
+        if (election->leader_state()->group() == partition) return election->reserve(time);
     }
     return false;
 }

@@ -1,7 +1,11 @@
 // Runs the elections for the groups of [leadership] that this sidecar belongs to. Runs on the main thread.
 //
-// The sidecar votes and may lead from start() until the process ends. Each group elects its leader through an
-// ElectionBackend. Workers see a group through its LeaderState.
+// A group is a set of sidecars, its members, that elect one leader. A group with partitions has one election
+// and one leader for each partition. Each election runs in a Group (group.h), through an ElectionBackend.
+// Workers see an election through its LeaderState.
+//
+// The sidecar votes and may lead from start() until close(). Unless a function says otherwise, `group` must
+// name a configured group.
 #pragma once
 
 #include <functional>
@@ -27,104 +31,160 @@ namespace outrider::proxy {
 
 class Leadership {
   public:
+    // Connects the elections to the rest of the server. All hooks must be set.
     struct Hooks {
         // Reports the sidecars that lead the group or any of its partitions, each one once.
         std::function<void(const std::string& group, const std::vector<config::HostPort>& leaders)>
             leaders_changed;
-        // Aborts the group's guarded requests on all workers.
+
+        // Aborts the guarded requests of a group or partition on all workers. `which` selects the requests.
         std::function<void(const std::string& group, AbortScope which)> abort_requests;
+
         // Says that wants_checks() has changed for a group.
         std::function<void()> checks_changed;
+
         // Calls LeaderPoll::probe().
         ReachWatch::Probe probe_member;
+
         // Sends health checks to the group's application; see SuccessionRunner::Probe.
         std::function<std::vector<http::Fetch>(const std::string& group, const ProbeDone& done)>
             probe_application;
     };
+
+    // Describes one election, for the admin pages, alerts and readiness.
     struct View {
-        std::string group;  // or a partition
-        bool leads = false;
+        std::string group;   // or a partition
+        bool leads = false;  // this member holds the lease
+
+        // Holds "aside", "following", "starting", "leading" or "releasing".
         const char* state = "";
+
         std::string leader;  // empty: no leader
         std::uint64_t token = 0;
-        Duration since{};
+        Duration since{};                     // known age of the term
         std::optional<Duration> remaining{};  // lease time left, if known
         Duration granted{};                   // time left from reserve()
         Duration lease{};                     // as configured
         bool admits = false;                  // admits new requests
-        std::string detail{};                 // in a few words; may be empty
-        bool routed = false;                  // a route of this sidecar names the group
-        std::string standby_mismatch{};       // see member_status.h
-        // These five are only for standby = "cold".
+
+        // Explains the state in a few words, or is empty.
+        std::string detail{};
+
+        // True if a route of this sidecar names the group.
+        bool routed = false;
+
+        std::string standby_mismatch{};  // see leadership::standby_mismatch()
+
+        // These five are set only with standby = "cold". leadership::ColdStandby describes them.
         bool lacks_wrapper = false;
         bool several_wrappers = false;
         bool port_taken = false;
         std::string program_problem{};
         std::string unready_reason{};
+
         // ElectionBackend describes these two.
         std::string problem{};
         std::string token_doubt{};
+
         std::optional<leadership::Succession::Gap> gap{};
         std::optional<leadership::Succession::Deadlock> deadlock{};
-        std::string loss{};  // see Reads::lost_writes()
+
+        // Describes a recent loss of writes by the local application, or is empty.
+        std::string loss{};
     };
 
     Leadership(uv::Loop& loop, Hooks hooks);
     ~Leadership();
 
-    // Opens the state directory and the sockets. `listeners` says where this process serves the guarded
-    // routes of each group. `quorum` is the client of [control], or null without that table; it must live
-    // until close().
+    // Starts all elections. `listeners` maps each group with a route to the listener that serves its routes.
+    // `quorum` is the client of [control], which must live until close(), or null without that table.
+    //
+    // Fails if the state directory is unusable, a token file is damaged, or a backend cannot be opened.
     Result<void> start(const config::Settings& settings,
                        const std::map<std::string, config::HostPort>& listeners, client::Client* quorum);
-    // A reload changes only `hold`, `max_staleness` and drain.timeout.
+
+    // Applies a reload, which can change only `hold`, `max_staleness` and drain.timeout.
     void configure(const config::Settings& settings);
-    // Returns the group's state, or one for each of its partitions.
+
+    // Returns the group's state, or one state for each of its partitions. The list is empty for
+    // an unknown group.
     std::vector<std::shared_ptr<LeaderState>> leader_states(const std::string& group) const;
 
-    // Reports whether the application behind the group's routes is healthy.
+    // Reports whether the application behind the group's routes is healthy. An unhealthy member does not
+    // campaign, and hands over its lead.
     void set_healthy(const std::string& group, bool healthy);
-    // The caller checks the program of a cold standby while wants_checks() holds, and reports the result.
+
+    // True while the program of a cold standby runs, and the caller must health-check that program.
     bool wants_checks(const std::string& group) const;
+
+    // Takes the result of those health checks. `start_failure` says why a starting program fails them,
+    // or is empty.
     void set_program_healthy(const std::string& group, bool healthy, const std::string& start_failure);
-    // Responds to `outrider exec`. Returns nothing unless the group has standby = "cold".
+
+    // Returns the response to a report of `outrider exec`. Returns nullopt unless the group exists and has
+    // standby = "cold".
     std::optional<leadership::WrapperOrder> on_wrapper_report(const std::string& group,
                                                               const leadership::WrapperReport& report);
-    // Returns true if no other member will lead `partition` for `time`. No release happens before then.
+
+    // Grants a job of the application that no other member leads `partition` for `time`; a hand-over waits
+    // that long. `partition` may also name a group without partitions. Returns false if this member admits no
+    // requests there, or its lease ends sooner.
     bool reserve(const std::string& partition, Duration time);
-    // Hands over every leadership, then calls `done`. This member keeps voting. The holder of a Lease goes
-    // on serving until another member can take over, but for at most `successor_wait`.
+
+    // Hands over every lead, and then calls `done` from the loop. This member keeps voting. The holder of a
+    // Kubernetes Lease serves until another member can take over, but for at most `successor_wait`.
     void drain(Duration successor_wait, std::function<void()> done);
-    // True if each lead that a drain has not ended yet still has no successor.
+
+    // True if a drain only waits for a successor: some lead still has none, and no hand-over is in progress.
     bool awaits_successor() const;
-    // Asks the leader of a group without partitions to hand over. Calls `done` once, perhaps at once, unless
-    // close() comes first.
+
     using TransferDone = std::function<void(const leadership::TransferResult&)>;
+
+    // Asks the leader of a group without partitions to hand over. Calls `done` once with the success or
+    // failure, perhaps at once, unless close() comes first.
     void transfer(const std::string& group, const leadership::TransferCommand& command, TransferDone done);
-    // Reports /health/fail and /health/ok. A failed member leads only as the last resort.
+
+    // Takes true for /health/fail, and false for /health/ok. A failed member leads only as the last resort.
     void set_failed(bool failed);
-    // Says for each running member whether it may lead. Includes this member.
+
+    // Maps the name of each running member, including this one, to whether it may lead. The map is empty for
+    // an unknown group.
     std::map<std::string, bool> members(const std::string& group) const;
-    // Says in a few words what this member waits for. Empty once it has joined the elections of all groups.
+
+    // Says in a few words what this member waits for. Returns an empty string once it has joined the
+    // elections of all groups.
     std::string waits_for() const;
-    // See ElectionBackend::alone().
+
+    // True while the group's settings list other members, but no message of any of them has arrived.
     bool alone(const std::string& group) const;
+
     // Lists the groups in which this member and another one cannot reach each other.
     std::vector<ReachWatch::Finding> reach_findings() const;
-    // Returns the key of a record that lacks the group's proof, a leader's if possible. Empty if all are
-    // proven.
+
+    // Returns the key of a record in the quorum that was not written with the group's secret, or an empty
+    // string. A leader's record comes before a status.
     std::string unproven_key(const std::string& group) const;
-    // Returns true if the group has a route, and unproven records have blocked all its leads for two leases.
+
+    // Returns true if the group has a route, and records without its secret have blocked all its elections
+    // for two leases.
     bool blocked(const std::string& group) const;
+
+    // Describes each election.
     std::vector<View> view() const;
+
+    // Describes the group's election, or that of its first partition. An unknown group yields an empty View.
     View view(const std::string& group) const;
+
+    // Counts how often this member has "led", "released" or "lost" a group or partition.
     struct Change {
         std::string group;
         std::string reason;
         std::uint64_t count = 0;
     };
+
     std::vector<Change> changes() const;  // since the start
-    // The loop must run one more iteration after this call.
+
+    // Stops all elections, without releasing their leases. The loop must run one more iteration afterwards.
     void close();
 
   private:

@@ -1,11 +1,11 @@
 // Elects through Kubernetes: runs leadership::LeaseElection on the Lease that has the group's name, in the
 // pod's namespace. control/leadership/lease_record.h describes the Lease.
-#include <algorithm>
 #include <utility>
 
 #include <fmt/format.h>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/log.h"
 #include "base/secret.h"
 #include "base/uv/acceptor.h"
@@ -24,6 +24,7 @@ using leadership::LeaseRecord;
 
 // After a watch has ended, a read and another watch follow. So without a watch the Lease is read this often.
 constexpr Duration kLeaseWatchBackoff = std::chrono::milliseconds(500);
+
 // A watch that has not failed again within this time works, even if the Lease is quiet.
 constexpr Duration kLeaseWatchProvenAfter = std::chrono::seconds(3);
 
@@ -34,11 +35,14 @@ leadership::LeaseElection::Settings lease_election_settings(const ElectionContex
     out.port = context.listener.port;
     out.lease = context.group.lease;
     if (!context.group.secrets.empty()) return out;
+
+    // The group has no configured secret, so this member offers a random one for the Lease.
     for (const char byte : mesh::new_id() + mesh::new_id())
         out.new_secret += fmt::format("{:02x}", static_cast<unsigned char>(byte));
     return out;
 }
 
+// The timer ends the backoff after a watch has ended.
 class LeaseBackend final : public ElectionBackend, private Timer {
   public:
     explicit LeaseBackend(ElectionContext context)
@@ -55,26 +59,34 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         Result<std::shared_ptr<kubernetes::Api>> api = kubernetes::Api::open(loop_);
         if (!api) return api.error();
         api_ = std::move(*api);
+
         const config::EnvLookup variable = config::process_environment();
         if (const auto suffixes = parse_decimal(variable("OUTRIDER_POD_SUFFIXES").value_or("")))
             workload_ = leadership::workload_of_pod(variable("POD_NAME").value_or(""), *suffixes);
-        leases_ = {"coordination.k8s.io", "leases", api_->own_namespace(), group_,
-                   "get, watch, create, update"};
+        leases_ = {.group = "coordination.k8s.io",
+                   .plural = "leases",
+                   .ns = api_->own_namespace(),
+                   .name = group_,
+                   .verbs = "get, watch, create, update"};
         return {};
     }
+
     void close() override {
         loop_.cancel(*this);
         call_.cancel();
         watch_.cancel();
     }
+
     leadership::Candidacy& candidacy() override { return election_; }
+
     void carry_out() override {
         std::optional<leadership::LeaseRequest> request = election_.take_request();
         if (!request) return;
+
         const bool writes = request->write.has_value();
         const bool creates = writes && request->write->uid.empty();
         if (writes) request->write->workload = workload_;
-        // A Role for one name allows no POST, so a PUT also creates the Lease.
+        // A Role that is limited to one name cannot allow POST, so a PUT also creates the Lease.
         call_ = api_->call(leases_, writes ? "PUT" : "GET", "/" + group_,
                            writes ? encode_lease(*request->write, group_) : std::string(), request->timeout,
                            [this, writes, creates](kubernetes::Reply& reply) {
@@ -86,22 +98,28 @@ class LeaseBackend final : public ElectionBackend, private Timer {
                                changed_();
                            });
     }
+
     std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
         if (leader.port == 0 || !config::is_ip_literal(leader.host)) return std::nullopt;
         return config::HostPort{leader.host, leader.port};
     }
+
     bool has_same_name(const leadership::Leader& leader) const override {
         return leader.name == name_ && leader.port != 0 && address_of(leader) != address_;
     }
+
     std::string shared_secret() const override { return secrets_.empty() ? election_.secret() : ""; }
+
     bool blocks_others() const override {
         return election_.may_hold() && read_failure_.empty() && write_failure_.empty();
     }
+
     void seek_successor(bool seeks) override { election_.seek_successor(seeks, uv::read_boot_clock()); }
     bool has_successor() const override { return election_.has_successor(); }
 
     std::string waits_for() const override {
-        // Pods without a sidecar keep the traffic until the first election, which takes a whole lease.
+        // The first election takes a whole lease. This pod stays unready until then, so older pods without a
+        // sidecar keep the traffic.
         const bool never_held = election_.record().token == 0 && election_.record().holder.empty();
         if (election_.informed() && never_held && !election_.expired())
             return "the first election comes one lease after the Lease was created";
@@ -109,6 +127,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         const std::string& failure = read_failure_.empty() ? write_failure_ : read_failure_;
         return "waiting for the Lease " + group_ + (failure.empty() ? "" : ": " + failure);
     }
+
     std::string problem() const override {
         if (!read_failure_.empty()) return "cannot read the Lease: " + read_failure_;
         if (!write_failure_.empty()) return "cannot write the Lease: " + write_failure_;
@@ -123,48 +142,59 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     }
 
   private:
-    // A member that cannot forward to the leader does not become ready, so a rolling update stops there.
+    // Says why the leader would refuse this member's secret, or returns an empty string. A member with the
+    // wrong secret stays unready, which stops a rolling update.
     std::string secret_mismatch() const {
         const LeaseRecord& record = election_.record();
         const std::string node = leadership::node_of_holder(record.holder);
         if (node.empty() || election_.expired() || election_.may_hold() || address_.port == 0) return {};
         if (secrets_.empty() && election_.secret().empty())
             return "the leader " + node + " has a `secret` in its file; give this sidecar the same one";
-        if (!secrets_.empty() && !record.secret.empty() && std::ranges::count(secrets_, record.secret) == 0)
+        if (!secrets_.empty() && !record.secret.empty() && !contains(secrets_, record.secret))
             return "the leader " + node +
                    " uses the secret in the Lease; add that one to `secret`, or remove the key "
                    "(docs/explanations/leadership.md, \"With a Kubernetes Lease\")";
         return {};
     }
 
-    // A renamed copy of a workload has the same file. The election must never see the other copy's leader.
+    // Returns true if another workload owns the Lease. A renamed copy of a workload has the same
+    // configuration, but must never follow the original's leader.
     bool is_foreign(const LeaseRecord& record) const {
         return !workload_.empty() && !record.workload.empty() && record.workload != workload_;
     }
 
     void on_read(const kubernetes::Reply& reply) {
         const std::optional<LeaseRecord> record = reply.status == 404 ? LeaseRecord{} : record_of(reply);
-        if (!record) return fail(reply, read_failure_);
+        if (!record) {
+            fail(reply, read_failure_);
+            return;
+        }
         if (is_foreign(*record)) {
             read_failure_ = fmt::format(
                 "the Lease belongs to the workload {0}, not to {1}. Run `outrider inject` after the "
                 "renaming. If {0} is gone, run `kubectl delete lease {2}`",
                 record->workload, workload_, group_);
-            return election_.on_failed(uv::read_boot_clock());
+            election_.on_failed(uv::read_boot_clock());
+            return;
         }
-        if (!std::exchange(read_failure_, {}).empty()) {
+
+        if (!read_failure_.empty()) {
+            read_failure_.clear();
             log_info("{}: the Lease can be read again", group_);
             write_failure_.clear();
         }
-        // A watch may fall silent without an end.
+
+        // A watch can fall silent without ending. A watch that has missed this version is replaced.
         if (record->version != watched_version_) watch_.cancel();
         on_record(*record);
         forget_write_failure();
     }
+
     void on_record(const LeaseRecord& record) {
         election_.on_response(record, uv::read_boot_clock());
         if (!watch_.in_flight() && !watch_backs_off_ && !record.uid.empty()) watch(record.version);
     }
+
     void on_written(const kubernetes::Reply& reply, bool creates) {
         if (const std::optional<LeaseRecord> record = record_of(reply)) {
             write_failure_.clear();
@@ -172,28 +202,37 @@ class LeaseBackend final : public ElectionBackend, private Timer {
                 log_info(
                     "{}: created the Lease; a member that does not lead yet waits {} for a former leader",
                     group_, to_string(record->lease));
-            return on_record(*record);
+            on_record(*record);
+            return;
         }
-        // Another member was first. If it has created the Lease, the API server misses this PUT's version.
+
+        // Another member may have written first. If that member has created the Lease, the API server refuses
+        // this PUT for lacking a version.
         const bool lost_race = reply.status == 409 || (creates && reply.version_refused);
-        if (lost_race) return election_.on_failed(uv::read_boot_clock());
+        if (lost_race) {
+            election_.on_failed(uv::read_boot_clock());
+            return;
+        }
         fail(reply, write_failure_);
     }
+
     static std::optional<LeaseRecord> record_of(const kubernetes::Reply& reply) {
         return reply.failure.empty() ? leadership::decode_lease(reply.body) : std::nullopt;
     }
+
     void fail(const kubernetes::Reply& reply, std::string& failure) {
         failure = reply.failure.empty() ? "the API server's response is not a Lease" : reply.failure;
         election_.on_failed(uv::read_boot_clock());
     }
-    // A follower writes nothing, so no success would end its failure.
+
+    // A follower writes nothing, so no successful write would ever clear its earlier failure.
     void forget_write_failure() {
         const Instant now = uv::read_boot_clock();
         if (election_.leader(now) && !election_.lead(now)) write_failure_.clear();
     }
 
-    // The version of a quiet Lease may be too old. Version 0 would not be, but a server on etcd 3.4 refuses
-    // it.
+    // Watches from `version`, although the version of a quiet Lease may be too old for that. Version 0 is
+    // never too old, but an API server on etcd 3.4 refuses it.
     void watch(const std::string& version) {
         watched_version_ = version;
         watch_ =
@@ -205,11 +244,13 @@ class LeaseBackend final : public ElectionBackend, private Timer {
                             loop_.schedule(*this, kLeaseWatchBackoff);
                         });
     }
+
     void on_timeout(Instant) override {
         watch_backs_off_ = false;
         election_.refresh(uv::read_boot_clock());
         changed_();
     }
+
     void on_event(const std::string& type, const nlohmann::json& object) {
         const std::optional<LeaseRecord> record =
             type == "DELETED" ? LeaseRecord{} : leadership::decode_lease(object);
@@ -225,16 +266,21 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     const std::string name_;
     const config::HostPort address_;
     const std::vector<std::string> secrets_;  // from the file
-    std::string workload_;                    // empty: any may share
+    std::string workload_;                    // empty: ownership is not checked
     leadership::LeaseElection election_;
     const std::function<void()> changed_;
     std::shared_ptr<kubernetes::Api> api_;
     kubernetes::Resource leases_;
-    http::Fetch call_, watch_;
+    http::Fetch call_;
+    http::Fetch watch_;
     std::string watched_version_;
     bool watch_backs_off_ = false;
     Instant watch_ended_at_{};
-    std::string read_failure_, write_failure_, watch_failure_;
+
+    // Each of these says why the latest request of its kind failed, or is empty.
+    std::string read_failure_;
+    std::string write_failure_;
+    std::string watch_failure_;
 };
 
 }  // namespace

@@ -27,6 +27,7 @@ std::string forwarding_host(const std::string& advertised, const std::string& so
     // Another machine's loopback address would lead to this machine.
     if (config::is_loopback(advertised) && !config::is_loopback(source)) return source;
     if (!config::is_wildcard(advertised)) return advertised;
+
     if (is_ipv6(source) == is_ipv6(advertised)) return source;
     for (const std::string& ip : resolved) {
         if (is_ipv6(ip) == is_ipv6(advertised)) return ip;

@@ -25,12 +25,8 @@ Partitions::Partitions(client::Client& quorum, Settings settings, std::vector<Ca
       settings_(std::move(settings)),
       candidates_(std::move(candidates)),
       waits_for_("asking the quorum of control.endpoints for the number of partitions"),
-      own_(candidates_.size()) {
-    compare_count();
-}
-
-Partitions::~Partitions() {
-    quorum_.loop().cancel(*this);
+      placed_here_(candidates_.size()) {
+    compare_division();
 }
 
 void Partitions::set_healthy(bool healthy) {
@@ -61,8 +57,9 @@ leadership::MemberStatus Partitions::own_status() const {
     return out;
 }
 
-// Writes the partition count if it is absent, and otherwise reads it in the same transaction.
-void Partitions::compare_count() {
+// Writes this member's division if the quorum has none, and otherwise reads the stored one in
+// the same transaction.
+void Partitions::compare_division() {
     const std::string key = settings_.keys + "partitions";
     v3::TxnRequest txn;
     v3::Compare& absent = *txn.add_compare();
@@ -73,32 +70,37 @@ void Partitions::compare_count() {
     put.set_key(key);
     put.set_value(settings_.division);
     txn.add_failure()->mutable_request_range()->set_key(key);
+
     const client::CallOptions options{.timeout = settings_.lease, .repeatable = true};
-    quorum_.call(txn, options, [this](const client::Reply<v3::TxnResponse>& reply) {
-        std::string division = settings_.division;
-        if (reply.ok() && !reply.body.succeeded()) {
-            const bool found =
-                reply.body.responses_size() == 1 && reply.body.responses(0).response_range().kvs_size() == 1;
-            division = found ? reply.body.responses(0).response_range().kvs(0).value() : "";
-        }
-        if (reply.ok() && division == settings_.division) {
-            waits_for_.clear();
-            return watch();
-        }
-        std::string why =
-            reply.ok() ? fmt::format("the group has partitions \"{}\", and this sidecar's file has \"{}\"",
-                                     division, settings_.division)
-                       : "waiting for the quorum of control.endpoints: " + reply.reason;
-        if (why != waits_for_) log_error("{}: {}", settings_.group, why);
-        waits_for_ = std::move(why);
-        quorum_.loop().schedule(*this, kIdlePoll);
-    });
+    quorum_.call(txn, options, std::bind_front(&Partitions::on_compared, this));
+}
+
+void Partitions::on_compared(const client::Reply<v3::TxnResponse>& reply) {
+    std::string division = settings_.division;
+    if (reply.ok() && !reply.body.succeeded()) {
+        const bool found =
+            reply.body.responses_size() == 1 && reply.body.responses(0).response_range().kvs_size() == 1;
+        division = found ? reply.body.responses(0).response_range().kvs(0).value() : "";
+    }
+    if (reply.ok() && division == settings_.division) {
+        waits_for_.clear();
+        watch();
+        return;
+    }
+
+    std::string why = reply.ok()
+                          ? fmt::format("the group has partitions \"{}\", and this sidecar's file has \"{}\"",
+                                        division, settings_.division)
+                          : "waiting for the quorum of control.endpoints: " + reply.reason;
+    if (why != waits_for_) log_error("{}: {}", settings_.group, why);
+    waits_for_ = std::move(why);
+    quorum_.loop().schedule(compare_retry_timer_, kIdlePoll);
 }
 
 void Partitions::watch() {
     roster_.emplace(quorum_, settings_, [this](const client::WatchUpdate& update) { on_update(update); });
     roster_->set_status(own_status());
-    quorum_.loop().schedule(*this, kIdlePoll);
+    quorum_.loop().schedule(rebalance_timer_, kIdlePoll);
 }
 
 void Partitions::on_update(const client::WatchUpdate& update) {
@@ -115,7 +117,9 @@ void Partitions::on_update(const client::WatchUpdate& update) {
             notified[partition] = true;
         }
     }
-    if (update.why == client::WatchUpdate::Why::kFirst) {  // the other partitions are leaderless
+
+    // The first update has all keys, so a partition without an event has no leader.
+    if (update.why == client::WatchUpdate::Why::kFirst) {
         v3::Event absent;
         absent.set_type(v3::Event::DELETE);
         for (std::size_t i = 0; i < candidates_.size(); ++i) {
@@ -125,6 +129,7 @@ void Partitions::on_update(const client::WatchUpdate& update) {
     place();
 }
 
+// Computes the placement again, if the set of members that may lead has changed.
 void Partitions::place() {
     std::vector<std::string> members;
     for (const auto& [name, status] : roster_->statuses()) {
@@ -134,36 +139,38 @@ void Partitions::place() {
     std::sort(members.begin(), members.end());
     if (members == members_) return;
     members_ = members;
+
     std::vector<std::uint32_t> placed;
-    if (takes_part())
+    if (is_in_placement())
         placed = leadership::place_partitions(static_cast<std::uint32_t>(candidates_.size()), members);
-    // A failed member comes after all others.
-    const Duration delay = takes_part() || members.empty() ? settings_.lease : 2 * settings_.lease;
+    // A member that is left out of the placement, such as a failed one, campaigns after all others.
+    const Duration delay = is_in_placement() || members.empty() ? settings_.lease : 2 * settings_.lease;
     for (std::size_t i = 0; i < candidates_.size(); ++i) {
-        own_[i] = !placed.empty() && members[placed[i]] == settings_.self;
-        candidates_[i]->set_takeover_delay(own_[i] ? Duration(0) : delay);
+        placed_here_[i] = !placed.empty() && members[placed[i]] == settings_.self;
+        candidates_[i]->set_takeover_delay(placed_here_[i] ? Duration(0) : delay);
     }
-    quorum_.loop().schedule(*this, kHandOverPoll);
+    quorum_.loop().schedule(rebalance_timer_, kHandOverPoll);
 }
 
-bool Partitions::takes_part() const {
+bool Partitions::is_in_placement() const {
     return std::binary_search(members_.begin(), members_.end(), settings_.self);
 }
 
-void Partitions::on_timeout(Instant) {
-    if (!roster_) return compare_count();
+void Partitions::rebalance() {
     roster_->set_status(own_status());
-    quorum_.loop().schedule(*this, hand_over_next() ? kHandOverPoll : kIdlePoll);
+    const bool hand_over_pending = hand_over_next();
+    quorum_.loop().schedule(rebalance_timer_, hand_over_pending ? kHandOverPoll : kIdlePoll);
 }
 
-// Returns false if this member leads no partition that is placed on another member.
+// Begins to hand over one partition that is placed on another member, unless a hand-over is in progress.
+// Returns false if nothing is left to hand over.
 bool Partitions::hand_over_next() {
-    if (members_.empty() || (!takes_part() && !failed_ && !reach_.aside)) return false;
+    if (members_.empty() || (!is_in_placement() && !failed_ && !reach_.aside)) return false;
     if (std::any_of(candidates_.begin(), candidates_.end(),
                     [](const Candidate* candidate) { return candidate->handing_over(); }))
         return true;
     for (std::size_t i = 0; i < candidates_.size(); ++i) {
-        if (!own_[i] && candidates_[i]->leads() && candidates_[i]->transfer()) return true;
+        if (!placed_here_[i] && candidates_[i]->leads() && candidates_[i]->transfer()) return true;
     }
     return false;
 }

@@ -1,9 +1,10 @@
-// Spreads the partitions of a group over its members; each partition has its own leader. Runs on the main
-// thread.
+// Spreads the partitions of a group over its members; each partition has its own leader. Runs on
+// the main thread.
 //
 // Members say in their status (roster.h) whether they may lead, and all compute the same placement
-// (control/leadership/placement.h). A member campaigns at once for a free partition that is placed on it, and
-// for any other one after one lease. It hands over partitions that are placed elsewhere, one at a time.
+// (control/leadership/placement.h). A member campaigns at once for a leaderless partition that is placed on
+// that member. For any other leaderless partition it waits one lease. A member hands over the partitions that
+// are placed elsewhere, one at a time.
 //
 // These keys are under PREFIXleadership/GROUP/, beside the keys of each partition:
 //   partitions      "64 by header:X-Account", from the first member; a sidecar that differs does not join
@@ -14,56 +15,73 @@
 #include <string>
 #include <vector>
 
+#include "base/member_timer.h"
 #include "proxy/leadership/roster.h"
 
 namespace outrider::proxy {
 
-class Partitions final : private Timer {
+class Partitions final {
   public:
     // Represents this sidecar in the election of one partition.
     class Candidate {
       public:
-        // The partition's key `leader` was written or deleted.
+        // Reports that the partition's key `leader` was written or deleted.
         virtual void on_leader_event(const client::v3::Event& event) = 0;
+
         // Sets how long the partition must be leaderless before this member campaigns; see KeyElection.
         virtual void set_takeover_delay(Duration delay) = 0;
+
         // True if this process leads the partition and is not handing it over.
         virtual bool leads() const = 0;
         virtual bool handing_over() const = 0;
+
+        // Begins a planned hand-over. Returns false if this process does not lead the partition.
         virtual bool transfer() = 0;
 
       protected:
         ~Candidate() = default;
     };
     struct Settings : Roster::Settings {
-        // For example "64 by header:X-Account". All members must partition the keys in the same way.
+        // Says how requests map to partitions, such as "64 by header:X-Account". All members must have the
+        // same text.
         std::string division;
     };
 
-    // `candidates` outlive this object. The quorum's client is destroyed after this object, before the loop
-    // runs again.
+    // `candidates` has one entry for each partition, in order, and they must outlive this object. Calls in
+    // flight are not cancelled, so `quorum` must be destroyed after this object, before the loop runs again.
     Partitions(client::Client& quorum, Settings settings, std::vector<Candidate*> candidates);
-    ~Partitions() override;
 
     // Only a healthy member may lead, and partitions are placed only on such members.
     void set_healthy(bool healthy);
-    // A failed member hands its partitions over if another member may lead, and takes a vacant one last.
+
+    // Takes true for /health/fail. A failed member hands its partitions over if another member may lead, and
+    // is the last to campaign.
     void set_failed(bool failed);
-    // A member that is aside takes no partitions. The caller hands over those that it leads.
+
+    // Publishes `reach` in this member's status. With `reach.aside`, no partition is placed on this member,
+    // and the caller hands over the partitions that it leads.
     void set_reach(const leadership::ReachStatus& reach);
+
+    // Returns the other members' statuses. The map is empty until this member has joined.
     const leadership::MemberStatuses& statuses() const;
+
+    // Returns the key of a status that was not written with the group's secret, or an empty string.
     std::string unproven_key() const { return roster_ ? roster_->unproven_key() : ""; }
-    // Says what this member waits for. Empty once it has joined.
+
+    // Says what this member waits for. The text is empty once the quorum has confirmed the division.
     const std::string& waits_for() const { return waits_for_; }
 
   private:
-    void on_timeout(Instant now) override;
-    void compare_count();
+    void rebalance();
+    void compare_division();
+    void on_compared(const client::Reply<client::v3::TxnResponse>& reply);
     void watch();
     void on_update(const client::WatchUpdate& update);
+
     // Composes what this member tells the others.
     leadership::MemberStatus own_status() const;
-    bool takes_part() const;
+
+    bool is_in_placement() const;
     void place();
     bool hand_over_next();
 
@@ -74,9 +92,12 @@ class Partitions final : private Timer {
     bool healthy_ = false;
     bool failed_ = false;
     leadership::ReachStatus reach_;
-    std::optional<Roster> roster_;      // set once the count matches
-    std::vector<std::string> members_;  // may lead; sorted
-    std::vector<bool> own_;             // partitions placed on this member
+    std::optional<Roster> roster_;      // set once the division matches
+    std::vector<std::string> members_;  // sorted names that may lead
+    std::vector<bool> placed_here_;     // partitions placed on this member
+
+    MemberTimer<&Partitions::compare_division> compare_retry_timer_{*this};
+    MemberTimer<&Partitions::rebalance> rebalance_timer_{*this};
 };
 
 }  // namespace outrider::proxy

@@ -27,9 +27,16 @@ using Json = nlohmann::ordered_json;
 using Kind = leadership::Request::Kind;
 namespace v3 = client::v3;
 
-// Both etcd, with its default timeouts, and outrider's quorum lengthen a shorter lease to this.
+// Outrider's quorum lengthens a shorter lease to this time. So does etcd with its default timeouts.
 constexpr Duration kQuorumLeaseMin = 2s;
+
+// A partition has this takeover delay until the placement is known.
 constexpr Duration kNever = 24h * 365;
+
+// A partition reads its keys only once in this many leases, because a group has many partitions, and the
+// watch seldom fails.
+constexpr int kPartitionPollLeases = 12;
+
 // Bounds the in-flight requests of campaigns. If all members campaigned for all free partitions at once,
 // renewals would time out behind those requests and free more partitions. The group would never recover.
 constexpr unsigned kCampaignsMax = 8;
@@ -39,15 +46,16 @@ leadership::KeyElection::Settings key_election_settings(const ElectionContext& c
     out.self = context.node.name;
     out.host = published_host(context.listener.host, context.node.address);
     out.port = context.listener.port;
-    out.lease = out.poll = context.group.lease;
+    out.lease = context.group.lease;
+    out.poll = context.group.lease;
     if (context.group.partitions != 0) {
         out.takeover_delay = kNever;
-        // A group has many partitions, and the watch seldom fails.
-        out.poll *= 12;
+        out.poll *= kPartitionPollLeases;
     }
     return out;
 }
 
+// Returns 0 unless `text` is a usable token.
 std::uint64_t token_of(std::string_view text) {
     std::uint64_t token = 0;
     const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), token);
@@ -65,11 +73,12 @@ std::string leader_text(const leadership::Leader& leader) {
 }
 
 leadership::Leader leader_from(const std::string& text) {
-    const Json value = Json::parse(text, nullptr, false);
+    const Json value = Json::parse(text, nullptr, /*allow_exceptions=*/false);
     const auto field = [&](const char* name) { return json::text_of(json::at(value, name)); };
     const Result<config::HostPort> parsed = config::parse_host_port(field("address"));
     const config::HostPort address = parsed ? *parsed : config::HostPort{};
-    return {field("node"), address.host, address.port, token_of(field("token"))};
+    return {
+        .name = field("node"), .host = address.host, .port = address.port, .token = token_of(field("token"))};
 }
 
 class QuorumBackend final : public ElectionBackend {
@@ -100,23 +109,29 @@ class QuorumBackend final : public ElectionBackend {
                         });
         return {};
     }
+
     void close() override {
         closed_ = true;
         roster_.reset();
     }
+
     leadership::Candidacy& candidacy() override { return election_; }
+
     void carry_out() override {
         if (!refusal_.empty() && election_.leader(uv::read_boot_clock())) refusal_.clear();
         for (const leadership::Request& request : election_.take_requests())
             send(request);
     }
+
     std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
         if (leader.port == 0) return std::nullopt;
         return config::HostPort{leader.host, leader.port};
     }
+
     bool has_same_name(const leadership::Leader& leader) const override {
         return leader.name == name_ && leader.port != 0 && address_of(leader) != address_;
     }
+
     std::string problem() const override {
         const Instant now = uv::read_boot_clock();
         const std::optional<leadership::Leader> leader = election_.leader(now);
@@ -126,6 +141,7 @@ class QuorumBackend final : public ElectionBackend {
         if (leader && leader->name.empty())
             return "the quorum's key " + keys_ +
                    "leader does not prove the group's secret, and blocks the lead";
+
         // A pod that restarts at a new address finds its former lease, which expires without help.
         if (!leader || !has_same_name(*leader) || now - leader->since < 2 * std::max(lease_, kQuorumLeaseMin))
             return {};
@@ -134,23 +150,28 @@ class QuorumBackend final : public ElectionBackend {
             "own node.name",
             leader->host, leader->port, name_, config::to_string(address_));
     }
+
     std::string unproven_key() const override {
         const std::optional<leadership::Leader> leader = election_.leader(uv::read_boot_clock());
         if (leader && leader->name.empty()) return keys_ + "leader";
         return roster_ ? roster_->unproven_key() : "";
     }
+
     std::string waits_for() const override {
         if (election_.informed()) return {};
         return "waiting for the quorum of control.endpoints" + (failure_.empty() ? "" : ": " + failure_);
     }
 
     bool has_statuses() const override { return roster_.has_value(); }
+
     void set_status(const leadership::MemberStatus& status) override {
         if (roster_) roster_->set_status(status);
     }
+
     const leadership::MemberStatuses& statuses() const override {
         return roster_ ? roster_->statuses() : ElectionBackend::statuses();
     }
+
     bool status_delivered() const override { return !roster_ || roster_->delivered(); }
 
     void on_leader_event(const v3::Event& event) override {
@@ -159,6 +180,7 @@ class QuorumBackend final : public ElectionBackend {
         election_.on_watch_event(keys.leader, keys.lease, uv::read_boot_clock());
         changed_();
     }
+
     void set_takeover_delay(Duration delay) override {
         preferred_ = delay == Duration(0);
         election_.set_takeover_delay(delay, uv::read_boot_clock());
@@ -169,23 +191,30 @@ class QuorumBackend final : public ElectionBackend {
     void send(const leadership::Request& request) {
         switch (request.kind) {
             case Kind::kRead:
-                // A round without a lease has not begun yet. The election retries after its back-off.
-                if (request.lease == 0 && *campaigns_ >= (preferred_ ? kCampaignsMax : 1))
-                    return election_.on_failed(request.round, uv::read_boot_clock());
-                return read(request);
+                // A read without a lease begins a campaign. Above the limit the read fails, and the election
+                // retries after its backoff.
+                if (request.lease == 0 && *campaigns_ >= (preferred_ ? kCampaignsMax : 1)) {
+                    election_.on_failed(request.round, uv::read_boot_clock());
+                    return;
+                }
+                read(request);
+                return;
             case Kind::kGrant: {
                 v3::LeaseGrantRequest grant;
                 grant.set_id(request.lease);
                 grant.set_ttl(std::chrono::ceil<std::chrono::seconds>(lease_).count());
-                return call(request, grant, [](const auto&) { return true; });
+                call(request, grant, [](const auto&) { return true; });
+                return;
             }
             case Kind::kRenew: {
                 v3::LeaseKeepAliveRequest renewal;
                 renewal.set_id(request.lease);
-                return call(request, renewal, [](const auto& response) { return response.ttl() > 0; });
+                call(request, renewal, [](const auto& response) { return response.ttl() > 0; });
+                return;
             }
             case Kind::kTake:
-                return take(request);
+                write_keys(request);
+                return;
             case Kind::kRevoke: {
                 v3::LeaseRevokeRequest revoke;
                 revoke.set_id(request.lease);
@@ -200,17 +229,21 @@ class QuorumBackend final : public ElectionBackend {
         out.lane = client::Lane::kLeases;
         return out;
     }
-    // Returns the amount that the request added to `campaigns_`.
+
+    // Counts a call in `campaigns_`, unless this member leads. Returns the amount to subtract when
+    // the call ends.
     unsigned count_campaign() {
         const unsigned count = election_.lead(uv::read_boot_clock()) ? 0 : 1;
         *campaigns_ += count;
         return count;
     }
-    // `good` tells from the response whether the request took effect.
-    template <typename Call, typename Good>
-    void call(const leadership::Request& request, const Call& body, Good good) {
+
+    // Sends a grant, a renewal or the transaction. `took_effect` tells from the response whether
+    // the call succeeded.
+    template <typename Call, typename TookEffect>
+    void call(const leadership::Request& request, const Call& body, TookEffect took_effect) {
         quorum_.call(body, options(request),
-                     [this, round = request.round, kind = request.kind, good,
+                     [this, round = request.round, kind = request.kind, took_effect,
                       counted = count_campaign()](const auto& reply) {
                          *campaigns_ -= counted;
                          if (closed_) return;
@@ -223,13 +256,14 @@ class QuorumBackend final : public ElectionBackend {
                          } else if (!reply.ok()) {
                              fail(round, reply.reason, reply.secret_refused);
                          } else if (kind == Kind::kTake) {
-                             election_.on_taken(round, good(reply.body), now);
+                             election_.on_taken(round, took_effect(reply.body), now);
                          } else {
-                             election_.on_leased(round, good(reply.body), now);
+                             election_.on_leased(round, took_effect(reply.body), now);
                          }
                          changed_();
                      });
     }
+
     void fail(std::uint64_t round, const std::string& reason, bool secret_refused) {
         // A refusal of the secret outranks other failures, because waiting does not mend it.
         if (!secret_refused_) {
@@ -263,20 +297,26 @@ class QuorumBackend final : public ElectionBackend {
                          changed_();
                      });
     }
-    // An unproven record counts as a leader without name, address or lease, so it only blocks the election.
+
+    // A record without a valid proof counts as a leader without name, address or lease. It blocks the
+    // election, but gets no requests.
     void read_leader(const v3::KeyValue& record, leadership::Keys& out) {
         out.leader.emplace();
         if (!leadership::is_proven(secrets_, record.key(), record.lease(), record.value())) return;
+
         const leadership::Leader leader = leader_from(record.value());
-        // Any client can grant an ended lease again, and replay its record. A member writes a higher token.
+        // Any client can grant an ended lease again, and replay its record. A real member would have written
+        // a higher token.
         if (leader.token <= proven_token_ && record.mod_revision() > proven_revision_) return;
         if (leader.token > proven_token_) {
             proven_token_ = leader.token;
             proven_revision_ = record.mod_revision();
         }
+
         out.leader = leader;
         out.lease = record.lease();
     }
+
     leadership::Keys keys_from(const v3::RangeResponse& response) {
         leadership::Keys out;
         for (const v3::KeyValue& entry : response.kvs()) {
@@ -290,7 +330,7 @@ class QuorumBackend final : public ElectionBackend {
         return out;
     }
 
-    void take(const leadership::Request& request) {
+    void write_keys(const leadership::Request& request) {
         v3::TxnRequest txn;
         v3::Compare& absent = *txn.add_compare();
         absent.set_key(keys_ + "leader");
@@ -300,6 +340,7 @@ class QuorumBackend final : public ElectionBackend {
         unchanged.set_key(keys_ + "token");
         unchanged.set_target(v3::Compare::MOD);
         unchanged.set_mod_revision(request.token_revision);
+
         v3::PutRequest& leader = *txn.add_success()->mutable_request_put();
         leader.set_key(keys_ + "leader");
         leader.set_value(
@@ -308,6 +349,7 @@ class QuorumBackend final : public ElectionBackend {
         v3::PutRequest& token = *txn.add_success()->mutable_request_put();
         token.set_key(keys_ + "token");
         token.set_value(std::to_string(request.leader.token));
+
         call(request, txn, [](const v3::TxnResponse& response) { return response.succeeded(); });
     }
 
@@ -327,9 +369,9 @@ class QuorumBackend final : public ElectionBackend {
     std::optional<Roster> roster_;
     leadership::Token proven_token_ = 0;  // the highest so far
     std::int64_t proven_revision_ = 0;    // of that token's record
-    std::string failure_;
-    bool secret_refused_ = false;  // the cause of failure_
-    // Says why the quorum refused the latest write. Cleared as soon as there is a leader.
+    std::string failure_;                 // why the latest call failed
+    bool secret_refused_ = false;         // the cause of failure_
+    // Says why the quorum refused the latest write. It is cleared as soon as there is a leader.
     std::string refusal_;
     bool preferred_ = true;  // placement prefers this member
     bool closed_ = false;

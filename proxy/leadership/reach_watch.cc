@@ -32,11 +32,16 @@ ReachWatch::ReachWatch(uv::Loop& loop, const config::LeadershipSettings& group,
       group_(group.name),
       self_(node.name),
       votes_(group.backend == config::LeadershipBackend::kMembers),
-      listener_{(votes_ ? advertised_host : published_host)(listener.host, node.address), listener.port},
+      listener_{
+          votes_ ? advertised_host(listener.host, node.address) : published_host(listener.host, node.address),
+          listener.port},
       elections_(std::move(elections)),
       hooks_(std::move(hooks)),
-      reachability_({self_, group.lease, votes_, group.partitions != 0,
-                     group.backend != config::LeadershipBackend::kKubernetes}) {
+      reachability_({.self = self_,
+                     .lease = group.lease,
+                     .hears_renewals = votes_,
+                     .partitioned = group.partitions != 0,
+                     .has_statuses = group.backend != config::LeadershipBackend::kKubernetes}) {
     loop_.schedule(*this, Duration(0));
 }
 
@@ -48,13 +53,16 @@ void ReachWatch::on_timeout(Instant) {
     loop_.schedule(*this, reachability_.step_interval());
     const Instant now = uv::read_boot_clock();
     Addresses leaders;
-    const Reachability::Effects effects = reachability_.step(look(leaders, now), hooks_.statuses(), now);
+    const Reachability::Effects effects =
+        reachability_.step(read_elections(leaders, now), hooks_.statuses(), now);
+
     std::erase_if(peers_, [&](const auto& peer) {
         return !peer.second.probe.in_flight() && !leaders.contains(peer.first) &&
                !hooks_.statuses().contains(peer.first);
     });
     for (const std::string& member : effects.probe)
         probe(member, address_of(member, leaders));
+
     log_change(describe());
     if (effects.step_down_for) {
         log_warning(
@@ -63,6 +71,7 @@ void ReachWatch::on_timeout(Instant) {
             group_, config::to_string(listener_), *effects.step_down_for);
         hooks_.step_down(*effects.step_down_for);
     }
+
     leadership::ReachStatus status = reachability_.status();
     status.host = listener_.host;
     status.port = listener_.port;
@@ -71,17 +80,19 @@ void ReachWatch::on_timeout(Instant) {
     hooks_.publish(published_);
 }
 
-Reachability::Elections ReachWatch::look(Addresses& leaders, Instant now) {
+Reachability::Elections ReachWatch::read_elections(Addresses& leaders, Instant now) {
     Reachability::Elections out;
     for (const Election& election : elections_) {
         const leadership::Candidacy& candidacy = election.backend->candidacy();
         const bool responded = election.state->take_leader_responded();
         out.leads |= candidacy.lead(now).has_value();
+
         const std::optional<leadership::Leader> leader = candidacy.leader(now);
         if (!leader || leader->name == self_) continue;
         const std::optional<config::HostPort> address = election.backend->address_of(*leader);
         if (!address) continue;
-        if (leaders.emplace(leader->name, *address).second) out.leaders.push_back(leader->name);
+        const bool is_new = leaders.emplace(leader->name, *address).second;
+        if (is_new) out.leaders.push_back(leader->name);
         if (responded) reachability_.on_response(leader->name, now);
     }
     return out;
@@ -100,8 +111,10 @@ void ReachWatch::probe(const std::string& member, const std::optional<config::Ho
     const auto sidecar = uv::SocketAddress::parse(address ? address->host : "", address ? address->port : 0);
     if (!sidecar || sidecar->is_unix()) {
         peer.failure = "that is not an IP address";
-        return reachability_.on_probe(member, Reachability::Outcome::kFailed, uv::read_boot_clock());
+        reachability_.on_probe(member, Reachability::Outcome::kFailed, uv::read_boot_clock());
+        return;
     }
+
     hooks_.probe(group_, *sidecar, peer.probe, [this, member, &peer](const http::FetchResult& result) {
         peer.failure = result.failure ? result.failure->reason : fmt::format("status {}", result.head.status);
         reachability_.on_probe(member, outcome_of_probe(result), uv::read_boot_clock());
@@ -114,39 +127,47 @@ std::optional<ReachWatch::Finding> ReachWatch::describe() {
         "[node] address";
     if (const std::optional<Reachability::Problem>& problem = reachability_.problem()) {
         if (problem->kind == Reachability::Problem::Kind::kUnheard) {
-            return Finding{group_,
-                           fmt::format("{}: {} leads, but this sidecar does not hear of it in the election",
-                                       group_, problem->leader),
-                           votes_ ? "Check that UDP passes both ways between the two addresses in `members`"
-                                  : "Check the network between this sidecar and control.endpoints",
-                           problem->unready};
+            return Finding{
+                .group = group_,
+                .what = fmt::format("{}: {} leads, but this sidecar does not hear of it in the election",
+                                    group_, problem->leader),
+                .action = votes_ ? "Check that UDP passes both ways between the two addresses in `members`"
+                                 : "Check the network between this sidecar and control.endpoints",
+                .unready = problem->unready};
         }
+
         const Peer& peer = peers_[problem->leader];
         const bool refused = problem->kind == Reachability::Problem::Kind::kRefused;
         return Finding{
-            group_,
-            fmt::format("{}: this sidecar cannot reach the leader {} at {} ({})", group_, problem->leader,
-                        peer.address, peer.failure),
-            refused ? "Give each service its own group name, and all members of a group the same secret"
-                    : check_listener,
-            problem->unready};
+            .group = group_,
+            .what = fmt::format("{}: this sidecar cannot reach the leader {} at {} ({})", group_,
+                                problem->leader, peer.address, peer.failure),
+            .action = refused
+                          ? "Give each service its own group name, and all members of a group the same secret"
+                          : check_listener,
+            .unready = problem->unready};
     }
+
     const std::vector<std::string>& reporters = reachability_.reporters();
     if (reporters.empty() && !reachability_.status().aside) return {};
     std::string who = reporters.empty() ? "the other members" : reporters.front();
     if (reporters.size() > 1) who += fmt::format(" and {} more", reporters.size() - 1);
-    return Finding{group_,
-                   fmt::format("{}: {} cannot reach this sidecar's guarded listener at {}", group_, who,
-                               config::to_string(listener_)),
-                   check_listener};
+    return Finding{.group = group_,
+                   .what = fmt::format("{}: {} cannot reach this sidecar's guarded listener at {}", group_,
+                                       who, config::to_string(listener_)),
+                   .action = check_listener};
 }
 
 void ReachWatch::log_change(std::optional<Finding> finding) {
-    const bool had_one = std::exchange(finding_, std::move(finding)).has_value();
-    if (had_one && !finding_)
+    const bool had_finding = finding_.has_value();
+    finding_ = std::move(finding);
+    if (had_finding && !finding_)
         log_info("{}: this sidecar no longer knows of a leader that cannot be reached", group_);
-    if (!finding_ || (!log_.allows(loop_.now()) && had_one)) return;
-    log_warning("{}. {}", finding_->what, finding_->action);
+    if (!finding_) return;
+
+    // A new finding is always logged. A lasting one is repeated at the throttle's rate.
+    const bool repeat_is_due = log_.allows(loop_.now());
+    if (repeat_is_due || !had_finding) log_warning("{}. {}", finding_->what, finding_->action);
 }
 
 }  // namespace outrider::proxy

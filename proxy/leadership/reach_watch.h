@@ -1,5 +1,6 @@
-// Runs leadership::Reachability for one group that has a route: sends its probes, and describes its findings.
-// Runs on the main thread.
+// Checks that the members of one group can forward requests to their leader. This is the I/O shell around
+// leadership::Reachability: it sends the probes, and puts the findings into words. The timer starts each
+// step. Runs on the main thread.
 #pragma once
 
 #include <functional>
@@ -22,30 +23,42 @@ class ReachWatch final : private Timer {
         ElectionBackend* backend = nullptr;
         LeaderState* state = nullptr;
     };
-    // Polls the guarded listener at `sidecar`. `slot` owns the request.
+
+    // Polls the guarded listener at `sidecar`, and calls `done` later. The request is stored in `slot`, whose
+    // destruction cancels the request.
     using Probe = std::function<void(const std::string& group, const uv::SocketAddress& sidecar,
                                      http::Fetch& slot, std::function<void(const http::FetchResult&)> done)>;
+
     struct Hooks {
         Probe probe;
+
+        // Returns the other members' statuses.
         std::function<const leadership::MemberStatuses&()> statuses;
+
+        // Puts a changed ReachStatus into this member's status.
         std::function<void(const leadership::ReachStatus&)> publish;
+
         // Begins an urgent hand-over of the group, or of each partition that this member leads.
         std::function<void(const std::string& successor)> step_down;
     };
+
+    // Describes a problem, for the log and an alert.
     struct Finding {
         std::string group;
-        std::string what;  // begins with the group's name
-        std::string action;
-        bool unready = false;
+        std::string what;      // begins with the group's name
+        std::string action;    // what the operator should do
+        bool unready = false;  // this member must be unready
     };
 
-    // `listener` is where this process serves the group's routes.
+    // `listener` is where this process serves the group's routes. `elections` must not be empty. The first
+    // step runs soon, from the loop.
     ReachWatch(uv::Loop& loop, const config::LeadershipSettings& group, const config::NodeSettings& node,
                const config::HostPort& listener, std::vector<Election> elections, Hooks hooks);
-    // The loop must run one more iteration afterwards.
+
+    // Cancels the probes in flight. The loop must run one more iteration afterwards.
     ~ReachWatch() override;
 
-    // Empty while this member reaches the leaders, and no member reports it.
+    // Returns nullopt while this member reaches the leaders, and no member reports this one as unreachable.
     const std::optional<Finding>& finding() const { return finding_; }
 
   private:
@@ -57,7 +70,10 @@ class ReachWatch final : private Timer {
     using Addresses = std::map<std::string, config::HostPort>;  // by member
 
     void on_timeout(Instant) override;
-    leadership::Reachability::Elections look(Addresses& leaders, Instant now);
+
+    // Returns who leads, and adds the addresses of the other members among them to `leaders`.
+    leadership::Reachability::Elections read_elections(Addresses& leaders, Instant now);
+
     std::optional<config::HostPort> address_of(const std::string& member, const Addresses& leaders) const;
     void probe(const std::string& member, const std::optional<config::HostPort>& address);
     std::optional<Finding> describe();
@@ -66,7 +82,7 @@ class ReachWatch final : private Timer {
     uv::Loop& loop_;
     const std::string group_;
     const std::string self_;
-    const bool votes_;
+    const bool votes_;                 // the backend is "members"
     const config::HostPort listener_;  // as told to the others
     const std::vector<Election> elections_;
     const Hooks hooks_;

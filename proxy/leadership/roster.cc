@@ -34,7 +34,6 @@ Roster::Roster(client::Client& quorum, Settings settings, client::Watch::OnUpdat
 
 Roster::~Roster() {
     if (writing_ != 0) quorum_.cancel(writing_);
-    quorum_.loop().cancel(*this);
 }
 
 void Roster::set_status(const leadership::MemberStatus& status) {
@@ -47,12 +46,14 @@ void Roster::set_status(const leadership::MemberStatus& status) {
 void Roster::on_event(const client::v3::Event& event) {
     const client::v3::KeyValue& record = event.kv();
     if (!record.key().starts_with(prefix_)) return;
+
     const std::string name = record.key().substr(prefix_.size());
     const bool put = event.type() == client::v3::Event::PUT;
     const bool proven =
         leadership::is_proven(settings_.secrets, record.key(), record.lease(), record.value());
     unproven_.erase(record.key());
     if (put && !proven) unproven_.insert(record.key());
+
     std::optional<leadership::MemberStatus> status;
     if (put && proven && name.size() <= leadership::kNodeNameBytesMax)
         status = leadership::status_from_json(record.value());
@@ -64,13 +65,17 @@ void Roster::on_event(const client::v3::Event& event) {
         }
         return;
     }
+
     published_ = status;
-    // A write that timed out may take effect after a newer one. Another process of this name is left alone,
-    // or the two would overwrite each other without end.
+    // This member writes its status again if the stored one is missing or old: a write that timed out may
+    // take effect after a newer one. The valid status of another process with this name stays, or the two
+    // would overwrite each other without end.
     const bool own = lease_ && record.lease() == lease_->id().value;
     if (!put || !proven || (own && record.value() != own_record())) dirty_ = true;
-    // A process with this name and another secret restores its status too, so each write waits.
-    if (put && !proven && !scheduled()) quorum_.loop().schedule(*this, kRosterRetry);
+
+    // A process with this name and another secret restores its own status too. The backoff slows
+    // that contest down.
+    if (put && !proven && !backoff_timer_.scheduled()) quorum_.loop().schedule(backoff_timer_, kRosterRetry);
 }
 
 std::string Roster::own_record() const {
@@ -87,7 +92,7 @@ void Roster::grant() {
     const auto lost = [this](const std::string& reason) {
         log_warning("{}: this sidecar is not registered any more: {}", settings_.group, reason);
         lease_.reset();
-        quorum_.loop().schedule(*this, kRosterRetry);
+        quorum_.loop().schedule(backoff_timer_, kRosterRetry);
     };
     lease_ = std::make_unique<client::Lease>(
         quorum_, client::LeaseOptions{std::chrono::ceil<std::chrono::seconds>(settings_.lease).count()}, held,
@@ -96,23 +101,30 @@ void Roster::grant() {
 
 // One write is in flight at a time, so that the latest status is written last.
 void Roster::write() {
-    if (!dirty_ || writing_ != 0 || scheduled() || !lease_ || !lease_->held()) return;
+    if (!dirty_ || writing_ != 0 || backoff_timer_.scheduled() || !lease_ || !lease_->held()) return;
     dirty_ = false;
+
     client::v3::PutRequest put;
     put.set_key(prefix_ + settings_.self);
     put.set_value(own_record());
     put.set_lease(lease_->id().value);
     writing_ = quorum_.call(put, {.timeout = settings_.lease, .repeatable = true}, [this](const auto& reply) {
         writing_ = 0;
-        if (reply.ok()) return write();
+        if (reply.ok()) {
+            write();
+            return;
+        }
         dirty_ = true;
-        quorum_.loop().schedule(*this, kRosterRetry);
+        quorum_.loop().schedule(backoff_timer_, kRosterRetry);
     });
 }
 
-void Roster::on_timeout(Instant) {
-    if (lease_) return write();
-    grant();
+void Roster::on_backoff_end() {
+    if (lease_) {
+        write();
+    } else {
+        grant();
+    }
 }
 
 }  // namespace outrider::proxy

@@ -1,9 +1,9 @@
 // Carries the members' statuses through the quorum, for backend = "control", and watches all keys of a group.
 // Runs on the main thread.
 //
-// Each running member has the key PREFIXleadership/GROUP/candidates/NODE, attached to a lease of its own. The
-// name sorts before `leader` and `token`, so the election reads those two without any status. An idle member
-// costs the quorum three renewals in a lease, and no write.
+// Each running member has the key PREFIXleadership/GROUP/candidates/NODE, attached to a lease of its own.
+// `candidates` sorts before `leader` and `token`, so the election reads those two keys in one range without
+// any status. An idle member costs the quorum three renewals in a lease, and no write.
 //
 // One watch delivers statuses and leaders. So a member learns of a status before a later change of `leader`.
 #pragma once
@@ -13,37 +13,49 @@
 #include <set>
 #include <string>
 
+#include "base/member_timer.h"
 #include "control/client/lease.h"
 #include "control/client/watch.h"
 #include "control/leadership/member_status.h"
 
 namespace outrider::proxy {
 
-class Roster final : private Timer {
+class Roster final {
   public:
     struct Settings {
         std::string group;
         std::string keys;  // PREFIXleadership/GROUP/
-        std::string self;
+        std::string self;  // the node's name
         Duration lease{};
-        std::vector<std::string> secrets;
+        std::vector<std::string> secrets;  // authenticate the statuses
     };
-    // `on_update` gets each update of the group's keys, after statuses() has taken it in. The quorum's client
-    // outlives this object.
-    Roster(client::Client& quorum, Settings settings, client::Watch::OnUpdate on_update);
-    ~Roster() override;
 
+    // Registers this member and starts the watch. `on_update` gets each update of the group's keys, when
+    // statuses() already reflects that update. `quorum` must outlive this object.
+    Roster(client::Client& quorum, Settings settings, client::Watch::OnUpdate on_update);
+
+    // Leaves this member's key to expire with its lease.
+    ~Roster();
+
+    // Writes a changed status to the quorum, and retries until the write succeeds. Of several quick changes,
+    // only the last may be written.
     void set_status(const leadership::MemberStatus& status);
+
     // Returns the other members' statuses.
     const leadership::MemberStatuses& statuses() const { return statuses_; }
-    // Returns this member's status as the others see it. Empty while the quorum has none.
+
+    // Returns this member's status as the other members see it, or nullopt while the quorum has none.
     const std::optional<leadership::MemberStatus>& published() const { return published_; }
+
+    // True once the watch has reported this member's latest status.
     bool delivered() const { return published_ == status_; }
-    // Returns the key of a status that is ignored because it lacks the proof. Empty if there is none.
+
+    // Returns the key of a status that is ignored because it was not written with the group's secret. Returns
+    // an empty string if there is none.
     std::string unproven_key() const { return unproven_.empty() ? "" : *unproven_.begin(); }
 
   private:
-    void on_timeout(Instant now) override;
+    void on_backoff_end();
     void on_event(const client::v3::Event& event);
     std::string own_record() const;
     void grant();
@@ -55,11 +67,14 @@ class Roster final : private Timer {
     leadership::MemberStatus status_;
     leadership::MemberStatuses statuses_;
     std::optional<leadership::MemberStatus> published_;
-    std::set<std::string> unproven_;  // among the watched keys
-    bool dirty_ = true;               // the key must be written
-    client::CallId writing_ = 0;
-    std::unique_ptr<client::Lease> lease_;
+    std::set<std::string> unproven_;        // keys without a valid proof
+    bool dirty_ = true;                     // the key must be written
+    client::CallId writing_ = 0;            // write in flight; 0: none
+    std::unique_ptr<client::Lease> lease_;  // null after its loss
     client::Watch watch_;
+
+    // Runs after any failure. Until it fires, the roster starts no write and requests no new lease.
+    MemberTimer<&Roster::on_backoff_end> backoff_timer_{*this};
 };
 
 }  // namespace outrider::proxy

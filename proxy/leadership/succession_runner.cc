@@ -20,21 +20,28 @@ SuccessionRunner::SuccessionRunner(const config::LeadershipSettings& group, cons
       reads_(reads),
       probe_(std::move(probe)),
       changed_(std::move(changed)),
-      core_({self, group.lease, group.max_staleness,
-             group.backend == config::LeadershipBackend::kMembers ? group.members.size() : 0}),
+      core_({.self = self,
+             .lease = group.lease,
+             .max_staleness = group.max_staleness,
+             .voters = group.backend == config::LeadershipBackend::kMembers ? group.members.size() : 0}),
       decision_{.releases = true} {}
 
 const Succession::Decision& SuccessionRunner::step(Succession::Input input, Instant now) {
     if (!enabled_) return decision_;
     if (!compares_) {
-        if (input.leads && std::exchange(term_, input.leader) != input.leader) reads_.begin_term({});
+        if (input.leads && input.leader != term_) {
+            term_ = input.leader;
+            reads_.begin_term({});
+        }
         return decision_;
     }
+
     if (const auto polled = reads_.take_polled()) core_.on_leader_position(polled->last, polled->at);
     input.reported = reads_.reported();
     Decision next = core_.step(input, now);
     log_changes(next);
     decision_ = std::move(next);
+
     if (decision_.term_begins_at) reads_.begin_term(*decision_.term_begins_at);
     if (decision_.checks) check();
     return decision_;
@@ -47,6 +54,8 @@ void SuccessionRunner::check() {
     });
     pending_ = checks_.size();
     if (pending_ != 0) return;
+
+    // The application has no health checks, which counts as a response without a position.
     const Instant now = uv::read_boot_clock();
     core_.on_checked(Position{}, now);
     decision_.wake_at = now;
@@ -58,7 +67,9 @@ void SuccessionRunner::on_check_done(ProbeResult result, const std::string& appl
     // An application without any write has no position to report.
     if (!position && result == ProbeResult::kPassed) position = Position{};
     position_ = std::max(position_, position);
-    if (--pending_ != 0) return;
+
+    --pending_;
+    if (pending_ != 0) return;
     core_.on_checked(position_, uv::read_boot_clock());
     changed_();
 }
@@ -77,16 +88,14 @@ std::string describe(const Succession::Gap& gap) {
 std::string describe(const Succession::Deadlock& deadlock) {
     return fmt::format(
         "no member leads, because all are more than max_staleness behind: the most advanced is {} with {}, "
-        "and "
-        "the last leader had reached {}",
+        "and the last leader had reached {}",
         deadlock.most_advanced, describe(deadlock.position), describe(deadlock.known));
 }
 
 std::string remedy(const Succession::Deadlock& deadlock, const std::string& group) {
     return fmt::format(
         "Bring back the last leader, or let a replica catch up. To accept the loss of writes, run `outrider "
-        "ctl "
-        "leadership transfer {} --to {} --force`.",
+        "ctl leadership transfer {} --to {} --force`.",
         group, deadlock.most_advanced);
 }
 

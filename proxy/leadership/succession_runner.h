@@ -1,5 +1,6 @@
-// Runs a group's leadership::Succession: sends its health checks to the application, and logs what it finds.
-// Runs on the main thread.
+// Runs a group's leadership::Succession, which lets the member with the most writes lead next. This I/O shell
+// asks the application for its position by health checks, and logs lost writes and deadlocks. Runs on the
+// main thread.
 #pragma once
 
 #include <functional>
@@ -17,17 +18,27 @@ namespace outrider::proxy {
 class SuccessionRunner {
   public:
     using Decision = leadership::Succession::Decision;
-    // Sends a health check to each endpoint of the application that has one. Each check calls `done` later.
+
+    // Sends a health check to each endpoint of the application for which checks are configured. Each check
+    // calls `done` later.
     using Probe = std::function<std::vector<http::Fetch>(const ProbeDone& done)>;
 
-    // `changed` asks for another step().
+    // `self` is the node's name. `reads` supplies the positions, and must outlive this object. `changed` asks
+    // for another step().
     SuccessionRunner(const config::LeadershipSettings& group, const std::string& self, Reads& reads,
                      Probe probe, std::function<void()> changed);
 
     void configure(const config::LeadershipSettings& group) { core_.set_max_staleness(group.max_staleness); }
-    // Fills in `input.reported`. Call it before a new term admits requests.
+
+    // Runs Succession::step(), and sends the checks that it asks for. `input.reported` is filled in here.
+    // Call step() before a new term admits requests. The next step() overwrites the result.
+    //
+    // In a group that does not compare positions, the decision always allows a campaign and a release.
     const Decision& step(leadership::Succession::Input input, Instant now);
+
+    // Returns the result of the latest step().
     const Decision& decision() const { return decision_; }
+
     // Cancels the checks in flight.
     void close() { checks_.clear(); }
 
@@ -37,22 +48,27 @@ class SuccessionRunner {
     void log_changes(const Decision& next) const;
 
     const std::string group_;
-    // One position cannot describe many partitions, and a cold standby has no application to ask.
+
+    // False with partitions, which one position cannot describe, and for a cold standby, which has no
+    // application to ask.
     const bool enabled_;
-    // The members of a Lease cannot tell each other their positions, so a leader only watches its own.
+
+    // False with a Kubernetes Lease, whose members cannot exchange positions. A leader then only watches its
+    // own position.
     const bool compares_;
-    leadership::Token term_ = 0;
+
+    leadership::Token term_ = 0;  // latest own token, unless compares_
     Reads& reads_;
     const Probe probe_;
     const std::function<void()> changed_;
     leadership::Succession core_;
     Decision decision_;
     std::vector<http::Fetch> checks_;
-    std::size_t pending_ = 0;
+    std::size_t pending_ = 0;                       // checks in flight
     std::optional<leadership::Position> position_;  // highest of `checks_`
 };
 
-// The log and the alerts use these sentences.
+// These return the sentences for the log and the alerts. remedy() says what the operator can do.
 std::string describe(const leadership::Succession::Gap& gap);
 std::string describe(const leadership::Succession::Deadlock& deadlock);
 std::string remedy(const leadership::Succession::Deadlock& deadlock, const std::string& group);

@@ -29,6 +29,7 @@ Result<std::uint64_t> TokenFiles::read(const std::string& group) const {
     if (opened.error.code == ENOENT) return std::uint64_t{0};
     const Result<std::string> text = wal::read_file(wal::posix_files(), name, kTokenFileMax);
     if (!text) return text.error();
+
     std::uint64_t token = 0;
     const char* const end = text->data() + text->size();
     const auto [at, error] = std::from_chars(text->data(), end, token);

@@ -1,5 +1,6 @@
-// Stores the highest token that this member has accepted, in one file for each group under [node] state. Runs
-// on the main thread; another thread does the writes.
+// Stores the highest fencing token that this member has voted for, so that tokens keep rising after a
+// restart. Each group with backend = "members" has one file in the directory node.state. Runs on the main
+// thread; another thread does the writes.
 #pragma once
 
 #include <cstdint>
@@ -18,13 +19,19 @@ class TokenFiles {
   public:
     explicit TokenFiles(uv::Loop& loop) : loop_(loop) {}
 
-    // Creates the directory, and locks it for this process.
+    // Creates the directory, and locks it for this process. Fails if the directory is unusable, or another
+    // process holds the lock. Call open() before read() and write().
     Result<void> open(const std::string& directory);
-    // Returns 0 if this member has accepted no token.
+
+    // Returns the group's token, or 0 if the group has no file yet. Fails if the file is unreadable or
+    // damaged. The read blocks the thread.
     Result<std::uint64_t> read(const std::string& group) const;
-    // Calls `done` from the loop, once the token is durable or the write has failed.
+
+    // Replaces the group's token, and later calls `done` from the loop. `written` is true once the token is
+    // durable. A failure is logged.
     void write(const std::string& group, std::uint64_t token, std::function<void(bool written)> done);
-    // Waits for the writes in flight.
+
+    // Blocks until the writes in flight have ended. No write() may follow.
     void close() { writer_.reset(); }
 
   private:

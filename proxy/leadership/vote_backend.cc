@@ -30,7 +30,8 @@ leadership::Settings election_settings(const ElectionContext& context) {
     return out;
 }
 
-// Tells a process with other settings that this group is running. Such a process does not begin to vote.
+// Returns the notice that tells a process with other settings that this group is running. The receiver then
+// does not begin to vote.
 leadership::Message notice_of(const leadership::Settings& settings) {
     leadership::Message out;
     out.kind = leadership::Message::Kind::kRefuse;
@@ -58,6 +59,7 @@ std::vector<std::string> other_members(const ElectionContext& context) {
     return out;
 }
 
+// The timer fires when the exchange of statuses is due.
 class VoteBackend final : public ElectionBackend, private Timer {
   public:
     VoteBackend(ElectionContext context, TokenFiles& files, std::uint64_t known)
@@ -66,7 +68,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
           self_(context.node.name),
           write_time_max_(context.group.lease * 6 / 10),
           files_(files),
-          written_(known),
+          durable_token_(known),
           notice_(notice_of(election_settings(context))),
           election_(election_settings(context), uv::random_seed(), known, uv::random_seed(),
                     uv::read_boot_clock()),
@@ -81,21 +83,26 @@ class VoteBackend final : public ElectionBackend, private Timer {
     }
 
     Result<void> open() override { return mesh_.open(); }
+
     void close() override {
         closed_ = true;
         loop_.cancel(*this);
         mesh_.close();
     }
+
     leadership::Candidacy& candidacy() override { return election_; }
+
     void carry_out() override {
         if (!announced_ && election_.votes(uv::read_boot_clock())) {
             announced_ = true;
             mesh_.announce(leadership::encode(notice_));
         }
+
         send_statuses();
         for (leadership::Effects::Outgoing& out : election_.take_effects().send)
             send(std::move(out));
     }
+
     std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
         const auto host = hosts_.find(leader.name);
         if (host == hosts_.end() || leader.port == 0) return std::nullopt;
@@ -103,23 +110,27 @@ class VoteBackend final : public ElectionBackend, private Timer {
         return config::HostPort{forwarding_host(leader.host, host->second, mesh_.addresses_of(leader.name)),
                                 leader.port};
     }
+
     std::string waits_for() const override {
-        if (hosts_.size() == 1 && mesh_.saw_secret_mismatch())
+        if (alone() && mesh_.saw_secret_mismatch())
             return "cannot decrypt what the other members send: another secret?";
         if (election_.votes(uv::read_boot_clock())) return {};
         return !election_.disagreement().empty()
                    ? election_.disagreement()
                    : "listening to the other members for one lease before it votes";
     }
+
     bool alone() const override { return hosts_.size() == 1; }
     std::string problem() const override { return election_.disagreement(); }
     std::string token_doubt() const override { return std::string(election_.token_doubt()); }
 
     bool has_statuses() const override { return true; }
+
     void set_status(const leadership::MemberStatus& status) override {
         exchange_.set_status(status, uv::read_boot_clock());
         send_statuses();
     }
+
     const leadership::MemberStatuses& statuses() const override { return exchange_.statuses(); }
     bool status_delivered() const override { return exchange_.delivered(); }
 
@@ -133,19 +144,24 @@ class VoteBackend final : public ElectionBackend, private Timer {
         }
         if (const Instant at = exchange_.wake_at(); at != Instant::max()) loop_.schedule(*this, at - now);
     }
+
     void on_timeout(Instant) override {
         send_statuses();
         changed_();
     }
+
     void on_payload(std::string_view from, std::string_view host, std::string_view payload) {
         if (const auto status = leadership::decode_status_message(payload)) {
             hosts_[std::string(from)] = host;
             exchange_.on_message(from, *status, uv::read_boot_clock());
-            return changed_();
+            changed_();
+            return;
         }
+
         const std::optional<leadership::Message> message = leadership::decode(payload);
         if (!message || message->from != from || closed_) return;
-        // Only a reply echoes `asked`. Without a clock it would count as one from 1970.
+        // A reply, which is marked by `asked`, has no wall time in the older protocol. Its sender's clock
+        // would seem to show 1970.
         if (message->asked != 0 && message->wall == 0) {
             static LogThrottle throttle;
             if (throttle.allows(loop_.now()))
@@ -153,13 +169,16 @@ class VoteBackend final : public ElectionBackend, private Timer {
                             from);
             return;
         }
+
         hosts_[message->from] = host;
         deliver(*message);
     }
+
     void on_notice(std::string_view bytes) {
         const std::optional<leadership::Message> notice = leadership::decode(bytes);
         if (notice && notice->kind == notice_.kind && notice->members != notice_.members) deliver(*notice);
     }
+
     void deliver(const leadership::Message& message) {
         if (closed_) return;
         // The loop's cached wall time may be older than the message.
@@ -167,6 +186,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
         log_token_doubt();
         changed_();
     }
+
     void log_token_doubt() {
         const std::string_view doubt = election_.token_doubt();
         if (!doubt.empty() && !doubt_logged_) {
@@ -174,29 +194,38 @@ class VoteBackend final : public ElectionBackend, private Timer {
         }
         doubt_logged_ = !doubt.empty();
     }
+
     void send(leadership::Effects::Outgoing out) {
-        if (out.durable && *out.durable > written_) return write_token(std::move(out));
+        if (out.durable && *out.durable > durable_token_) {
+            write_token(std::move(out));
+            return;
+        }
         if (out.to == self_) {  // avoids re-entering the election
             loop_.post([this, message = std::move(out.message)] { deliver(message); });
         } else {
             mesh_.send(out.to, leadership::encode(out.message));
         }
     }
+
     // One write runs at a time, and only the latest Accept waits. Resent proposals would otherwise queue up
     // writes at a slow disk.
     void write_token(leadership::Effects::Outgoing accept) {
         const std::uint64_t token = *accept.durable;
-        if (std::exchange(unwritten_, std::move(accept))) return;
+        const bool write_in_flight = waiting_accept_.has_value();
+        waiting_accept_ = std::move(accept);
+        if (write_in_flight) return;
+
         files_.write(group_, token, [this, token, began = uv::read_boot_clock()](bool written) {
-            leadership::Effects::Outgoing latest = *std::exchange(unwritten_, std::nullopt);
+            leadership::Effects::Outgoing latest = *std::exchange(waiting_accept_, std::nullopt);
             if (!written || closed_) return;
+
             if (const Duration took = uv::read_boot_clock() - began; took > write_time_max_) {
                 log_warning(
                     "{}: writing a vote to node.state took {} ms, which may prevent an election: raise "
                     "`lease`, or use a faster disk",
                     group_, millis_of(took));
             }
-            written_ = token;
+            durable_token_ = token;
             send(std::move(latest));
         });
     }
@@ -204,16 +233,20 @@ class VoteBackend final : public ElectionBackend, private Timer {
     uv::Loop& loop_;
     const std::string group_;
     const std::string self_;
-    const Duration write_time_max_;  // see election.h
+    // A slower write of a token may prevent an election; election.h gives the bound.
+    const Duration write_time_max_;
+
     TokenFiles& files_;
-    std::uint64_t written_;                                   // highest durable token
-    std::optional<leadership::Effects::Outgoing> unwritten_;  // set during a write
+    std::uint64_t durable_token_;                                  // highest durable token
+    std::optional<leadership::Effects::Outgoing> waiting_accept_;  // set during a write
     const leadership::Message notice_;
     leadership::Election election_;
     leadership::StatusExchange exchange_;
     mesh::Mesh mesh_;
     const std::function<void()> changed_;
-    std::map<std::string, std::string, std::less<>> hosts_;  // each member's last source address
+    // Maps each member to the source address of its latest datagram. This member is always included.
+    std::map<std::string, std::string, std::less<>> hosts_;
+
     bool announced_ = false;
     bool doubt_logged_ = false;
     bool closed_ = false;

@@ -1,0 +1,72 @@
+#include "proxy/leadership/term_gate.h"
+
+#include <algorithm>
+
+#include "base/log.h"
+
+namespace outrider::proxy {
+
+void TermGate::update(leadership::Candidacy& candidacy, bool program_serves,
+                      const leadership::HandOverLimits& limits, Instant now) {
+    step_down_if_outdated(candidacy, now);
+
+    std::optional<leadership::Leader> lead = candidacy.lead(now);
+    if (!term_opened_ && !program_serves) lead.reset();
+    const bool open = lead && candidacy.state() == leadership::State::kLeading;
+    // A term that is handed over before it has opened never admits a request.
+    if (!open && !term_opened_) lead.reset();
+    if (lead) state_.open(lead->token, lead->until);
+    publish_hand_over(candidacy.hand_over(), limits.planned_time_max(), now);
+
+    if (open && !admits_) {
+        state_.admit();
+        ++changes_["led"];
+        log_info("{}: this sidecar leads, with token {}", state_.group(), lead->token);
+    }
+    if (!open && admits_) {
+        state_.close();
+        abort_requests_(AbortScope::kUnsent);
+        request_wait_ = {};
+        ++changes_[lead ? "released" : "lost"];
+        log_info("{}: this sidecar {}", state_.group(),
+                 lead ? "hands over the lead" : "has lost the lead: its lease has ended");
+    }
+    if (!lead && term_opened_) abort_requests_(AbortScope::kAdmitted);
+
+    term_opened_ = lead.has_value();
+    admits_ = open;
+}
+
+void TermGate::step_down_if_outdated(leadership::Candidacy& candidacy, Instant now) {
+    const std::optional<leadership::Leader> lead = candidacy.lead(now);
+    if (!admits_ || !lead || state_.known_token() <= lead->token) return;
+
+    log_warning("{}: the application knows token {}, and this sidecar leads with {}: campaigning again",
+                state_.group(), state_.known_token(), lead->token);
+    candidacy.outdated(state_.known_token(), now);
+}
+
+// For the requests that wait, a hand-over that began as planned stays planned even if it becomes urgent.
+void TermGate::publish_hand_over(std::optional<leadership::HandOver> hand_over, Duration time_max,
+                                 Instant now) {
+    if (!hand_over) planned_until_.reset();
+    if (hand_over == leadership::HandOver::kPlanned && !planned_until_) planned_until_ = now + time_max;
+    state_.set_hands_over(planned_until_ && now < *planned_until_);
+}
+
+bool TermGate::reserve(const leadership::Candidacy& candidacy, Duration time, Instant now) {
+    const std::optional<leadership::Leader> lead = candidacy.lead(now);
+    if (!admits_ || !lead || lead->until < now + time) return false;
+    reserved_until_ = std::max(reserved_until_, now + time);
+    return true;
+}
+
+bool TermGate::wait_for_requests(Duration limit, Instant now) {
+    using Step = leadership::RequestWait::Step;
+    const Step step = request_wait_.step(now, limit);
+    if (step == Step::kSweep) abort_requests_(AbortScope::kUnsent);
+    if (step == Step::kAbort) abort_requests_(AbortScope::kAdmitted);
+    return step == Step::kStuck;
+}
+
+}  // namespace outrider::proxy
