@@ -184,12 +184,13 @@ void Client::PendingCall::on_response_head(http::ResponseHead& head) {
 }
 
 void Client::PendingCall::on_response_body(std::span<const std::string_view> slices) {
-    for (const std::string_view s : slices) {
-        if (too_large_) return;
-        too_large_ = response_body_.size() + s.size() > client_.options_.response_bytes_max;
-        if (!too_large_) response_body_.append(s);
+    bool too_large = false;
+    for (const std::string_view slice : slices) {
+        too_large = response_body_.size() + slice.size() > client_.options_.response_bytes_max;
+        if (too_large) break;
+        response_body_.append(slice);
     }
-    if (!too_large_) return;
+    if (!too_large) return;
 
     std::string().swap(response_body_);
     Pipeline* pipeline = std::exchange(pipeline_, nullptr);

@@ -127,7 +127,6 @@ class Client::PendingCall final : public http::ClientHandler {
     std::size_t refused_by_ = 0;
     int refusal_code_ = 0;
 
-    bool too_large_ = false;  // the response exceeds response_bytes_max
     bool awaiting_session_ = false;
     bool connecting_ = false;
     bool maybe_applied_ = false;  // by any attempt so far

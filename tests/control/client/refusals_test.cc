@@ -3,6 +3,7 @@
 #include "tests/base/uv/free_port.h"
 #include "tests/control/client/client_fixture.h"
 #include "tests/control/client/refusing_server.h"
+#include "tests/control/client/scripted_server.h"
 
 namespace outrider::client::refusals_test {
 namespace {
@@ -87,6 +88,23 @@ TEST_F(Refusals, AServerThatDoesNotKnowTheMethodDidNotWrite) {
     EXPECT_EQ(reply.outcome, Outcome::kRefused);
     EXPECT_EQ(reply.reason, "the endpoint responded with HTTP status 501");
     EXPECT_EQ(reply.endpoint, server_->endpoint());
+}
+
+TEST_F(Refusals, AResponseThatExceedsTheLimitBeforeItsLastChunkIsRefused) {
+    ScriptedServer server([](int, const std::string&) {
+        return "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+               "a\r\n{\"header\":\r\n"
+               "3\r\n{}}\r\n"
+               "0\r\n\r\n";
+    });
+    ClientOptions options;
+    options.endpoints = {server.endpoint()};
+    options.response_bytes_max = 8;
+    client_ = std::make_unique<Client>(run_.loop(), options);
+
+    const auto reply = call(get("x"), 10s);
+    EXPECT_EQ(reply.outcome, Outcome::kRefused);
+    EXPECT_EQ(reply.reason, "the response is larger than 8 bytes");
 }
 
 }  // namespace
