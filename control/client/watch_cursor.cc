@@ -92,7 +92,11 @@ Result<void> WatchCursor::on_read(const v3::RangeResponse& response, const Deliv
     if (want_ == Want::kCheck) return on_check(response);
     if (want_ != Want::kRead) return Error{"the endpoint sent an unexpected read response"};
 
-    if (auto collected = add_page(response); !collected) return collected;
+    if (auto added = add_page(response); !added) {
+        // Some keys of the page may have been added, and would make its retry seem out of order.
+        reset_read();
+        return added;
+    }
     if (response.more()) return {};
     deliver(finish_read());
     return {};
@@ -115,10 +119,8 @@ Result<void> WatchCursor::on_check(const v3::RangeResponse& response) {
 
 // Adds one page. All pages are read at the same revision.
 Result<void> WatchCursor::add_page(const v3::RangeResponse& response) {
-    if (read_revision_.value != 0 && read_cluster_id_ != response.header().cluster_id()) {
-        reset_read();
+    if (read_revision_.value != 0 && read_cluster_id_ != response.header().cluster_id())
         return Error{"the endpoint belongs to another cluster"};
-    }
 
     std::string_view last = read_.empty() ? std::string_view() : std::string_view(read_.back().key());
     for (const v3::KeyValue& kv : response.kvs()) {

@@ -255,6 +255,14 @@ TEST(WatchCursor, AnInvalidResponseIsAnErrorAndKeepsThePosition) {
     }
 }
 
+TEST(WatchCursor, AReadSucceedsAfterAPageThatFailedHalfway) {
+    Log log;
+    WatchCursor cursor(prefix_options());
+    EXPECT_FALSE(cursor.on_read(page(5, {{"a2", 2}, {"a1", 3}}), log.deliver()).ok());
+    EXPECT_TRUE(cursor.on_read(page(5, {{"a1", 3}, {"a2", 2}}), log.deliver()).ok());
+    EXPECT_EQ(cursor.want(), WatchCursor::Want::kWatch);
+}
+
 TEST(WatchCursor, KeepsNoMoreThanItsBound) {
     auto options = prefix_options();
     options.state_bytes_max = 2'000;
