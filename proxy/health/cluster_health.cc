@@ -325,6 +325,7 @@ std::vector<EndpointStatus> ClusterHealth::statuses() const {
             status.state = "unhealthy";
             status.reason = member->unhealthy_reason_;
         } else if (!member->usable() && !member->ejected()) {
+            status.unchecked = true;
             status.state = "new";
             status.reason = "no check has passed yet";
         } else if (member->ejected()) {

@@ -121,6 +121,7 @@ struct EndpointStatus {
     bool usable = true;
     bool busy = false;
     bool cold = false;
+    bool unchecked = false;     // the state is "new"
     bool avoided = false;       // never set while cold
     std::string start_failure;  // see record_start_failure()
 };

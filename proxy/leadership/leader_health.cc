@@ -1,7 +1,6 @@
 #include "proxy/leadership/leader_health.h"
 
 #include <algorithm>
-#include <string_view>
 
 #include "base/contains.h"
 
@@ -17,10 +16,6 @@ bool may_serve_group(const Snapshot& snapshot, const std::string& group, MemberC
     return member.has_version &&
            (mode == tls::Mode::kOff || mode == tls::Mode::kOptional || member.has_certificate);
 }
-
-bool is_unchecked(const EndpointStatus& status) {
-    return std::string_view(status.state) == "new";
-}
 }  // namespace
 
 void report_leader_health(Leadership& leadership, const Snapshot& snapshot, const HealthChecker& health,
@@ -32,7 +27,7 @@ void report_leader_health(Leadership& leadership, const Snapshot& snapshot, cons
         for (const std::string& cluster : snapshot.guarded_clusters(group.name)) {
             const std::vector<EndpointStatus> statuses = health.health(cluster)->statuses();
             usable &= std::ranges::any_of(statuses, &EndpointStatus::usable);
-            checked &= !std::ranges::all_of(statuses, is_unchecked);
+            checked &= !std::ranges::all_of(statuses, &EndpointStatus::unchecked);
             for (const EndpointStatus& status : statuses) {
                 if (!status.start_failure.empty()) start_failure = status.start_failure;
             }
