@@ -17,6 +17,7 @@
 #include "cli/exec/exec.h"
 #include "cli/inject/inject.h"
 #include "cli/keys.h"
+#include "cli/secrets.h"
 #include "config/text/syntax.h"
 #include "control/leadership/exec/exec_protocol.h"
 
@@ -236,6 +237,10 @@ void CommandLine::add_inject() {
         ->add_option("--lease", inject_options_.lease,
                      "A dead leader is replaced after this time (default 15s, at most 5m)")
         ->check(check_duration);
+    inject
+        ->add_option("--control", inject_options_.control,
+                     "Join the quorum in this namespace, for rollouts and gossip")
+        ->check(check_with(cli::is_namespace_name, "the name of a namespace"));
     inject->add_option("--config", inject_options_.config, "Use sidecar.toml of this ConfigMap")
         ->check(check_with(cli::is_object_name, "the name of a ConfigMap"));
     inject->callback([this] { code_ = cli::inject_manifests(manifests_, inject_options_); });
@@ -394,6 +399,7 @@ int CommandLine::run(int argc, char** argv) {
     add_run();
     add_file_commands();
     add_inject();
+    cli::add_secrets(app_, code_);
     add_admin_commands();
     add_wait_and_pause();
     add_exec();

@@ -6,6 +6,7 @@
 #include <set>
 
 #include "base/check.h"
+#include "cli/inject/control.h"
 #include "cli/inject/network_policies.h"
 #include "cli/inject/pod.h"
 #include "cli/inject/ports.h"
@@ -101,7 +102,8 @@ class Injector {
         const Result<void> changed =
             for_each_workload([&](Workload& workload) { change(workload, options); });
         if (!changed) return changed;
-        if (injected_ == 0 && (options.leader || options.exec || !options.keys_secret.empty()))
+        if (injected_ == 0 &&
+            (options.leader || options.exec || !options.keys_secret.empty() || !options.control.empty()))
             return Error{"1:1: the input has no workload to which the options can apply" +
                          (notes.empty() ? "" : "; " + notes.front())};
         if (injected_ == 0 && notes.empty())
@@ -143,6 +145,7 @@ class Injector {
             throw InjectRefusal{"another workload has the same name, and so the same Lease; rename one"};
         if (!options.service.empty()) refuse_second_application(workload, space);
         change_pod(workload, plan);
+        if (!plan.control.empty()) join_control(workload, plan);
         point_services(workload, plan);
         fit_network_policies(workload, plan);
         warn_about_plan(workload, plan);
@@ -176,6 +179,11 @@ bool is_image(std::string_view text) {
 
 bool is_object_name(std::string_view text) {
     return text.size() <= 253 && is_word_with(text, kLowerAndDigits, ".-");
+}
+
+bool is_namespace_name(std::string_view text) {
+    constexpr std::size_t kDnsLabelMax = 63;
+    return text.size() <= kDnsLabelMax && is_word_with(text, kLowerAndDigits, "-");
 }
 
 bool is_secret_reference(std::string_view text) {

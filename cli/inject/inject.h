@@ -25,6 +25,7 @@ struct InjectOptions {
     std::string lease{};  // a duration
     bool is_new = false;  // no pod runs yet
     std::string service{};
+    std::string control{};  // the quorum's namespace
 };
 
 struct Injected {
@@ -36,6 +37,7 @@ struct Injected {
 // These check the options. The image and the objects need not exist.
 bool is_image(std::string_view text);
 bool is_object_name(std::string_view text);
+bool is_namespace_name(std::string_view text);
 bool is_secret_reference(std::string_view text);
 
 // An error is "LINE:COLUMN: reason".

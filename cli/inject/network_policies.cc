@@ -4,6 +4,7 @@
 
 #include <fmt/format.h>
 
+#include "cli/inject/control.h"
 #include "cli/inject/ports.h"
 
 namespace outrider::cli {
@@ -210,12 +211,16 @@ void fit_network_policies(Workload& workload, const InjectPlan& plan) {
         if (isolates(workload, *policy->given, "Ingress")) {
             fit_ingress(workload, plan, *policy, own);
             if (forwards) append_once(own["ingress"], {{"from", members}, {"ports", port}});
+            for (const Json& rule : control_ingress_rules(workload, plan))
+                append_once(own["ingress"], rule);
         }
         if (isolates(workload, *policy->given, "Egress")) {
             const Json& rules = items_of(at(*policy->given, "spec", "egress"));
             if (calls.is_null()) calls = Json::array();
             calls.insert(calls.end(), rules.begin(), rules.end());
             if (forwards) append_once(own["egress"], {{"to", members}, {"ports", port}});
+            for (const Json& rule : control_egress_rules(workload, plan))
+                append_once(own["egress"], rule);
         }
         if (before != policy->wanted)
             workload.warn(title_of(before) +

@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "cli/inject/control.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/sidecar_file.h"
 #include "cli/inject/wrapping.h"
@@ -84,6 +85,8 @@ InjectPlan earlier_options(const Workload& workload) {
 bool take_options(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     const InjectPlan earlier = plan;
     plan.image = options.image;
+    plan.control = control_namespace(workload, options);
+    plan.gossip_service = gossip_service_name(workload);
     plan.service_is_option = !options.service.empty();
     plan.service = plan.service_is_option ? options.service : workload.annotation(kServiceAnnotation);
     // --leader never turns a cold standby into a hot one, because then several programs would run.
@@ -119,7 +122,7 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
             throw InjectRefusal{"ConfigMap " + plan.config_map + " has no key sidecar.toml"};
     }
     return plan.standby != earlier.standby || plan.keys_secret.empty() != earlier.keys_secret.empty() ||
-           plan.config_map != earlier.config_map;
+           plan.config_map != earlier.config_map || plan.control != control_namespace(workload, {});
 }
 
 std::string file_title(const InjectPlan& plan) {
@@ -210,6 +213,7 @@ bool fulfils_options(const InjectPlan& plan) {
             std::ranges::none_of(settings.routes, has_keys))
             return false;
     }
+    if (!plan.control.empty() && !has_control_settings(plan)) return false;
     if (!plan.standby) return true;
     const auto group = std::ranges::find(settings.leadership, plan.lease, &config::LeadershipSettings::name);
     return group != settings.leadership.end() && group->standby == plan.standby &&
@@ -220,16 +224,18 @@ bool fulfils_options(const InjectPlan& plan) {
 
 void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool needs_more) {
     const Result<void> known = follow_own_file(workload, plan);
-    const bool has_options = plan.standby || !plan.keys_secret.empty();
+    const bool has_options = plan.standby || !plan.keys_secret.empty() || !plan.control.empty();
     if (has_options && (known ? !fulfils_options(plan) : needs_more && !plan.file.empty())) {
         throw InjectRefusal{fmt::format(
-            "{} {}, and inject does not change it. For --leader, --exec or --keys-secret it needs these "
-            "lines:\n{}",
+            "{} {}, and inject does not change it. For --control, --leader, --exec or --keys-secret it "
+            "needs these lines:\n{}",
             file_title(plan), known ? "lacks a setting" : known.error().message, lines_for_options(plan))};
     }
     if (known) return;
     if (has_options && needs_more) {
-        workload.warn(fmt::format("no new pod becomes ready unless {} has these lines:{}", file_title(plan),
+        const char* const effect =
+            plan.standby || !plan.keys_secret.empty() ? "becomes ready" : "joins the quorum";
+        workload.warn(fmt::format("no new pod {} unless {} has these lines:{}", effect, file_title(plan),
                                   lines_for_options(plan)));
     }
     const std::set<std::uint16_t> used = ports_in_use(workload, plan);

@@ -61,6 +61,11 @@ struct InjectPlan {
     std::uint16_t status_port = 0;  // 0: none
     std::uint16_t probe_port = 0;
 
+    // The quorum's namespace is empty without --control. The two members for gossip then have no meaning.
+    std::string control;
+    std::string gossip_service;
+    std::uint16_t gossip_port = 0;
+
     bool cold() const { return standby == config::Standby::kCold; }
     const Json& container() const { return containers[application]; }
     std::uint16_t application_port() const { return upstream ? upstream->port : 0; }

@@ -5,6 +5,7 @@
 
 #include <fmt/format.h>
 
+#include "cli/inject/control.h"
 #include "cli/inject/network_policies.h"
 #include "cli/inject/wrapping.h"
 #include "config/text/syntax.h"
@@ -431,6 +432,7 @@ void choose_sidecar_ports(const Workload& workload, InjectPlan& plan) {
         take_port(used, earlier_or(named(at(workload.earlier_sidecar(), "ports"), kStatusPortName), 9902));
     plan.admin_port = take_port(used, 9901);
     plan.probe_port = take_port(used, 19902);
+    plan.gossip_port = take_port(used, kDefaultGossipPort);
 }
 
 }  // namespace outrider::cli

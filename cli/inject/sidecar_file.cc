@@ -9,6 +9,7 @@
 
 #include "base/sha256.h"
 #include "base/units.h"
+#include "cli/inject/control.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/probes.h"
 #include "cli/inject/services.h"
@@ -156,6 +157,7 @@ std::string short_digest(std::string_view text) {
 std::string write_sidecar_file(const Workload& workload, const InjectPlan& plan) {
     std::string text = "[node]\nname    = \"${POD_NAME}\"\naddress = \"${POD_IP}\"\n";
     text += service_line(plan.service.empty() ? name_of(workload.object()) : plan.service);
+    if (!plan.control.empty()) text += control_settings(plan);
     text += fmt::format("\n[admin]\nlisten        = \"127.0.0.1:{}\"\nstatus_listen = \"[::]:{}\"\n",
                         plan.admin_port, plan.status_port);
     if (plan.standby)
@@ -171,10 +173,14 @@ bool is_unedited(const std::string& file) {
 
 std::string lines_for_options(const InjectPlan& plan) {
     std::string text = "\n[node]\n";
-    if (!plan.keys_secret.empty()) text += service_line(plan.service.empty() ? "YOUR-SERVICE" : plan.service);
-    if (plan.standby) text += "address = \"${POD_IP}\"\n" + leadership_table(plan);
+    const bool joins_quorum = !plan.control.empty();
+    if (!plan.keys_secret.empty() || joins_quorum)
+        text += service_line(plan.service.empty() ? "YOUR-SERVICE" : plan.service);
+    if (plan.standby || joins_quorum) text += "address = \"${POD_IP}\"\n";
+    if (joins_quorum) text += control_settings(plan);
+    if (plan.standby) text += leadership_table(plan);
     if (!plan.keys_secret.empty()) text += shared_store_table();
-    text += "\n# In the application's [[route]]:\n";
+    if (plan.standby || !plan.keys_secret.empty()) text += "\n# In the application's [[route]]:\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     if (!plan.keys_secret.empty()) text += "idempotency = { store = \"keys\" }\n";
     if (plan.standby) text += "\n# In its [[cluster]]:\nhealth = { kind = \"tcp\" }\n";
@@ -188,6 +194,7 @@ Result<config::Settings> load_sidecar_file(const Workload& workload, const Injec
                                              {"POD_IP", "192.0.2.1"},
                                              {"OUTRIDER_PORT", std::to_string(plan.port)}};
     if (plan.upstream) known["UPSTREAM"] = config::to_string(*plan.upstream);
+    if (!plan.control.empty()) known.merge(control_placeholders());
     std::string error;
     // Each of these is long enough for a group's secret.
     for (const char* secret :

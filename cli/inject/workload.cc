@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "cli/inject/control.h"
+
 namespace outrider::cli {
 namespace {
 
@@ -100,6 +102,8 @@ std::vector<Manifest*> Workload::services() const {
     std::vector<Manifest*> found = beside("Service");
     std::erase_if(found, [&](const Manifest* service) {
         const Json& selector = at(*service->given, "spec", "selector");
+        // The Service that an earlier injection added for gossip carries no requests.
+        if (selector.contains(kGossipLabel)) return true;
         return selector.empty() || !selects(selector, labels());
     });
     return found;

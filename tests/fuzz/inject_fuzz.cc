@@ -11,6 +11,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     using namespace outrider;
     const std::string text(reinterpret_cast<const char*>(data), size);
     const cli::InjectOptions choices[] = {{},
+                                          {.leader = true, .control = "core"},
                                           {.config = "own"},
                                           {.keys_secret = "keys", .leader = true, .is_new = true},
                                           {.image = "a:1", .exec = true}};

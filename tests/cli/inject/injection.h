@@ -7,6 +7,7 @@
 
 #include <gtest/gtest.h>
 
+#include "cli/inject/control.h"
 #include "cli/inject/inject.h"
 #include "cli/inject/yaml_reader.h"
 #include "config/load.h"
@@ -116,6 +117,7 @@ struct Output {
             if (name == "POD_NAMESPACE") return "prod";
             const Json& one = variable(name.c_str());
             if (one.is_null()) return std::nullopt;
+            if (control_placeholders().contains(name)) return control_placeholders().at(name);
             return name == "KEYS_URL" ? url : text_of(at(one, "value"));
         };
         const config::LoadResult loaded =

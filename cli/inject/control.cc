@@ -1,0 +1,208 @@
+#include "cli/inject/control.h"
+
+#include <algorithm>
+#include <vector>
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include "base/bytes.h"
+#include "cli/inject/sidecar_file.h"
+
+namespace outrider::cli {
+namespace {
+
+// The chart fixes these values. Its StatefulSet, its headless Service and the Secret share one name.
+constexpr const char* kQuorumName = "outrider-control";
+constexpr const char* kQuorumClientLabel = "outrider-control-client";
+constexpr int kQuorumNodes = 3;
+constexpr std::uint16_t kQuorumPort = 2379;
+
+constexpr const char* kControlAnnotation = "outrider/control";
+constexpr const char* kStateVolume = "outrider-state";
+constexpr const char* kStateDirectory = "/var/lib/outrider-state";
+constexpr std::uint16_t kDnsPort = 53;
+
+// Returns a name that suits a label's value, and also a Service's name after "-outrider-gossip" is appended.
+// A workload's name may be too long for that, contain dots, or begin with a digit.
+std::string short_dns_label(const std::string& name) {
+    constexpr std::size_t kLengthMax = 47;
+    const bool fits = is_namespace_name(name) && name.size() <= kLengthMax && ascii_letter(name.front());
+    return fits ? name : "pool-" + short_digest(name);
+}
+
+// Returns the sidecars' node.service, without its namespace.
+std::string joined_service(const Workload& workload, const InjectPlan& plan) {
+    return plan.service.empty() ? name_of(workload.object()) : plan.service;
+}
+
+std::string gossip_pool(const Workload& workload, const InjectPlan& plan) {
+    return short_dns_label(joined_service(workload, plan));
+}
+
+// The names end in .svc, because a cluster's domain need not be cluster.local.
+std::vector<std::string> quorum_nodes(const InjectPlan& plan) {
+    std::vector<std::string> nodes;
+    for (int node = 0; node < kQuorumNodes; ++node)
+        nodes.push_back(fmt::format("{0}-{1}.{0}.{2}.svc:{3}", kQuorumName, node, plan.control, kQuorumPort));
+    return nodes;
+}
+
+// Kubernetes replaces $(NAME) in a value by an earlier variable of the container.
+void add_control_variables(const Workload& workload, const InjectPlan& plan, Json& env) {
+    const auto set_value = [&env](const char* name, const std::string& value) {
+        named_entry(env, name) = {{"name", name}, {"value", value}};
+    };
+    const auto set_from_secret = [&env](const char* name, const char* key) {
+        const Json reference = {{"name", kQuorumName}, {"key", key}};
+        named_entry(env, name) = {{"name", name}, {"valueFrom", {{"secretKeyRef", reference}}}};
+    };
+
+    set_from_secret("OUTRIDER_CONTROL_SECRET", "secret");
+    set_from_secret("OUTRIDER_ROLLOUT_PUBLIC_KEY", "rollout-public-key");
+    set_from_secret("OUTRIDER_GOSSIP_SECRET", "gossip-secret");
+
+    // Each pool has a key of its own. With one key, two pools would merge when a pod of one gets the former
+    // address of a pod of the other. NetworkPolicies would then make live members look dead.
+    set_value("OUTRIDER_GOSSIP_POOL_KEY",
+              "$(OUTRIDER_GOSSIP_SECRET).$(POD_NAMESPACE)." + gossip_pool(workload, plan));
+
+    // `outrider ctl` reads these two. A user's own file may give the service another name.
+    set_value("OUTRIDER_ENDPOINTS", fmt::to_string(fmt::join(quorum_nodes(plan), ",")));
+    if (!plan.own_file) set_value("OUTRIDER_SERVICE", "$(POD_NAMESPACE)." + joined_service(workload, plan));
+}
+
+// The volume keeps the current version while a crashed sidecar restarts. It is in memory, because the cluster
+// autoscaler does not evict a pod that has an emptyDir on the disk.
+void add_state_volume(Json& pod) {
+    if (named(at(pod, "volumes"), kStateVolume).is_null())
+        named_entry(pod["volumes"], kStateVolume)["emptyDir"] = {{"medium", "Memory"}, {"sizeLimit", "16Mi"}};
+
+    Json& mounts = named_entry(pod["initContainers"], "outrider")["volumeMounts"];
+    const auto is_state = [](const Json& mount) { return at(mount, "mountPath") == kStateDirectory; };
+    if (std::ranges::none_of(items_of(mounts), is_state))
+        mounts.push_back({{"name", kStateVolume}, {"mountPath", kStateDirectory}});
+}
+
+void add_gossip_service(Workload& workload, const InjectPlan& plan) {
+    Json& spec = workload.add("v1", "Service", plan.gossip_service)["spec"];
+    spec["clusterIP"] = "None";
+    // A sidecar whose application is down still knows the version.
+    spec["publishNotReadyAddresses"] = true;
+    spec["selector"] = {{kGossipLabel, gossip_pool(workload, plan)}};
+    named_entry(spec["ports"], "gossip")["port"] = plan.gossip_port;
+}
+
+Json udp_and_tcp(std::uint16_t port) {
+    return Json::array({{{"port", port}, {"protocol", "UDP"}}, {{"port", port}, {"protocol", "TCP"}}});
+}
+
+Json gossip_peers(const Workload& workload, const InjectPlan& plan) {
+    Json peer;
+    peer["podSelector"]["matchLabels"] = {{kGossipLabel, gossip_pool(workload, plan)},
+                                          {kSidecarLabel, "true"}};
+    return Json::array({peer});
+}
+
+Json peers_in_namespace(const std::string& name, const char* label, const char* value) {
+    Json peer;
+    peer["namespaceSelector"]["matchLabels"]["kubernetes.io/metadata.name"] = name;
+    peer["podSelector"]["matchLabels"][label] = value;
+    return Json::array({peer});
+}
+
+bool uses_dns_of_node(const Json& pod) {
+    const std::string policy = text_of(at(pod, "dnsPolicy"));
+    if (policy == "Default") return true;
+    return at(pod, "hostNetwork") == true && (policy.empty() || policy == "ClusterFirst");
+}
+
+}  // namespace
+
+std::string control_namespace(const Workload& workload, const InjectOptions& options) {
+    std::string name = options.control.empty() ? workload.annotation(kControlAnnotation) : options.control;
+    if (name.empty()) return name;
+
+    if (!is_namespace_name(name))
+        throw InjectRefusal{fmt::format("the annotation {} must name a namespace", kControlAnnotation)};
+    if (uses_dns_of_node(workload.pod())) {
+        throw InjectRefusal{
+            "the pods use their node's DNS, which does not know the quorum; set `dnsPolicy: "
+            "ClusterFirstWithHostNet`"};
+    }
+    return name;
+}
+
+std::string control_settings(const InjectPlan& plan) {
+    // After a restart of the quorum, DNS may repeat the old addresses of all nodes. The Service's one stays.
+    std::vector<std::string> endpoints = quorum_nodes(plan);
+    endpoints.push_back(fmt::format("{}-api.{}.svc:{}", kQuorumName, plan.control, kQuorumPort));
+
+    // Gossip takes 0.0.0.0 for [::] if the pod has an IPv6 address.
+    return fmt::format(R"(state   = "{0}"
+
+[control]
+endpoints = [
+  "{1}",
+]
+secret       = "${{OUTRIDER_CONTROL_SECRET}}"
+rollout_keys = ["${{OUTRIDER_ROLLOUT_PUBLIC_KEY}}"]
+
+[gossip]
+listen = "0.0.0.0:{2}"
+join   = ["{3}:{2}"]
+keys   = ["${{OUTRIDER_GOSSIP_POOL_KEY}}"]
+)",
+                       kStateDirectory, fmt::join(endpoints, "\",\n  \""), plan.gossip_port,
+                       plan.gossip_service);
+}
+
+std::map<std::string, std::string> control_placeholders() {
+    const std::string digits(64, '1');
+    return {{"OUTRIDER_CONTROL_SECRET", digits},
+            {"OUTRIDER_GOSSIP_POOL_KEY", digits},
+            {"OUTRIDER_ROLLOUT_PUBLIC_KEY", "ed25519:" + digits}};
+}
+
+bool has_control_settings(const InjectPlan& plan) {
+    const config::Settings& settings = *plan.settings;
+    const bool takes_signed_versions =
+        !settings.node.service.empty() && settings.control && !settings.control->rollout_keys.empty();
+    return takes_signed_versions && settings.gossip && settings.gossip->listen.port == plan.gossip_port;
+}
+
+std::string gossip_service_name(const Workload& workload) {
+    return short_dns_label(name_of(workload.object())) + "-outrider-gossip";
+}
+
+void join_control(Workload& workload, const InjectPlan& plan) {
+    Json& metadata = workload.wanted_template()["metadata"];
+    metadata["labels"][kQuorumClientLabel] = "true";
+    metadata["labels"][kGossipLabel] = gossip_pool(workload, plan);
+    metadata["annotations"][kControlAnnotation] = plan.control;
+
+    Json& pod = workload.wanted_template()["spec"];
+    add_control_variables(workload, plan, named_entry(pod["initContainers"], "outrider")["env"]);
+    add_state_volume(pod);
+
+    add_gossip_service(workload, plan);
+    workload.note("new pods start only if their namespace has the Secret that `outrider secrets` prints");
+}
+
+Json control_ingress_rules(const Workload& workload, const InjectPlan& plan) {
+    if (plan.control.empty()) return Json::array();
+    const Json gossip = {{"from", gossip_peers(workload, plan)}, {"ports", udp_and_tcp(plan.gossip_port)}};
+    return Json::array({gossip});
+}
+
+Json control_egress_rules(const Workload& workload, const InjectPlan& plan) {
+    if (plan.control.empty()) return Json::array();
+    const Json gossip = {{"to", gossip_peers(workload, plan)}, {"ports", udp_and_tcp(plan.gossip_port)}};
+    const Json quorum = {{"to", peers_in_namespace(plan.control, "app", kQuorumName)},
+                         {"ports", Json::array({{{"port", kQuorumPort}}})}};
+    const Json dns = {{"to", peers_in_namespace("kube-system", "k8s-app", "kube-dns")},
+                      {"ports", udp_and_tcp(kDnsPort)}};
+    return Json::array({gossip, quorum, dns});
+}
+
+}  // namespace outrider::cli

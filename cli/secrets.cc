@@ -1,0 +1,139 @@
+#include "cli/secrets.h"
+
+#include <cerrno>
+#include <cstdio>
+#include <filesystem>
+#include <memory>
+#include <set>
+#include <string>
+#include <vector>
+
+#include <CLI/CLI.hpp>
+#include <fmt/format.h>
+#include <sys/stat.h>
+
+#include "base/ed25519.h"
+#include "base/secret.h"
+#include "cli/common/admin_client.h"
+#include "cli/common/secret_files.h"
+#include "cli/inject/inject.h"
+#include "config/text/source.h"
+#include "config/text/syntax.h"
+
+namespace outrider::cli {
+namespace {
+
+// A sidecar appends two names of up to 63 characters to the gossip secret, and a key has at most 256.
+constexpr std::size_t kGossipSecretMax = 128;
+
+// With other values, each restarted pod would lose touch with the running ones. So the API server must refuse
+// the output of a run with the wrong directory. `immutable` protects a Secret of an earlier run. The type
+// protects a Secret that was made by hand, because a Secret's type cannot change.
+constexpr const char* kSecretManifest = R"(---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: outrider-control
+  namespace: "{}"
+type: outrider/control
+immutable: true
+data:
+  secret: {}
+  gossip-secret: {}
+  rollout-public-key: {}
+)";
+
+struct SecretsArguments {
+    std::vector<std::string> namespaces;
+    std::string directory = "outrider-secrets";
+};
+
+Result<void> make_secrets_directory(const std::string& path) {
+    // The command often runs in a repository of manifests, where the values must not be committed.
+    if (::mkdir(path.c_str(), S_IRWXU) == 0) return create_secret_file(path + "/.gitignore", "*");
+    const int cause = errno;
+    if (cause == EEXIST) return {};
+    return errno_error("cannot create " + path, cause);
+}
+
+// Returns the value in the file, without its last newline. A missing file is created with `fresh`.
+Result<std::string> stored_secret(const std::string& path, const Result<std::string>& fresh) {
+    std::error_code ignored;
+    if (!std::filesystem::exists(path, ignored)) {
+        if (!fresh) return fresh;
+        const Result<void> created = create_secret_file(path, *fresh);
+        if (!created) return created.error();
+        fmt::print(stderr, "outrider: created {}; keep this file private, and back it up\n", path);
+    }
+
+    const Result<std::string> text = config::read_file(path);
+    if (!text) return text.error().with_context(path);
+    return std::string(bare_secret(*text));
+}
+
+Result<std::string> stored_shared_secret(const std::string& path) {
+    const Result<std::string> stored = stored_secret(path, new_shared_secret());
+    if (!stored) return stored.error();
+    Result<std::string> secret = config::parse_secret(*stored);
+    if (!secret) return secret.error().with_context(path);
+    return secret;
+}
+
+Result<std::string> public_key_of_stored_key(const std::string& path) {
+    const Result<std::string> key = stored_secret(path, ed25519::new_private_key());
+    if (!key) return key.error();
+    if (!ed25519::is_private_key(*key))
+        return Error{path + " is not a private key from `outrider ctl rollout keygen`; restore the file"};
+    return ed25519::public_key_of(*key);
+}
+
+Result<std::string> secret_manifests(const SecretsArguments& arguments) {
+    const Result<void> directory = make_secrets_directory(arguments.directory);
+    if (!directory) return directory.error();
+
+    const Result<std::string> control = stored_shared_secret(arguments.directory + "/control.secret");
+    if (!control) return control.error();
+
+    const std::string gossip_path = arguments.directory + "/gossip.secret";
+    const Result<std::string> gossip = stored_shared_secret(gossip_path);
+    if (!gossip) return gossip.error();
+    if (gossip->size() > kGossipSecretMax)
+        return Error{fmt::format("{}: must have at most {} characters", gossip_path, kGossipSecretMax)};
+
+    const Result<std::string> public_key = public_key_of_stored_key(arguments.directory + "/rollout.key");
+    if (!public_key) return public_key.error();
+
+    const std::set<std::string> namespaces(arguments.namespaces.begin(), arguments.namespaces.end());
+    std::string text;
+    for (const std::string& name : namespaces)
+        text += fmt::format(kSecretManifest, name, base64_of(*control), base64_of(*gossip),
+                            base64_of(*public_key));
+    return text;
+}
+
+int print_secrets(const SecretsArguments& arguments) {
+    const Result<std::string> text = secret_manifests(arguments);
+    if (!text) return failed(text.error().message);
+    const bool written = std::fputs(text->c_str(), stdout) >= 0 && std::fflush(stdout) == 0;
+    return written ? 0 : failed("standard output cannot be written");
+}
+
+}  // namespace
+
+void add_secrets(CLI::App& app, int& code) {
+    const auto arguments = std::make_shared<SecretsArguments>();
+    CLI::App* const command =
+        app.add_subcommand("secrets", "Print the Kubernetes Secrets for the quorum and its sidecars");
+    command
+        ->add_option("namespace", arguments->namespaces,
+                     "The namespaces of the quorum and of the workloads; they will trust each other")
+        ->required()
+        ->check([](const std::string& text) {
+            return std::string(is_namespace_name(text) ? "" : "expected the name of a namespace");
+        });
+    command->add_option("--dir", arguments->directory,
+                        "Keeps the values and the private rollout key (default ./outrider-secrets)");
+    command->callback([arguments, &code] { code = print_secrets(*arguments); });
+}
+
+}  // namespace outrider::cli
