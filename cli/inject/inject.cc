@@ -6,10 +6,12 @@
 #include <set>
 
 #include "base/check.h"
+#include "cli/inject/autoscalers.h"
 #include "cli/inject/control.h"
 #include "cli/inject/network_policies.h"
 #include "cli/inject/pod.h"
 #include "cli/inject/ports.h"
+#include "cli/inject/quotas.h"
 #include "cli/inject/services.h"
 #include "cli/inject/warnings.h"
 #include "cli/inject/yaml_editor.h"
@@ -109,6 +111,8 @@ class Injector {
         if (injected_ == 0 && notes.empty())
             notes.emplace_back(
                 "the input has no Deployment, Rollout, StatefulSet, DaemonSet, Job or CronJob; unchanged");
+        if (const Result<void> fits = check_quotas(); !fits) return fits;
+        if (injected_ > 0) mention_secrets();
         return for_each_workload(check_services);
     }
 
@@ -116,21 +120,41 @@ class Injector {
     std::vector<std::string> notes;
 
   private:
+    Error error_at(const Manifest& manifest, const std::string& reason) const {
+        return Error{position_in(text_, manifest.offset) + ": " + title_of(*manifest.given) + ": " + reason};
+    }
+
+    Result<void> check_quotas() const {
+        for (const Manifest& manifest : all_) {
+            if (at(manifest.wanted, "kind") != "ResourceQuota") continue;
+            const Result<void> fits = check_quota(all_, manifest.wanted);
+            if (!fits) return error_at(manifest, fits.error().message);
+        }
+        return {};
+    }
+
+    // inject adds no secret. The input's Secrets must pass through, because Helm installs only the output.
+    void mention_secrets() {
+        for (const Manifest& manifest : all_) {
+            const Json& object = manifest.wanted;
+            if (at(object, "kind") != "Secret") continue;
+            notes.push_back(title_of(object) +
+                            ": unchanged; take it out of the input if you commit the output");
+        }
+    }
+
     template <typename Visit>
     Result<void> for_each_workload(Visit visit) {
         for (std::size_t i = 0; i < all_.size(); ++i) {
             if (all_[i].given == nullptr || !is_workload(*all_[i].given)) continue;
-            const auto error = [&](const std::string& reason) {
-                return Error{position_in(text_, all_[i].offset) + ": " + title_of(*all_[i].given) + ": " +
-                             reason};
-            };
             try {
                 Workload workload(all_, i, notes);
                 visit(workload);
             } catch (const InjectRefusal& refusal) {
-                return error(refusal.reason);
+                return error_at(all_[i], refusal.reason);
             } catch (const Json::exception&) {
-                return error("a field has the wrong type; `kubectl apply --dry-run=server` names the field");
+                return error_at(
+                    all_[i], "a field has the wrong type; `kubectl apply --dry-run=server` names the field");
             }
         }
         return {};
@@ -148,6 +172,8 @@ class Injector {
         if (!plan.control.empty()) join_control(workload, plan);
         point_services(workload, plan);
         fit_network_policies(workload, plan);
+        fit_autoscalers(workload);
+        check_limit_ranges(workload);
         warn_about_plan(workload, plan);
         ++injected_;
     }

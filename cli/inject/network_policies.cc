@@ -13,17 +13,9 @@ namespace {
 constexpr const char* kPoliciesAnnotation = "outrider/network-policies";
 
 bool matches_pods(const Json& selector, const Workload& workload) {
-    const auto holds = [&](const Json& expression) {
-        const Json& value = at(workload.labels(), text_of(at(expression, "key")).c_str());
-        const std::string test = text_of(at(expression, "operator"));
-        if (test.ends_with("In"))
-            return (std::ranges::count(items_of(at(expression, "values")), value) > 0) == (test == "In");
-        return value.is_null() != (test == "Exists");
-    };
     // A selector with the sidecar's label comes from an earlier injection.
     return at(selector, "matchLabels", kSidecarLabel).is_null() &&
-           selects(at(selector, "matchLabels"), workload.labels()) &&
-           std::ranges::all_of(items_of(at(selector, "matchExpressions")), holds);
+           label_selector_matches(selector, workload.labels());
 }
 
 const Json& own_labels(const Workload& workload) {
@@ -174,6 +166,17 @@ void check_own_calls(const Workload& workload, const InjectPlan& plan, const Jso
                               "for the store's port and for DNS");
 }
 
+// Unlike the service account, this policy must not outlast its manifest. It would keep the pods isolated
+// after the user has deleted the other policies.
+void add_own_policy(Workload& workload, const Json& spec) {
+    Json& policy =
+        workload.add("networking.k8s.io/v1", "NetworkPolicy", name_of(workload.object()) + "-outrider");
+    policy["metadata"]["annotations"].emplace("argocd.argoproj.io/sync-options", "PruneLast=true");
+    policy["spec"] = spec;
+    workload.note("the sidecars need " + title_of(policy) +
+                  ". To undo the injection with Helm or Flux, roll the workload back before that policy");
+}
+
 }  // namespace
 
 std::uint16_t opened_up_to(const Workload& workload, const InjectPlan& plan) {
@@ -230,9 +233,7 @@ void fit_network_policies(Workload& workload, const InjectPlan& plan) {
     if (!calls.is_null()) check_own_calls(workload, plan, calls);
     if (own.contains("ingress")) own["policyTypes"].push_back("Ingress");
     if (own.contains("egress")) own["policyTypes"].push_back("Egress");
-    if (own.contains("policyTypes"))
-        workload.add("networking.k8s.io/v1", "NetworkPolicy",
-                     name_of(workload.object()) + "-outrider")["spec"] = own;
+    if (own.contains("policyTypes")) add_own_policy(workload, own);
 }
 
 }  // namespace outrider::cli

@@ -8,6 +8,7 @@
 
 #include "cli/inject/control.h"
 #include "cli/inject/ports.h"
+#include "cli/inject/scraping.h"
 #include "cli/inject/sidecar_file.h"
 #include "cli/inject/wrapping.h"
 #include "config/rules/reachable_clusters.h"
@@ -209,7 +210,8 @@ bool fulfils_options(const InjectPlan& plan) {
         const auto has_keys = [](const config::RouteSettings& route) {
             return route.idempotency.has_value();
         };
-        if (plan.file.find(std::string("${") + kKeysVariable) == std::string::npos ||
+        // The dollar sign before the brace may be an escape sequence.
+        if (plan.file.find(std::string("{") + kKeysVariable) == std::string::npos ||
             std::ranges::none_of(settings.routes, has_keys))
             return false;
     }
@@ -268,7 +270,11 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     plan.settings = std::move(*loaded);
 }
 
-std::string command_that_names_port(const Workload& workload, const InjectPlan& plan,
+// Returns shell commands that name the application's port in the cluster.
+//
+// A patch makes kubectl the owner of the name, and a server-side apply, as in Helm 4, refuses to change a
+// field with another owner. So the last command restores the earlier list of owners.
+std::string commands_that_name_port(const Workload& workload, const InjectPlan& plan,
                                     const std::string& name) {
     const Json port = {{"containerPort", plan.application_port()}, {"name", name}};
     Json container = {{"name", at(plan.container(), "name")}, {"ports", Json::array({port})}};
@@ -281,9 +287,13 @@ std::string command_that_names_port(const Workload& workload, const InjectPlan& 
         patch = Json::array({{{"op", "add"}, {"path", path}, {"value", container["ports"]}}});
     }
     const std::string space = namespace_of(workload.object());
-    return fmt::format("kubectl patch {} {}{}{} -p '{}'", workload.kind(), name_of(workload.object()),
-                       space.empty() ? "" : " -n " + space, patch.is_array() ? " --type=json" : "",
-                       patch.dump());
+    const std::string object =
+        workload.kind() + " " + name_of(workload.object()) + (space.empty() ? "" : " -n " + space);
+    return fmt::format(
+        "  owners=$(kubectl get {0} -o jsonpath='{{.metadata.managedFields}}')\n"
+        "  kubectl patch {0}{1} -p '{2}'\n"
+        "  kubectl patch {0} --type=merge -p \"metadata: {{managedFields: $owners}}\"\n",
+        object, patch.is_array() ? " --type=json" : "", patch.dump());
 }
 
 // The sidecar takes the name of the application's port. A Service with that name reaches pods with and
@@ -317,9 +327,10 @@ std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, 
     if (is_new || workload.is_job()) return name;
     throw InjectRefusal{fmt::format(
         "port {} has no name, so no Service could reach both the running pods and the sidecars, and `kubectl "
-        "rollout undo` would stop the service. First roll out this patch:\n  {}\n"
-        "Then write `name: {}` into your manifests too, or add --new. If no pod runs yet, --new is enough",
-        plan.application_port(), command_that_names_port(workload, plan, name), name)};
+        "rollout undo` would stop the service. First write `name: {}` into your manifests or chart, and "
+        "deploy that without inject. If you cannot change them, run these three commands:\n{}"
+        "Wait for the rollout, and then add --new. If no pod runs yet, --new is enough",
+        plan.application_port(), name, commands_that_name_port(workload, plan, name))};
 }
 
 }  // namespace
@@ -335,6 +346,7 @@ InjectPlan plan_injection(const Workload& workload, const InjectOptions& options
     if (!plan.own_file) refuse_tls(workload, plan);
     plan.port_name = sidecar_port_name(workload, plan, options.is_new);
     if (plan.service.empty()) plan.service = service_name(workload, plan);
+    if (plan.standby == config::Standby::kHot) plan.scrape_paths = find_scrape_paths(workload, plan);
     if (plan.cold()) plan_wrapper(workload, plan);
     if (!plan.own_file) plan_with_written_file(workload, plan);
     return plan;

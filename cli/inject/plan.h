@@ -4,6 +4,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <optional>
+#include <set>
 #include <string>
 
 #include "base/time.h"
@@ -52,6 +53,9 @@ struct InjectPlan {
     // These apply to the program of a cold standby.
     Duration start_timeout{};
     Duration stop_timeout{};
+
+    // A GET of one of these paths stays in its pod, although the pod is a follower.
+    std::set<std::string> scrape_paths;
 
     // False if the sidecar takes no requests from other pods.
     bool inbound = true;

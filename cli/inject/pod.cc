@@ -1,12 +1,13 @@
 #include "cli/inject/pod.h"
 
 #include <algorithm>
-#include <cmath>
-#include <cstdlib>
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "cli/inject/ports.h"
+#include "cli/inject/resources.h"
+#include "cli/inject/scraping.h"
 #include "cli/inject/sidecar_text.h"
 #include "cli/inject/wrapping.h"
 #include "cli/inject/yaml_reader.h"
@@ -51,36 +52,6 @@ Json sidecar_ports(const Workload& workload, const InjectPlan& plan) {
     return ports;
 }
 
-// Returns a quantity such as 0.5, "500m" or "1Gi" in thousandths, or 0.
-double thousandths(const Json& quantity) {
-    const std::string text = quantity.is_string() ? text_of(quantity) : quantity.dump();
-    char* unit = nullptr;
-    const double number = std::strtod(text.c_str(), &unit);
-    const std::size_t power = std::string_view("m kMGTPE").find(*unit == 'K' ? 'k' : *unit);
-    if (power == std::string_view::npos) return std::round(number * 1000);
-    return std::round(number * 1000 * std::pow(unit[1] == 'i' ? 1024 : 1000, static_cast<double>(power) - 1));
-}
-
-bool is_guaranteed(const Json& container) {
-    const auto is_fixed = [&](const char* resource) {
-        const double limit = thousandths(at(container, "resources", "limits", resource));
-        const Json& request = at(container, "resources", "requests", resource);
-        return limit > 0 && (request.is_null() || thousandths(request) == limit);
-    };
-    return is_fixed("cpu") && is_fixed("memory");
-}
-
-// One container whose requests are below its limits costs the whole pod its QoS class Guaranteed.
-void fit_resources(const Json& pod, Json& resources) {
-    if (!at(pod, "resources").empty()) {
-        // The containers share the pod's own resources, and must not ask for more.
-        resources = Json::object();
-    } else if (std::ranges::all_of(at(pod, "containers"), is_guaranteed)) {
-        resources["limits"]["cpu"] = "500m";
-        resources["requests"] = resources["limits"];
-    }
-}
-
 // Returns how many parts the controllers append to the workload's name, in the name of a pod.
 int pod_suffixes(const Workload& workload) {
     const bool cron = workload.kind() == "CronJob";
@@ -100,13 +71,12 @@ Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
                 put_named(value, item);
         } else if (key == "ports") {
             value = sidecar_ports(workload, plan);
-        } else if (value.is_null() || (key != "image" && key != "resources" && key != "securityContext")) {
+        } else if (value.is_null() || (key != "image" && key != "securityContext")) {
             value = *entry;
         }
     }
     if (!plan.image.empty()) sidecar["image"] = plan.image;
-    if (same_value(sidecar["resources"], at(shipped, "resources")))
-        fit_resources(workload.pod(), sidecar["resources"]);
+    sidecar["resources"] = sidecar_resources(workload, at(shipped, "resources"));
     for (const char* key : kProbeKeys)
         sidecar[key]["httpGet"]["port"] = plan.probe_port;
     Json& env = sidecar["env"];
@@ -158,6 +128,9 @@ void annotate(const InjectPlan& plan, Json& pod_template) {
         pod_template["metadata"]["annotations"][kStandbyAnnotation] = plan.cold() ? "cold" : "hot";
     if (!plan.lease_time.empty())
         pod_template["metadata"]["annotations"][kLeaseTimeAnnotation] = plan.lease_time;
+    if (!plan.scrape_paths.empty())
+        pod_template["metadata"]["annotations"][kScrapePathsAnnotation] =
+            fmt::to_string(fmt::join(plan.scrape_paths, " "));
     if (!plan.own_file) pod_template["metadata"]["annotations"][kFileAnnotation] = plan.file;
     if (plan.config_map.empty() || at(pod_template, "metadata", "annotations", kFileAnnotation).is_null())
         return;
@@ -225,13 +198,6 @@ void mount_token(Json& pod) {
                      {{"downwardAPI", file_of_field("namespace", "metadata.namespace")}}});
 }
 
-// `helm rollback` would delete the object at once, while the pods that still serve need their Lease.
-Json& add_lasting(Workload& workload, const char* api_version, const char* kind, const std::string& name) {
-    Json& object = workload.add(api_version, kind, name);
-    object["metadata"]["annotations"]["helm.sh/resource-policy"] = "keep";
-    return object;
-}
-
 // Returns the pod's service account. All other pods of the namespace share `default`, so it gets no rights.
 std::string choose_account(Workload& workload, const std::string& own) {
     Json& pod = workload.wanted_template()["spec"];
@@ -250,7 +216,7 @@ std::string choose_account(Workload& workload, const std::string& own) {
     pod["serviceAccount"] = own;
     const Manifest* const shared = workload.beside("ServiceAccount", "default");
     const Json pull_secrets = shared != nullptr ? at(*shared->given, "imagePullSecrets") : Json();
-    Json& object = add_lasting(workload, "v1", "ServiceAccount", own);
+    Json& object = workload.add_lasting("v1", "ServiceAccount", own);
     object.emplace("automountServiceAccountToken", false);
     if (!pull_secrets.is_null()) object.emplace("imagePullSecrets", Json(pull_secrets));
     return account;
@@ -265,11 +231,11 @@ void grant_lease(Workload& workload, const InjectPlan& plan) {
                        {"resources", Json::array({"leases"})},
                        {"resourceNames", Json::array({plan.lease})},
                        {"verbs", Json::array({"get", "watch", "create", "update"})}};
-    Json& rules = add_lasting(workload, kRbacVersion, "Role", name)["rules"];
+    Json& rules = workload.add_lasting(kRbacVersion, "Role", name)["rules"];
     if (std::ranges::none_of(items_of(rules), [&](const Json& one) { return same_value(one, rule); }))
         rules.push_back(rule);
 
-    Json& binding = add_lasting(workload, kRbacVersion, "RoleBinding", name);
+    Json& binding = workload.add_lasting(kRbacVersion, "RoleBinding", name);
     binding["roleRef"] = {{"apiGroup", "rbac.authorization.k8s.io"}, {"kind", "Role"}, {"name", name}};
     if (!named(at(binding, "subjects"), account).is_null()) return;
     // A subject without a namespace is in the binding's.

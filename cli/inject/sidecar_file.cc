@@ -126,12 +126,53 @@ std::string shared_store_table() {
     return fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\n", kKeysVariable);
 }
 
+// These routes have no leader_guard, and stand before the route that has one.
+std::string scrape_routes(const InjectPlan& plan) {
+    std::string text;
+    std::size_t number = 0;
+    for (const std::string& path : plan.scrape_paths) {
+        ++number;
+        text += fmt::format(
+            "\n[[route]]\nname     = \"metrics-{}\"\nlistener = \"inbound\"\ncluster  = \"app\"\n"
+            "match    = {{ path = {}, methods = [\"GET\"] }}\n",
+            number, config::string_literal(path));
+    }
+    return text;
+}
+
+// Prepares the file for envsubst and Flux, which may replace each ${NAME} in the manifests.
+//
+// The sidecar's own variables must survive, so their dollar sign becomes an escape sequence of TOML.
+//
+// A ${NAME} that was copied from the user's probe arrives here as the literal $${NAME}. It must be replaced
+// exactly if the probe's text is. So it becomes the default of a variable that is never set, where the
+// sidecar reads both ${NAME} and its replacement as plain text.
+std::string protect_variables(std::string_view text) {
+    std::string out = "# \\u0024 is a dollar sign that envsubst and Flux leave alone.\n";
+    while (!text.empty()) {
+        std::size_t length = 1;
+        if (text.starts_with("$${")) {
+            const std::size_t end = text.find_first_of("}\"\\");
+            const bool is_closed = end != std::string_view::npos && text[end] == '}';
+            length = is_closed ? end + 1 : std::string_view("$${").size();
+            out += fmt::format("\\u0024{{OUTRIDER_UNSET:-{}}}", text.substr(1, length - 1));
+        } else if (text.starts_with("${")) {
+            out += "\\u0024";
+        } else {
+            out += text.front();
+        }
+        text.remove_prefix(length);
+    }
+    return out;
+}
+
 std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     // The next leader would not know the keys in a sidecar's memory, so a guarded route refuses that store.
     const bool shared = !plan.keys_secret.empty();
     const bool keys = shared || !plan.standby;
     std::string text = fmt::format("\n[[listener]]\nname   = \"inbound\"\nlisten = \"[::]:{}\"\n", plan.port);
     text += forwarding_line(workload);
+    text += scrape_routes(plan);
     text += "\n[[route]]\nname         = \"app\"\nlistener     = \"inbound\"\ncluster      = \"app\"\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     text += "observe_duplicates = true\n";
@@ -164,6 +205,8 @@ std::string write_sidecar_file(const Workload& workload, const InjectPlan& plan)
         text += "\n[drain]\ntimeout = \"" + to_string(hand_over_timeout(workload, plan)) + "\"\n";
     if (plan.standby) text += leadership_table(plan);
     if (plan.upstream) text += routing_tables(workload, plan);
+
+    text = protect_variables(text);
     return first_line_for(text) + text;
 }
 

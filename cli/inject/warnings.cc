@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include "base/units.h"
+#include "cli/inject/autoscalers.h"
 #include "cli/inject/wrapping.h"
 
 namespace outrider::cli {
@@ -11,17 +12,11 @@ namespace {
 // Returns why the workload has several pods, or "".
 std::string several_pods(const Workload& workload) {
     if (workload.kind() == "DaemonSet") return "a pod on each node";
-    if (const std::int64_t replicas = number_of(at(workload.object(), "spec", "replicas")); replicas > 1)
-        return fmt::format("{} replicas", replicas);
-    for (const char* kind : {"HorizontalPodAutoscaler", "ScaledObject"}) {
-        for (const Manifest* scaler : workload.beside(kind)) {
-            const Json& target = at(*scaler->given, "spec", "scaleTargetRef");
-            if (at(target, "name") == name_of(workload.object()) &&
-                at(*scaler->given, "spec", "maxReplicas") != 1)
-                return "an autoscaler";
-        }
-    }
-    return "";
+    if (workload.is_job()) return "";
+
+    const std::int64_t replicas = replicas_of(workload.input(), workload.object(), Scale::kDeclared);
+    if (replicas > 1) return fmt::format("{} replicas", replicas);
+    return replicas_of(workload.input(), workload.object(), Scale::kMaximum) > 1 ? "an autoscaler" : "";
 }
 
 void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
@@ -111,6 +106,13 @@ void warn_about_plan(const Workload& workload, const InjectPlan& plan) {
         workload.warn(
             "behind an Ingress or another proxy, your file's listener needs that proxy's networks in "
             "pass_forwarded");
+    for (const std::string& path : plan.scrape_paths) {
+        if (!plan.own_file || plan.file.find(path) != std::string::npos) continue;
+        workload.warn(fmt::format(
+            "a scrape gets the leader's metrics, unless your file's first route has no leader_guard, and "
+            "match = {{ path = \"{}\", methods = [\"GET\"] }}",
+            path));
+    }
     if (plan.cold()) {
         warn_about_cold_standby(workload, plan);
     } else if (plan.standby && workload.annotation(kStandbyAnnotation).empty()) {

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/contains.h"
 #include "cli/inject/control.h"
 
 namespace outrider::cli {
@@ -38,12 +39,54 @@ bool is_workload(const Json& object) {
     return !template_path(object).empty();
 }
 
+const Json& pod_spec_of(const Json& object) {
+    static const Json null;
+    if (!is_workload(object) && at(object, "kind") != "Pod") return null;
+
+    const Json* pod = &object;
+    for (const char* key : template_path(object))
+        pod = &at(*pod, key);
+    return at(*pod, "spec");
+}
+
+bool share_namespace(const Json& one, const Json& other) {
+    const std::string first = namespace_of(one);
+    const std::string second = namespace_of(other);
+    return first.empty() || second.empty() || first == second;
+}
+
+std::vector<const Json*> objects_beside(const std::vector<Manifest>& all, const Json& object,
+                                        std::string_view kind) {
+    std::vector<const Json*> found;
+    for (const Manifest& other : all) {
+        if (other.given == nullptr || text_of(at(*other.given, "kind")) != kind) continue;
+        if (share_namespace(object, *other.given)) found.push_back(other.given);
+    }
+    return found;
+}
+
 bool selects(const Json& selector, const Json& labels) {
     if (!selector.is_object()) return selector.is_null();
     for (auto label = selector.begin(); label != selector.end(); ++label) {
         if (at(labels, label.key().c_str()) != *label) return false;
     }
     return true;
+}
+
+bool expression_matches(const Json& expression, const Json& value) {
+    const Json& test = at(expression, "operator");
+    const bool is_listed = contains(items_of(at(expression, "values")), value);
+    if (test == "In") return is_listed;
+    if (test == "NotIn") return !is_listed;
+    return test == "Exists" ? !value.is_null() : value.is_null();
+}
+
+bool label_selector_matches(const Json& selector, const Json& labels) {
+    const auto matches = [&](const Json& expression) {
+        return expression_matches(expression, at(labels, text_of(at(expression, "key")).c_str()));
+    };
+    return selects(at(selector, "matchLabels"), labels) &&
+           std::ranges::all_of(items_of(at(selector, "matchExpressions")), matches);
 }
 
 Workload::Workload(std::vector<Manifest>& all, std::size_t index, std::vector<std::string>& notes)
@@ -62,7 +105,7 @@ Workload::Workload(std::vector<Manifest>& all, std::size_t index, std::vector<st
 }
 
 std::string Workload::annotation(const char* key) const {
-    return text_of(at(*template_, "metadata", "annotations", key));
+    return text_of(at(annotations(), key));
 }
 
 Json& Workload::wanted_template() {
@@ -70,11 +113,6 @@ Json& Workload::wanted_template() {
     for (const char* key : template_path(object()))
         value = &(*value)[key];
     return *value;
-}
-
-bool Workload::is_beside(const Json& other) const {
-    const std::string own = namespace_of(object());
-    return own.empty() || namespace_of(other).empty() || own == namespace_of(other);
 }
 
 std::vector<Manifest*> Workload::all_of_kind(std::string_view kind) const {
@@ -118,6 +156,17 @@ Json& Workload::add(const char* api_version, const char* kind, const std::string
     if (!own.empty()) created["metadata"]["namespace"] = own;
     all_.push_back({nullptr, std::move(created)});
     return all_.back().wanted;
+}
+
+Json& Workload::add_lasting(const char* api_version, const char* kind, const std::string& name) {
+    Json& added = add(api_version, kind, name);
+    Json& marks = added["metadata"]["annotations"];
+    marks.emplace("helm.sh/resource-policy", "keep");
+    marks.emplace("kustomize.toolkit.fluxcd.io/prune", "disabled");
+    marks.emplace("argocd.argoproj.io/sync-options", "Prune=false");
+    // Argo CD would otherwise report the application as out of sync for as long as the object remains.
+    marks.emplace("argocd.argoproj.io/compare-options", "IgnoreExtraneous");
+    return added;
 }
 
 void Workload::note(const std::string& text) const {

@@ -384,6 +384,41 @@ TEST(InjectAgain, KeepsAFileThatWasEdited) {
     EXPECT_NE(refusal(edited, {.leader = true}).find("the edited annotation"), std::string::npos);
 }
 
+TEST(InjectGitOps, TheOutputHasNoVariableThatEnvsubstWouldReplace) {
+    const Output out(shop(), {.keys_secret = "keys", .exec = true});
+    EXPECT_EQ(out.text.find('$'), std::string::npos);
+    EXPECT_EQ(out.settings.node.name, "shop-1");
+
+    const std::string edited = replaced(out.text, "[store.keys]", "[store.keys] # mine");
+    EXPECT_EQ(Output(edited).text, edited);
+}
+
+TEST(InjectGitOps, AVariableInAProbeIsReplacedInTheHealthCheckToo) {
+    const Output out(deployment("readinessProbe: { httpGet: { port: 80, path: '/${BASE}/up' } }"),
+                     {.leader = true});
+    EXPECT_EQ(out.settings.clusters.at(0).health->path, "/${BASE}/up");
+    EXPECT_EQ(Output(replaced(out.text, "${BASE}", "v2")).settings.clusters.at(0).health->path, "/v2/up");
+}
+
+TEST(InjectGitOps, NoToolPrunesWhatTheRunningPodsNeedForTheirLease) {
+    const Output out(shop(), {.leader = true});
+    for (const char* kind : {"ServiceAccount", "Role", "RoleBinding"}) {
+        EXPECT_VALUE(at(out.object(kind), "metadata", "annotations"), R"(
+helm.sh/resource-policy: keep
+kustomize.toolkit.fluxcd.io/prune: disabled
+argocd.argoproj.io/sync-options: Prune=false
+argocd.argoproj.io/compare-options: IgnoreExtraneous)");
+    }
+}
+
+TEST(InjectGitOps, TheValueOfASecretIsCopiedNowhere) {
+    const std::string secret = "---\nkind: Secret\nmetadata: { name: keys }\nstringData: { url: hidden }\n";
+    const Output out(shop() + secret, {.keys_secret = "keys"});
+    EXPECT_EQ(out.text, Output(shop(), {.keys_secret = "keys"}).text + secret);
+    EXPECT_PART(out.notes, "Secret/keys: unchanged; take it out");
+    EXPECT_FALSE(out.says("hidden"));
+}
+
 TEST(InjectConfig, MountsTheConfigMapAndSaysWhatAnUnknownFileMustDo) {
     const Output out(Output(deployment("ports: [{ containerPort: 8080 }]")).text, {.config = "own"});
     EXPECT_VALUE(named(out.pod()["volumes"], "outrider"), "{ name: outrider, configMap: { name: own } }");
