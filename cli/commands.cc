@@ -1,3 +1,4 @@
+// Implements the short subcommands of cli/common/commands.h. The longer ones have their own files.
 #include "cli/common/commands.h"
 
 #include <cerrno>
@@ -33,14 +34,15 @@ namespace outrider::cli {
 
 namespace {
 using namespace std::chrono_literals;
-constexpr Duration kPoll = 100ms;
-constexpr const char* kShorthandName = "(command line)";  // in place of a path
+constexpr Duration kAdminPollInterval = 100ms;
+// Messages show this name in place of a path if the configuration comes from options.
+constexpr const char* kShorthandName = "(command line)";
 
-// Prints the diagnostics of a configuration that has errors. Returns false for a valid one.
+// Prints the diagnostics of a configuration that has errors. Returns false if it is valid.
 bool print_errors(const config::LoadResult& loaded) {
     if (loaded.settings) return false;
-    for (const config::Diagnostic& d : loaded.diagnostics)
-        std::fprintf(stderr, "%s\n", config::to_string(d).c_str());
+    for (const config::Diagnostic& diagnostic : loaded.diagnostics)
+        std::fprintf(stderr, "%s\n", config::to_string(diagnostic).c_str());
     return true;
 }
 
@@ -49,6 +51,7 @@ int print_schema(const char* text) {
     return failed(std::string("cannot write the schema: ") + std::strerror(errno));
 }
 
+// Fails if the file of root certificates that a store names cannot be used.
 Result<void> check_store_roots(const std::vector<config::StoreSettings>& stores) {
     for (const config::StoreSettings& store : stores) {
         if (store.ca.empty()) continue;
@@ -58,7 +61,8 @@ Result<void> check_store_roots(const std::vector<config::StoreSettings>& stores)
     return {};
 }
 
-// Like kubectl, this takes a folder's manifests in the order of their names, and enters no other folder.
+// Returns the manifests in the folder `path`, or `path` itself if that is no readable folder. As with
+// kubectl, the files are ordered by name, and subfolders are skipped.
 std::set<std::string> manifest_files(const std::string& path) {
     std::set<std::string> files;
     std::error_code error;
@@ -69,16 +73,17 @@ std::set<std::string> manifest_files(const std::string& path) {
     return error ? std::set{path} : files;
 }
 
+// Runs a sidecar until it ends. With `text`, no file is read, and `config_path` only appears in messages.
 int serve(std::string config_path, std::optional<std::string> text) {
     proxy::Server server(std::move(config_path), std::move(text));
     const std::vector<std::string> problems =
         server.start([&server] { return std::make_unique<proxy::Admin>(server); });
     if (!problems.empty()) {
-        for (const std::string& p : problems)
-            std::fprintf(stderr, "%s\n", p.c_str());
+        for (const std::string& problem : problems)
+            std::fprintf(stderr, "%s\n", problem.c_str());
         std::fflush(nullptr);
         flush_log();
-        // Workers may be running already; there is nothing to serve.
+        // A server that has started only partly cannot be shut down in order.
         ::_exit(1);
     }
     return server.run();
@@ -95,9 +100,9 @@ std::string unreachable_message(const config::HostPort& address, const std::stri
     return "no outrider responds at " + config::to_string(address) + ": " + reason;
 }
 
-void delay_for(Duration d) {
+void delay_for(Duration delay) {
     uv::Loop loop;
-    loop.after(d, [&] { loop.stop(); });
+    loop.after(delay, [&] { loop.stop(); });
     loop.run();
 }
 
@@ -129,8 +134,8 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
     }
     config::LoadResult loaded = config::parse(*text, kShorthandName, config::process_environment(),
                                               config::host_name(), memory_limit());
-    for (config::Diagnostic& d : loaded.diagnostics)
-        d.line = 0;  // the user wrote no file
+    for (config::Diagnostic& diagnostic : loaded.diagnostics)
+        diagnostic.line = 0;  // the user wrote no file
     if (print_errors(loaded)) return 1;
     if (std::fputs(text->c_str(), stdout) >= 0 && std::fflush(stdout) == 0) return 0;
     return failed(std::string("cannot write the configuration: ") + std::strerror(errno));
@@ -141,8 +146,8 @@ int run_control(const std::string& config_path) {
     const config::ControlLoadResult loaded = config::load_control_file(config_path);
     if (!loaded.settings && config::load_file(config_path).settings)
         return failed(config_path + " configures a sidecar; start it with: outrider run -c " + config_path);
-    for (const auto& d : loaded.diagnostics)
-        std::fprintf(stderr, "%s\n", config::to_string(d).c_str());
+    for (const auto& diagnostic : loaded.diagnostics)
+        std::fprintf(stderr, "%s\n", config::to_string(diagnostic).c_str());
     if (!loaded.settings) return 1;
     if (const auto level = set_log_level(loaded.settings->log_level); !level)
         return failed(level.error().message);
@@ -158,12 +163,12 @@ int print_postgres_schema() {
 }
 
 int validate(const std::string& config_path) {
-    const bool control = config::is_control_file(config_path);
+    const bool is_control = config::is_control_file(config_path);
     bool valid = false;
     std::optional<tls::Files> files;
     Result<void> roots;
     std::vector<config::Diagnostic> diagnostics;
-    if (control) {
+    if (is_control) {
         config::ControlLoadResult loaded = config::load_control_file(config_path);
         valid = loaded.settings.has_value();
         if (valid) files = loaded.settings->tls;
@@ -176,12 +181,14 @@ int validate(const std::string& config_path) {
         if (valid) files = loaded.settings->tls;
         diagnostics = std::move(loaded.diagnostics);
     }
-    for (const auto& d : diagnostics) {
-        std::fprintf(d.severity == config::Diagnostic::Severity::kError ? stdout : stderr, "%s\n",
-                     config::to_string(d).c_str());
+
+    for (const auto& diagnostic : diagnostics) {
+        std::fprintf(diagnostic.severity == config::Diagnostic::Severity::kError ? stdout : stderr, "%s\n",
+                     config::to_string(diagnostic).c_str());
     }
     if (!valid) return 1;
-    // This is only a warning, because a build machine has no certificates.
+
+    // Unusable certificates cause only warnings, because a build machine has none.
     if (const auto identity = uv::read_identity(files.value_or(tls::Files{})); !identity)
         std::fprintf(stderr, "%s: warning: tls: %s\n", config_path.c_str(), identity.error().message.c_str());
     if (!roots) std::fprintf(stderr, "%s: warning: %s\n", config_path.c_str(), roots.error().message.c_str());
@@ -200,10 +207,12 @@ int inject_manifests(const std::vector<std::string>& paths, const InjectOptions&
             files.push_back({name, std::move(*text)});
         }
     }
+
     const auto injected = inject_files(files, options);
     if (!injected) return failed(injected.error().message);
     for (const std::string& note : injected->notes)
         std::fprintf(stderr, "outrider: %s\n", note.c_str());
+
     const bool written =
         std::fwrite(injected->text.data(), 1, injected->text.size(), stdout) == injected->text.size();
     return written && std::fflush(stdout) == 0 ? 0 : failed("standard output cannot be written");
@@ -224,13 +233,16 @@ int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wa
     const auto response = admin_call(*address, "POST", inbound ? "/drain?inbound" : "/drain", timeout);
     if (!response) return failed(unreachable_message(*address, response.error().message));
     if (response->status != 200) return failed("drain refused: " + response->body);
-    for (Instant end = uv::read_clock() + wait; wait > 0s && uv::read_clock() < end;) {
-        // On an inherited admin socket, the next process responds.
+    if (wait <= 0s) return 0;
+
+    const Instant deadline = uv::read_clock() + wait;
+    while (uv::read_clock() < deadline) {
+        // The sidecar has ended if nothing responds, or if its successor does, on an inherited socket.
         const auto state = admin_call(*address, "GET", "/ready", timeout);
         if (!state || state->body.find("draining") == std::string::npos) return 0;
-        delay_for(kPoll);
+        delay_for(kAdminPollInterval);
     }
-    return wait > 0s ? failed("still running after " + to_string(wait)) : 0;
+    return failed("still running after " + to_string(wait));
 }
 
 int reload(const AdminTarget& target, Duration timeout, bool allow_keys) {
@@ -246,7 +258,8 @@ int reload(const AdminTarget& target, Duration timeout, bool allow_keys) {
             target.config_path.empty() ? "" : "; a change of [admin] in the file needs a restart";
         return failed(unreachable_message(*address, response.error().message) + hint);
     }
-    const auto result = nlohmann::json::parse(response->body, nullptr, false);
+
+    const auto result = nlohmann::json::parse(response->body, nullptr, /*allow_exceptions=*/false);
     if (!result.contains("messages")) return failed("reload refused: " + response->body);
     for (const nlohmann::json& message : result["messages"]) {
         if (message.is_string()) std::fprintf(stderr, "%s\n", message.get<std::string>().c_str());
@@ -259,19 +272,20 @@ int reload(const AdminTarget& target, Duration timeout, bool allow_keys) {
 int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector<std::string>& command) {
     const auto address = admin_address(target);
     if (!address) return failed(address.error().message);
-    const Instant end = uv::read_clock() + timeout;
-    std::string last = "never asked";
+
+    const Instant deadline = uv::read_clock() + timeout;
     for (;;) {
         const auto response = admin_call(*address, "GET", "/ready?sidecar", 1s);
         if (response && response->status == 200) break;
-        last = response ? response->body : response.error().message;
-        if (uv::read_clock() >= end) {
+        if (uv::read_clock() >= deadline) {
+            const std::string reason = response ? response->body : response.error().message;
             return failed("the sidecar at " + config::to_string(*address) + " is not ready after " +
-                          to_string(timeout) + ": " + last);
+                          to_string(timeout) + ": " + reason);
         }
-        delay_for(kPoll);
+        delay_for(kAdminPollInterval);
     }
     if (command.empty()) return 0;
+
     std::vector<char*> argv;
     for (const std::string& word : command)
         argv.push_back(const_cast<char*>(word.c_str()));

@@ -1,4 +1,4 @@
-// Keys and request ids come from clients, so no text of the sidecar reaches the terminal unescaped.
+// Keys and request ids come from clients, so all text from the sidecar is escaped before it is printed.
 #include "cli/keys.h"
 
 #include <algorithm>
@@ -24,7 +24,7 @@ namespace outrider::cli {
 
 namespace {
 
-// An entry of a store, as proxy/admin/key_search.h describes it.
+// Holds one entry of a store, as proxy/admin/key_search.h describes it.
 using KeyEntry = nlohmann::ordered_json;
 
 struct KeysOptions {
@@ -39,7 +39,7 @@ struct KeysOptions {
     bool force = false;
 };
 
-std::string url_component(std::string_view text) {
+std::string percent_encode(std::string_view text) {
     std::string out;
     for (const char c : text) {
         const auto byte = static_cast<unsigned char>(c);
@@ -52,19 +52,22 @@ std::string url_component(std::string_view text) {
     return out;
 }
 
+// Works like failed(), but escapes the reason.
 int keys_failed(std::string_view reason) {
     return failed(printable(reason));
 }
 
+// Returns one member of an entry as printable text, or "-" if the member is missing or empty.
 std::string cell_of(const KeyEntry& entry, const std::string& member) {
     const KeyEntry value = entry.value(member, KeyEntry(""));
     const std::string text = value.is_string() ? value.get<std::string>() : value.dump();
     return text.empty() ? "-" : printable(std::string_view(text));
 }
 
-// Calls /idempotency of one sidecar.
+// Calls the paths below /idempotency on one sidecar's admin endpoint. Each call blocks.
 class KeysClient {
   public:
+    // Asks the sidecar for its stores. Fails if it does not respond, or has no store that `options` selects.
     static Result<KeysClient> connect(const KeysOptions& options) {
         const auto address = admin_address(options.target);
         if (!address) return address.error();
@@ -87,14 +90,15 @@ class KeysClient {
     const std::vector<std::string>& stores() const { return stores_; }
     bool has_shared_store() const { return has_shared_store_; }
 
-    // Passes each entry of the store to `on_entry` once.
+    // Passes each entry in `state` to `on_entry` once; an empty `state` selects all entries. After an error,
+    // some entries may have been passed already.
     Result<void> list(const std::string& store, const std::string& state,
                       const std::function<void(const KeyEntry&)>& on_entry) const {
         const std::string path = "/idempotency/" + store + "?state=" + state + "&cursor=";
         std::set<std::string> seen;
         std::string cursor;
         do {
-            const auto page = call("GET", path + url_component(cursor));
+            const auto page = call("GET", path + percent_encode(cursor));
             if (!page) return page.error();
             if (page->status != 200) return Error{"store " + store + ": " + page->detail()};
             for (const KeyEntry& entry : page->body.value("keys", KeyEntry::array())) {
@@ -110,7 +114,7 @@ class KeysClient {
     Result<std::vector<KeyEntry>> find(const std::string& key) const {
         std::vector<KeyEntry> matches;
         for (const std::string& store : stores_) {
-            const auto found = call("GET", "/idempotency/" + store + "/" + url_component(key));
+            const auto found = call("GET", "/idempotency/" + store + "/" + percent_encode(key));
             if (!found) return found.error();
             if (found->status == 200) {
                 matches.push_back(found->body);
@@ -126,6 +130,7 @@ class KeysClient {
         return matches;
     }
 
+    // Records the outcome that `options` names for the entry's request.
     Result<void> resolve(const KeyEntry& entry, const KeysOptions& options) const {
         const auto response =
             call("POST", "/idempotency/" + entry.value("store", "") + "/" + entry.value("id", "") +
@@ -153,7 +158,7 @@ class KeysClient {
         const auto response = admin_call(address_, method, path, timeout_);
         if (!response)
             return Error{unreachable_message(address_, response.error().message), response.error().code};
-        KeyEntry body = KeyEntry::parse(response->body, nullptr, false);
+        KeyEntry body = KeyEntry::parse(response->body, nullptr, /*allow_exceptions=*/false);
         if (!body.is_object()) return Error{"the sidecar's response to " + path + " is not a JSON object"};
         return Response{response->status, std::move(body)};
     }
@@ -171,8 +176,10 @@ class EntryPrinter {
 
     void add(const KeyEntry& entry) {
         if (json_) {
-            const std::string text = entry.dump(-1, ' ', true, KeyEntry::error_handler_t::replace);
-            std::fprintf(out_, "%s\n%s", std::exchange(begun_, true) ? "," : "[", text.c_str());
+            const std::string text =
+                entry.dump(/*indent=*/-1, ' ', /*ensure_ascii=*/true, KeyEntry::error_handler_t::replace);
+            std::fprintf(out_, "%s\n%s", has_printed_ ? "," : "[", text.c_str());
+            has_printed_ = true;
             return;
         }
         rows_.emplace_back();
@@ -181,10 +188,10 @@ class EntryPrinter {
         if (rows_.size() == kRowsMax) print_rows();
     }
 
-    // Returns false if any output was lost.
+    // Prints the remaining output. Returns false if any write has failed.
     bool finish() {
         if (json_) {
-            std::fputs(begun_ ? "\n]\n" : "[]\n", out_);
+            std::fputs(has_printed_ ? "\n]\n" : "[]\n", out_);
         } else {
             print_rows();
         }
@@ -201,15 +208,20 @@ class EntryPrinter {
         for (std::vector<std::string>& row : std::exchange(rows_, {}))
             table.add(std::move(row));
         const std::string text = table.text();
-        std::fputs(text.c_str() + (std::exchange(begun_, true) ? text.find('\n') + 1 : 0), out_);
+
+        // Only the first part of a table keeps the line with the titles.
+        const std::size_t skipped = has_printed_ ? text.find('\n') + 1 : 0;
+        std::fputs(text.c_str() + skipped, out_);
+        has_printed_ = true;
     }
 
     std::FILE* const out_;
     const bool json_;
-    bool begun_ = false;
+    bool has_printed_ = false;
     std::vector<std::vector<std::string>> rows_;
 };
 
+// Returns false if the output cannot be written.
 bool print_entries(std::FILE* out, bool json, const std::vector<KeyEntry>& entries) {
     EntryPrinter printer(out, json);
     for (const KeyEntry& entry : entries)
@@ -219,7 +231,7 @@ bool print_entries(std::FILE* out, bool json, const std::vector<KeyEntry>& entri
 
 constexpr const char* kOutputLost = "standard output cannot be written";
 
-int no_entry(const std::string& key) {
+int report_no_entry(const std::string& key) {
     return keys_failed(key + ": no entry has this key or id; write a key without quotes, and an id in full");
 }
 
@@ -247,11 +259,12 @@ int list_entries(const KeysClient& client, const KeysOptions& options) {
 int show_entries(const KeysClient& client, const KeysOptions& options) {
     const auto matches = client.find(options.keys.front());
     if (!matches) return keys_failed(matches.error().message);
-    if (matches->empty()) return no_entry(options.keys.front());
-    if (options.json) return print_entries(stdout, true, *matches) ? 0 : failed(kOutputLost);
+    if (matches->empty()) return report_no_entry(options.keys.front());
+    if (options.json) return print_entries(stdout, /*json=*/true, *matches) ? 0 : failed(kOutputLost);
     const char* separator = "";
     for (const KeyEntry& entry : *matches) {
-        std::fputs(std::exchange(separator, "\n"), stdout);
+        std::fputs(separator, stdout);
+        separator = "\n";
         for (const auto& member : entry.items())
             std::printf("%-13s %s\n", member.key().c_str(), cell_of(entry, member.key()).c_str());
     }
@@ -268,17 +281,19 @@ int resolve_entries(const KeysClient& client, const KeysOptions& options) {
         const auto matches = client.find(key);
         if (!matches) return keys_failed(matches.error().message + "; nothing was changed");
         if (matches->empty()) {
-            code = no_entry(key);
+            code = report_no_entry(key);
         } else if (matches->size() > 1) {
             ambiguous = true;
             keys_failed(key + " matches several entries:");
-            print_entries(stderr, false, *matches);
-        } else if (const KeyEntry& entry = matches->front();
-                   seen.insert(entry.value("store", "") + "/" + entry.value("id", "")).second) {
-            chosen.emplace_back(key, entry);
+            print_entries(stderr, /*json=*/false, *matches);
+        } else {
+            const KeyEntry& entry = matches->front();
+            const bool is_new = seen.insert(entry.value("store", "") + "/" + entry.value("id", "")).second;
+            if (is_new) chosen.emplace_back(key, entry);
         }
     }
     if (ambiguous) return failed("nothing was changed; name one entry by its id, or add --store");
+
     for (const auto& [key, entry] : chosen) {
         if (const auto resolved = client.resolve(entry, options); !resolved) {
             code = keys_failed(key + ": " + resolved.error().message);
@@ -309,9 +324,9 @@ void add_keys(CLI::App& app, int& code) {
     auto* keys = app.add_subcommand("keys", "List idempotency keys, and resolve those of unknown outcome");
     keys->require_subcommand(1);
     const auto options = std::make_shared<KeysOptions>();
-    const auto add = [&](const char* name, const char* what,
+    const auto add = [&](const char* name, const char* description,
                          int (*run)(const KeysClient&, const KeysOptions&)) {
-        auto* command = keys->add_subcommand(name, what);
+        auto* command = keys->add_subcommand(name, description);
         add_admin_options(*command, options->target);
         command->add_option("--store", options->store, "Look in this store only");
         command
@@ -336,9 +351,10 @@ void add_keys(CLI::App& app, int& code) {
 
     auto* resolve =
         add("resolve", "Record whether the requests of unknown keys took effect", resolve_entries);
-    auto* many = add_key_argument(*resolve, options->keys);
-    // Without extra arguments CLI11 takes words only up to the minimum, which take_all() does not enforce.
-    many->expected(many->get_expected_max(), many->get_expected_max())->take_all();
+    auto* key_list = add_key_argument(*resolve, options->keys);
+    // Without extra arguments, CLI11 gives an option only its minimum number of words. So the minimum is
+    // raised to the maximum, and take_all() makes CLI11 accept fewer.
+    key_list->expected(key_list->get_expected_max(), key_list->get_expected_max())->take_all();
     auto* outcome = resolve->add_option_group("outcome", "What the application's records show");
     outcome->add_flag("--executed", options->executed, "The request took effect: no retry is executed")
         ->disable_flag_override();

@@ -7,7 +7,8 @@ class App;
 
 namespace outrider::cli {
 
-// The subcommand that runs stores its exit code in `code`.
+// Adds `keys` and its subcommands to `app`. The chosen subcommand runs while `app` parses the command line,
+// and stores its exit code in `code`, which must live until then.
 void add_keys(CLI::App& app, int& code);
 
 }  // namespace outrider::cli

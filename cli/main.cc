@@ -1,4 +1,5 @@
-// outrider: one binary, its subcommands. Exit codes: 0 clean, 1 configuration or start error, 2 usage.
+// Declares the subcommands and their options, and runs the one that the command line names.
+// The exit code is 0 after success, 1 after a failure, and 2 for wrong usage.
 #include <algorithm>
 #include <cstdio>
 #include <cstring>
@@ -30,10 +31,11 @@ namespace {
 using outrider::Duration;
 namespace cli = outrider::cli;
 
-// The loader calls this before it initialises the libraries, which takes milliseconds.
+// The libraries take milliseconds to initialise, and SIGUSR1 must not end the process meanwhile. So the
+// loader blocks that signal first.
 [[gnu::used, gnu::section(".preinit_array")]] void (*const kAtStart)() = outrider::uv::block_rotation_signal;
 
-// Checks a duration for CLI11.
+// As CLI11 expects, each check_ function returns an error message, or an empty string for a valid value.
 std::string check_duration(const std::string& text) {
     return outrider::error_message(outrider::parse_duration(text));
 }
@@ -60,7 +62,7 @@ std::string check_name(const std::string& text) {
     return outrider::error_message(outrider::config::parse_name(text));
 }
 
-// The message omits the text, which may be a store's URL with its password.
+// Makes a check from a predicate. Its message omits the value, which may contain a store's password.
 std::function<std::string(const std::string&)> check_with(bool (*is_valid)(std::string_view),
                                                           const char* what) {
     return [=](const std::string& text) { return is_valid(text) ? "" : std::string("expected ") + what; };
@@ -74,13 +76,15 @@ std::string unknown_command(const CLI::App& app) {
     const auto is_named = [](const CLI::App* one) { return !one->get_name().empty(); };
     const auto commands = last->get_subcommands(is_named);
     if (commands.empty() || last->get_require_subcommand_min() == 0) return {};
+
     std::string path;
     for (const CLI::App* at = last; at->get_parent() != nullptr; at = at->get_parent())
         path = " " + at->get_name() + path;
     std::string names;
     for (const CLI::App* command : commands)
         names += (names.empty() ? "" : ", ") + command->get_name();
-    const std::vector<std::string> words = app.remaining(true);
+
+    const std::vector<std::string> words = app.remaining(/*recurse=*/true);
     if (words.empty() || words.front().starts_with('-'))
         return "outrider" + path + " needs a command; there are " + names + "\n";
     return "\"" + words.front() + "\" is not a command of outrider" + path + "; there are " + names + "\n";
@@ -93,10 +97,13 @@ std::vector<std::string> trailing_command(const CLI::App& app, std::span<const s
     // In `pause sh -c true`, outrider would take -c for its own option.
     const auto is_option = [](const CLI::Option* one) { return one->nonpositional(); };
     if (!std::ranges::is_partitioned(app.parse_order(), is_option)) throw CLI::ValidationError(kDashesHint);
+
+    // The command consists of as many last arguments as CLI11 has counted, without the first `--`.
     const auto dashes = std::ranges::find(arguments, "--");
     auto first = arguments.end();
     for (auto words = std::ranges::count_if(app.parse_order(), std::not_fn(is_option)); words > 0;) {
-        if (--first != dashes) --words;
+        --first;
+        if (first != dashes) --words;
     }
     return {first, arguments.end()};
 }
@@ -106,7 +113,7 @@ std::vector<std::string> trailing_command(const CLI::App& app, std::span<const s
 std::vector<std::string> unknown_options(const CLI::App& app, std::span<const std::string> arguments) {
     const auto dashes = std::ranges::find(arguments, "--");
     if (dashes == arguments.end()) return {};
-    std::vector<std::string> words = app.remaining(true);
+    std::vector<std::string> words = app.remaining(/*recurse=*/true);
     std::erase_if(words, [&](const std::string& word) {
         return !word.starts_with('-') || std::find(arguments.begin(), dashes, word) == dashes;
     });
@@ -391,8 +398,8 @@ void CommandLine::add_demo() {
 
 int CommandLine::run(int argc, char** argv) {
     arguments_.assign(argv, argv + argc);
-    // We use none of CLI11's configuration files. There, `ctl --key` and the argument `key` would share a
-    // name, which CLI11 2.7 refuses.
+    // Outrider uses none of CLI11's configuration files. In those files, `ctl --key` and the argument `key`
+    // would share a name, which CLI11 2.7 refuses.
     app_.option_defaults()->configurable(false);
     app_.set_version_flag("--version", OUTRIDER_VERSION);
     app_.require_subcommand(1);
@@ -418,10 +425,10 @@ int CommandLine::run(int argc, char** argv) {
         return 2;
     } catch (const CLI::ExcludesError& e) {
         // The value of an unknown option is taken for the file, which hides the real mistake.
-        if (app_.remaining_size(true) == 0) {
+        if (app_.remaining_size(/*recurse=*/true) == 0) {
             app_.exit(e);
         } else {
-            app_.exit(CLI::ExtrasError(app_.remaining(true)));
+            app_.exit(CLI::ExtrasError(app_.remaining(/*recurse=*/true)));
         }
         return 2;
     } catch (const CLI::ExtrasError& e) {

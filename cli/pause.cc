@@ -1,6 +1,5 @@
-// `outrider pause` asks the sidecar to hold requests, runs a command, and waits until the sidecar has
-// resumed. The sidecar keeps all deadlines (proxy/request/pause_policy.h), so it also resumes if this process
-// is killed.
+// `outrider pause` asks the sidecar to hold requests, runs a command, and waits for the sidecar to resume.
+// The sidecar keeps all deadlines (proxy/request/pause_policy.h), so it resumes even if this process dies.
 #include <algorithm>
 #include <cerrno>
 #include <chrono>
@@ -29,7 +28,7 @@ namespace outrider::cli {
 namespace {
 using policy::PauseState;
 
-constexpr Duration kStatePoll = std::chrono::milliseconds(20);
+constexpr Duration kStatePollInterval = std::chrono::milliseconds(20);
 constexpr Duration kRenewInterval = std::chrono::milliseconds(250);
 
 // Blocks the signals that would end this process before it has released the pause. They stay blocked, because
@@ -43,28 +42,31 @@ class BlockedSignals {
         for (const int number : {SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM}) {
             struct sigaction action{};
             ::sigaction(number, nullptr, &action);
-            if (action.sa_handler != SIG_IGN) sigaddset(&blocked_, number);  // as under nohup
+            // An ignored signal, such as SIGHUP under nohup, stays ignored.
+            if (action.sa_handler != SIG_IGN) sigaddset(&blocked_, number);
         }
-        ::pthread_sigmask(SIG_BLOCK, &blocked_, &before_);
-        sigdelset(&before_, SIGUSR1);  // blocked only for outrider
+        ::pthread_sigmask(SIG_BLOCK, &blocked_, &command_mask_);
+        sigdelset(&command_mask_, SIGUSR1);  // blocked only for outrider
     }
 
-    // Waits for at most `time`, which is below a second. The end of a child cuts the wait short. Returns any
-    // other signal.
+    // Returns the next signal. Returns nothing if a child ends first, or if `time` passes first.
+    // `time` must be below one second.
     std::optional<siginfo_t> wait(Duration time) const {
         const timespec limit{0, static_cast<long>(time / std::chrono::nanoseconds(1))};
         siginfo_t info{};
         const int number = ::sigtimedwait(&blocked_, &info, &limit);
         return number > 0 && number != SIGCHLD ? std::optional(info) : std::nullopt;
     }
-    const sigset_t& mask_before() const { return before_; }
+
+    // Returns the signal mask with which the command must start.
+    const sigset_t& command_mask() const { return command_mask_; }
 
   private:
     sigset_t blocked_{};
-    sigset_t before_{};
+    sigset_t command_mask_{};
 };
 
-// Knows the pause as the sidecar last reported it.
+// Controls one pause through the admin endpoint. The getters return what the sidecar has last reported.
 class RemotePause {
   public:
     explicit RemotePause(config::HostPort admin) : admin_(std::move(admin)) {}
@@ -86,13 +88,14 @@ class RemotePause {
         const auto response = admin_call(admin_, "POST", path, policy::Pause::kLease);
         if (!response)
             return Error{unreachable_message(admin_, response.error().message), response.error().code};
-        const auto json = nlohmann::json::parse(response->body, nullptr, false);
+        const auto json = nlohmann::json::parse(response->body, nullptr, /*allow_exceptions=*/false);
         const std::string status = "the sidecar responded with status " + std::to_string(response->status);
         if (!json.is_object()) return Error{status};
         if (response->status != 200) return Error{json.value("detail", status)};
+
         id_ = json.value("id", "");
         state_ = json.value("state", "");
-        has_health_check_ = json.value("health_check", false);
+        has_health_check_ = json.value("health_check", /*default_value=*/false);
         downloads_ = json.value("downloads", 0U);
         const auto names = json.value("clusters", std::vector<std::string>());
         clusters_ = fmt::format("{}", fmt::join(names, ", "));
@@ -107,9 +110,10 @@ class RemotePause {
     unsigned downloads_ = 0;
 };
 
+// Renews the pause until it leaves `state`. Fails if a signal arrives, or if a renewal fails.
 Result<void> wait_while(RemotePause& remote, PauseState state, const BlockedSignals& signals) {
     while (remote.is(state)) {
-        if (signals.wait(kStatePoll)) return Error{"interrupted by a signal"};
+        if (signals.wait(kStatePollInterval)) return Error{"interrupted by a signal"};
         if (auto renewed = remote.renew(); !renewed) return renewed;
     }
     return {};
@@ -122,9 +126,10 @@ Result<pid_t> spawn_command(const std::vector<std::string>& command, const Block
     for (const std::string& word : command)
         argv.push_back(const_cast<char*>(word.c_str()));
     argv.push_back(nullptr);
+
     posix_spawnattr_t attributes;
     ::posix_spawnattr_init(&attributes);
-    ::posix_spawnattr_setsigmask(&attributes, &signals.mask_before());
+    ::posix_spawnattr_setsigmask(&attributes, &signals.command_mask());
     ::posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGMASK);
     pid_t pid = -1;
     const int error = ::posix_spawnp(&pid, argv[0], nullptr, &attributes, argv.data(), environ);
@@ -145,26 +150,29 @@ int run_paused(RemotePause& remote, const std::vector<std::string>& command, con
         // A terminal sends its signals to the command, too.
         if (const auto info = signals.wait(kRenewInterval); info && info->si_code != SI_KERNEL)
             ::kill(*pid, info->si_signo);
-        // The lease survives a renewal that fails.
+        // A failed renewal is no error, because the pause's lease lasts for several renewals.
         if (code == 0 && remote.renew() && !remote.is(PauseState::kPaused))
             code = failed(fmt::format(
                 "{}, but `{}` still runs; waiting for it to end",
                 remote.is(PauseState::kCommandTimeout) ? "the timeout is over" : "the pause has ended",
                 command[0]));
     }
-    const int own = WIFSIGNALED(status) ? 128 + WTERMSIG(status) : WEXITSTATUS(status);
-    if (own == 0) return code;
-    failed(command[0] + " failed with exit code " + std::to_string(own));
-    return own;
+
+    const int command_code = WIFSIGNALED(status) ? 128 + WTERMSIG(status) : WEXITSTATUS(status);
+    if (command_code == 0) return code;
+    failed(command[0] + " failed with exit code " + std::to_string(command_code));
+    return command_code;
 }
 
-Result<void> wait_for_turn(RemotePause& remote, const BlockedSignals& signals) {
+// Waits until the requests in flight have ended, so that the command may run.
+Result<void> wait_until_paused(RemotePause& remote, const BlockedSignals& signals) {
     if (auto waited = wait_while(remote, PauseState::kWaiting, signals); !waited) return waited;
     if (remote.is(PauseState::kBusy)) return Error{"requests in flight needed more than half of the timeout"};
     if (!remote.is(PauseState::kPaused)) return Error{"the pause has ended early"};
     return {};
 }
 
+// Releases the pause, and waits until the application responds. `deadline` only appears in a message.
 Result<void> wait_for_resume(RemotePause& remote, Instant deadline, const BlockedSignals& signals) {
     if (auto released = remote.release(); !released) return released;
     if (remote.is(PauseState::kResuming)) {
@@ -188,15 +196,17 @@ int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clu
                   const std::vector<std::string>& command) {
     const auto address = admin_address(target);
     if (!address) return failed(address.error().message);
+
     const BlockedSignals signals;
     RemotePause remote(*address);
     if (const auto begun = remote.begin(clusters, timeout); !begun)
         return failed("cannot pause: " + begun.error().message);
     const Instant deadline = uv::read_clock() + timeout;
-    if (const auto turn = wait_for_turn(remote, signals); !turn) {
+    if (const auto paused = wait_until_paused(remote, signals); !paused) {
         (void)remote.release();
-        return failed(turn.error().message + "; the command did not run");
+        return failed(paused.error().message + "; the command did not run");
     }
+
     if (const unsigned open = remote.downloads(); open != 0)
         std::fprintf(stderr, "outrider: %u %s still open, which the restart may cut\n", open,
                      open == 1 ? "download is" : "downloads are");

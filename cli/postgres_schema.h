@@ -1,4 +1,5 @@
-// The text of filters/idempotency/postgres/schema.sql. CMake embeds it, also in a binary without that store.
+// Declares the SQL that `outrider schema postgres` prints. CMake embeds that text in the program, from
+// filters/idempotency/postgres/schema.sql.
 #pragma once
 
 namespace outrider::cli {

@@ -11,14 +11,17 @@ namespace outrider::cli {
 
 class ContainerProbe {
   public:
-    // `presumed` holds until enough results say otherwise.
-    ContainerProbe(uv::Loop& loop, const ProbeSpec& check, bool presumed)
-        : loop_(loop), check_(check), passes_(presumed), due_at_(loop.now() + check.delay) {}
+    // `loop` and `check` must outlive the probe. poll() returns `passes_at_first` until enough checks in a
+    // row have had the other result.
+    ContainerProbe(uv::Loop& loop, const ProbeSpec& check, bool passes_at_first)
+        : loop_(loop), check_(check), passes_(passes_at_first), due_at_(loop.now() + check.delay) {}
     ~ContainerProbe() { kill_command(); }
 
-    // Returns whether the probe passes. Begins a check when one is due, so call it often.
+    // Returns whether the probe passes. Only this function starts checks and kills overdue commands, so
+    // the caller must call it often.
     bool poll();
-    // Call this for each child that the wrapper has reaped.
+
+    // Call this for each child that the wrapper has reaped, with the status from waitpid().
     void on_reaped(pid_t pid, int status);
 
   private:
@@ -29,10 +32,11 @@ class ContainerProbe {
     uv::Loop& loop_;
     const ProbeSpec& check_;
     bool passes_;
-    std::uint32_t contrary_ = 0;  // results in a row
+    // Counts the latest results in a row that differ from `passes_`.
+    std::uint32_t contrary_results_ = 0;
     Instant due_at_;
     Instant timeout_at_{};
-    pid_t command_ = 0;
+    pid_t command_pid_ = 0;  // 0: no command runs
     http::Fetch request_;
 };
 

@@ -1,18 +1,14 @@
 #include "cli/exec/exec.h"
 
 #include <algorithm>
-#include <cerrno>
 #include <csignal>
-#include <cstdlib>
 #include <filesystem>
+#include <map>
 #include <memory>
 #include <random>
-#include <sstream>
 
-#include <fcntl.h>
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
-#include <sys/prctl.h>
 #include <sys/signalfd.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -21,8 +17,8 @@
 #include "base/uv/poll.h"
 #include "cli/common/admin_client.h"
 #include "cli/exec/container_probe.h"
-#include "cli/exec/descendants.h"
 #include "cli/exec/program.h"
+#include "cli/exec/wrapper_process.h"
 #include "config/text/syntax.h"
 #include "control/leadership/exec/wrapper.h"
 
@@ -33,69 +29,19 @@ using leadership::Wrapper;
 
 constexpr std::size_t kExecLineMax = 1000;
 
-// Drops the line if stderr is blocked, because the wrapper must go on reporting.
+// Writes a line to stderr. A line that would block is dropped, because reports to the sidecar must go on.
 void say(const std::string& text) {
     write_lines_if_ready(STDERR_FILENO, "outrider exec: " + text.substr(0, kExecLineMax) + "\n");
 }
 
-// Returns 0, or the exit code of a shell that cannot run `name`. A standby must not find that out only when
-// it has to take over.
-int check_program(const std::string& name) {
-    std::vector<std::filesystem::path> candidates;
-    if (name.find('/') != std::string::npos) {
-        candidates.emplace_back(name);
-    } else {
-        const char* const path = std::getenv("PATH");
-        std::istringstream directories(std::string(path != nullptr ? path : "/bin:/usr/bin") + ":");
-        for (std::string directory; std::getline(directories, directory, ':');)
-            candidates.push_back(std::filesystem::path(directory) / name);
-    }
-    bool exists = false;
-    for (const std::filesystem::path& candidate : candidates) {
-        std::error_code error;
-        if (!std::filesystem::is_regular_file(candidate, error)) continue;
-        if (::access(candidate.c_str(), X_OK) == 0) return 0;
-        exists = true;
-    }
-    const bool is_script = name.find(' ') != std::string::npos;
-    failed("cannot start " + name + ": " +
-           (exists      ? "the file is not executable"
-            : is_script ? "no such program; a shell command needs a shell: -- sh -c '...'"
-                        : "no such program; check its name and PATH"));
-    return exists ? 126 : 127;
-}
-
-// Returns a descriptor that delivers the signals. They are blocked, so they also reach a wrapper with pid 1.
-int take_signals() {
-    std::signal(SIGPIPE, SIG_IGN);
-    // With an inherited SIG_IGN, the kernel would discard the exit status of each child.
-    std::signal(SIGCHLD, SIG_DFL);
-    std::signal(SIGTERM, SIG_DFL);
-    sigset_t signals;
-    sigemptyset(&signals);
-    for (const int number : {SIGCHLD, SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR2, SIGWINCH}) {
-        struct sigaction action{};
-        ::sigaction(number, nullptr, &action);
-        if (action.sa_handler != SIG_IGN) sigaddset(&signals, number);  // as under nohup
-    }
-    ::sigprocmask(SIG_BLOCK, &signals, nullptr);
-    return ::signalfd(-1, &signals, SFD_NONBLOCK | SFD_CLOEXEC);
-}
-
-// Otherwise one of the wrapper's own descriptors would get the number of a closed standard stream.
-void open_standard_streams() {
-    for (const int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) {
-        if (::fcntl(fd, F_GETFD) < 0) ::open("/dev/null", O_RDWR);
-    }
-}
-
-std::uint64_t draw_wrapper_id() {
+std::uint64_t random_wrapper_id() {
     std::random_device device;
     return std::uniform_int_distribution<std::uint64_t>(1)(device);
 }
 
+// Explains a response to the wrapper's report that contains no order.
 std::string refusal_text(const std::string& address, const http::FetchResult& result) {
-    const auto json = nlohmann::json::parse(result.body, nullptr, false);
+    const auto json = nlohmann::json::parse(result.body, nullptr, /*allow_exceptions=*/false);
     const auto detail = json.find("detail");
     if (detail != json.end() && detail->is_string())
         return "the sidecar at " + address + " refuses this wrapper: " + detail->get<std::string>();
@@ -113,6 +59,7 @@ const char* stop_text(Wrapper::StopReason reason) {
 }
 
 // Connects a Wrapper to the sidecar, the signals and the program.
+// The inherited timer runs step() at Wrapper::wake_at().
 class WrapperShell final : uv::Poll::Handler, Timer {
   public:
     WrapperShell(uv::Loop& loop, const ExecOptions& options, const config::HostPort& admin, int signals)
@@ -121,12 +68,12 @@ class WrapperShell final : uv::Poll::Handler, Timer {
           admin_(admin),
           host_(std::make_shared<http::NamedHost>(loop, admin.host, admin.port)),
           signals_(signals),
-          core_(draw_wrapper_id(), options.start_timeout, options.stop_timeout) {}
+          core_(random_wrapper_id(), options.start_timeout, options.stop_timeout) {}
 
     int run() {
         const auto poll = uv::Poll::open(loop_, signals_, *this);
         if (!poll) return failed("cannot receive signals: " + poll.error().message);
-        (*poll)->watch(true, false);
+        (*poll)->watch(/*readable=*/true, /*writable=*/false);
         step();
         loop_.run();
         return exit_code_;
@@ -147,7 +94,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
     void on_signal(int number, bool from_terminal) {
         const bool hung_up = number == SIGHUP && had_terminal_ && ::isatty(STDIN_FILENO) == 0;
         if (number == SIGINT && from_terminal && core_.leaving()) {
-            interrupted_ = true;
+            killed_by_ctrl_c_ = true;
             core_.leave_at_once(uv::read_boot_clock());
         } else if (number == SIGTERM || number == SIGINT || number == options_.stop_signal || hung_up) {
             if (program_ && !core_.leaving())
@@ -178,26 +125,32 @@ class WrapperShell final : uv::Poll::Handler, Timer {
         }
     }
 
-    // --start-timeout ends a program whose startup probe never passes.
+    // The other probes wait for the startup probe. If that probe never passes, --start-timeout ends the run.
     void poll_probes() {
         const auto passes = [&](const char* key) { return !probes_.contains(key) || probes_.at(key).poll(); };
-        if (!passes("startupProbe")) return core_.on_probed(false, true);
+        if (!passes("startupProbe")) {
+            core_.on_probed(/*ready=*/false, /*live=*/true);
+            return;
+        }
         probes_.erase("startupProbe");
         core_.on_probed(passes("readinessProbe"), passes("livenessProbe"));
     }
 
     // With pid 1 the wrapper also reaps processes that it did not start.
     void reap() {
-        int status = 0;
-        for (pid_t pid = 0; (pid = ::waitpid(-1, &status, WNOHANG | __WALL)) > 0;) {
+        for (;;) {
+            int status = 0;
+            const pid_t pid = ::waitpid(-1, &status, WNOHANG | __WALL);
+            if (pid <= 0) break;
             if (program_) program_->on_reaped(pid);
             for (auto& [key, probe] : probes_)
                 probe.on_reaped(pid, status);
         }
+
         if (!program_) return;
         if (program_->check_gone()) {
             say(name() + " " + program_->end_text(why_killed()));
-            if (core_.leaving() && program_->exit_code() != 128 + options_.stop_signal)
+            if (core_.leaving() && program_->exit_code() != kExitSignalBase + options_.stop_signal)
                 exit_code_ = program_->exit_code();
             program_.reset();
             probes_.clear();
@@ -209,7 +162,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
 
     std::string why_killed() const {
         if (core_.lease_ends_first()) return stop_text(Wrapper::StopReason::kLeaseEnds);
-        return interrupted_ ? "Ctrl-C was pressed again" : "it did not end within --stop-timeout";
+        return killed_by_ctrl_c_ ? "Ctrl-C was pressed again" : "it did not end within --stop-timeout";
     }
 
     void send(const leadership::WrapperReport& report) {
@@ -231,23 +184,25 @@ class WrapperShell final : uv::Poll::Handler, Timer {
     void on_response(const http::FetchResult& result) {
         const bool ok = !result.failure && result.head.status == 200;
         if (const auto order = ok ? leadership::decode_order(result.body) : std::nullopt) {
-            accepted_ = true;
-            note("connected to the sidecar; " + name() + " runs while this member leads " + options_.group);
+            got_order_ = true;
+            say_state("connected to the sidecar; " + name() + " runs while this member leads " +
+                      options_.group);
             if (core_.on_order(*order, uv::read_boot_clock())) start(order->token);
             return;
         }
+
         core_.on_no_order();
         const std::string address = config::to_string(admin_);
         if (result.failure) {
             host_->rotate();
-            note("waiting for the sidecar at " + address + " (" + result.failure->reason +
-                 "); check that it runs, and --admin");
+            say_state("waiting for the sidecar at " + address + " (" + result.failure->reason +
+                      "); check that it runs, and --admin");
             return;
         }
-        note(refusal_text(address, result));
-        // A mistake at the start is fatal. Later a sidecar may restart with a wrong file, and then with a
-        // right one.
-        if (!accepted_ && result.head.status < 500) {
+        say_state(refusal_text(address, result));
+        // A refusal is fatal only before the first order. Later the sidecar may have restarted with a wrong
+        // file, which its operator can still correct.
+        if (!got_order_ && result.head.status < 500) {
             exit_code_ = 1;
             core_.leave();
         }
@@ -255,36 +210,38 @@ class WrapperShell final : uv::Poll::Handler, Timer {
 
     void start(leadership::Token token) {
         say(fmt::format("starting {} with fencing token {}", name(), token));
-        if (auto started = Program::start(options_.command, token, core_.kill_at())) {
+        const Launch launch{.command = options_.command,
+                            .variables = {{"OUTRIDER_FENCING_TOKEN", std::to_string(token)}}};
+        if (auto started = Program::start(launch, core_.kill_at())) {
             program_ = std::move(*started);
             if (!options_.probes) return;
             for (const auto& [key, spec] : *options_.probes)
-                probes_.try_emplace(key, loop_, spec, key == "livenessProbe");
+                probes_.try_emplace(key, loop_, spec, /*passes_at_first=*/key == "livenessProbe");
         } else {
             say(name() + " could not start: " + started.error().message);
             core_.on_gone();
         }
     }
 
-    // Says how the connection to the sidecar is, if that has changed.
-    void note(std::string text) {
-        if (text != noted_) say(text);
-        noted_ = std::move(text);
+    // Prints the state of the connection to the sidecar, unless the last call printed the same text.
+    void say_state(std::string text) {
+        if (text != last_state_) say(text);
+        last_state_ = std::move(text);
     }
 
     uv::Loop& loop_;
     const ExecOptions& options_;
     const config::HostPort admin_;
     const std::shared_ptr<http::NamedHost> host_;
-    const int signals_;
+    const int signals_;  // from take_signals()
     const bool had_terminal_ = ::isatty(STDIN_FILENO) != 0;
     Wrapper core_;
     std::unique_ptr<Program> program_;
     std::map<std::string, ContainerProbe> probes_;
     http::Fetch report_;
-    bool accepted_ = false;
-    bool interrupted_ = false;
-    std::string noted_;
+    bool got_order_ = false;
+    bool killed_by_ctrl_c_ = false;
+    std::string last_state_;
     int exit_code_ = 0;
 };
 
@@ -304,18 +261,14 @@ int copy_own_binary(const std::string& path) {
 }
 
 int exec_while_leading(const ExecOptions& options) {
-    open_standard_streams();
-    const int signals = take_signals();
-    if (signals < 0) return failed("cannot receive signals: " + uv::error_text(-errno));
+    const Result<int> signals = take_signals();
+    if (!signals) return failed(signals.error().message);
     const auto admin = admin_address(options.admin);
     if (!admin) return failed(admin.error().message);
-    if (const int code = check_program(options.command.front()); code != 0) return code;
-    if (!can_list_descendants())
-        return failed("cannot watch the program's processes: mount /proc for this PID namespace");
-    if (::prctl(PR_SET_CHILD_SUBREAPER, 1) != 0)
-        return failed("cannot watch the program's processes: " + uv::error_text(-errno));
+    if (const int code = prepare_for_program(options.command.front()); code != 0) return code;
+
     uv::Loop loop;
-    return WrapperShell(loop, options, reachable_address(*admin), signals).run();
+    return WrapperShell(loop, options, reachable_address(*admin), *signals).run();
 }
 
 }  // namespace outrider::cli

@@ -1,8 +1,9 @@
-// `outrider exec` runs a program only while its sidecar leads. control/leadership/exec/wrapper.h has the
-// rules.
+// `outrider exec` is a wrapper (wrapper_process.h) that runs a program only while its sidecar leads.
+// This part talks to the sidecar and the kernel; control/leadership/exec/wrapper.h makes the decisions.
 #pragma once
 
 #include <csignal>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -14,11 +15,16 @@ namespace outrider::cli {
 
 struct ExecOptions {
     AdminTarget admin;
+    // Names a leadership group of the sidecar's configuration.
     std::string group;
+    // The program must be healthy this soon after its start.
     Duration start_timeout{};
+    // SIGKILL follows `stop_signal` after this time.
     Duration stop_timeout{};
     int stop_signal = SIGTERM;
+    // The wrapper runs these probes of a Kubernetes container in place of kubelet.
     std::optional<ProbeSpecs> probes;
+    // Holds the program and its arguments, and must not be empty.
     std::vector<std::string> command;
 };
 
@@ -27,6 +33,7 @@ struct ExecOptions {
 int exec_while_leading(const ExecOptions& options);
 
 // Copies the running binary to `path`, for any user to run. The file appears atomically.
+// Returns 0, or 1 with the reason on stderr.
 int copy_own_binary(const std::string& path);
 
 }  // namespace outrider::cli

@@ -12,11 +12,11 @@
 
 namespace outrider::cli {
 
-Result<std::unique_ptr<Program>> Program::start(const std::vector<std::string>& command,
-                                                leadership::Token token, Instant kill_at) {
+Result<std::unique_ptr<Program>> Program::start(const Launch& launch, Instant kill_at) {
     const pid_t wrapper = ::getpid();
     const auto others = descendants_of(wrapper);
     if (!others) return Error{"cannot read /proc"};
+
     void* const memory =
         ::mmap(nullptr, sizeof(Supervision), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     if (memory == MAP_FAILED) return Error{uv::error_text(-errno)};
@@ -25,9 +25,10 @@ Result<std::unique_ptr<Program>> Program::start(const std::vector<std::string>& 
     program->other_sessions_.insert(::getsid(0));
     for (const Descendant& other : *others)
         program->other_sessions_.insert(other.session);
+
     program->supervisor_ = ::fork();
     if (program->supervisor_ < 0) return Error{uv::error_text(-errno)};
-    if (program->supervisor_ == 0) supervise(program->shared_, wrapper, command, token);
+    if (program->supervisor_ == 0) supervise(program->shared_, wrapper, launch);
     return program;
 }
 
@@ -42,7 +43,7 @@ void Program::terminate(int number) {
 
 void Program::kill() {
     if (supervisor_ == 0) return;
-    // The supervisor does the same, unless it is frozen.
+    // The supervisor also kills the program at its deadline, but the supervisor may be frozen.
     if (const auto all = descendants_of(supervisor_); all && !all->empty()) {
         shared_.killed = true;
         signal_groups(*all, SIGKILL);
@@ -61,16 +62,17 @@ void Program::on_reaped(pid_t pid) {
 bool Program::check_gone() {
     if (supervisor_ != 0) return false;
     if (shared_.gone) return true;
-    auto left = descendants_of(::getpid());
-    if (!left) return false;
-    std::erase_if(*left, [&](const Descendant& one) { return other_sessions_.contains(one.session); });
-    signal_groups(*left, SIGKILL);
-    return left->empty();
+
+    auto orphans = descendants_of(::getpid());
+    if (!orphans) return false;
+    std::erase_if(*orphans, [&](const Descendant& one) { return other_sessions_.contains(one.session); });
+    signal_groups(*orphans, SIGKILL);
+    return orphans->empty();
 }
 
 int Program::exit_code() const {
-    if (shared_.start_error != 0) return 127;
-    return shared_.killed || !shared_.gone ? 128 + SIGKILL : shared_.exit_code.load();
+    if (shared_.start_error != 0) return kExitNotFound;
+    return shared_.killed || !shared_.gone ? kExitSignalBase + SIGKILL : shared_.exit_code.load();
 }
 
 std::string Program::end_text(const std::string& why_killed) const {

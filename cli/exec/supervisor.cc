@@ -21,12 +21,12 @@ namespace outrider::cli {
 
 namespace {
 
-// sigtimedwait() stands still while the machine sleeps, so no wait is long.
+// Each wait is short, because the timeout of sigtimedwait() does not count the time of a machine's sleep.
 constexpr Duration kSupervisorWaitMax = std::chrono::milliseconds(50);
 
-// Makes the kernel kill the caller's process group when the supervisor ends, even if the wrapper dies with
-// it. Only the supervisor keeps this pipe, and the first end that closes signals the owner of the other
-// (fcntl(2)).
+// Makes the kernel kill the caller's process group when the supervisor ends, even if the wrapper dies too.
+// Only the supervisor keeps this pipe open. When one end closes, the kernel signals the owner of the other
+// end, which is the process group (fcntl(2)).
 void kill_group_on_close(const std::array<int, 2>& pipe) {
     for (const int fd : pipe) {
         ::fcntl(fd, F_SETOWN, -::getpid());
@@ -35,8 +35,8 @@ void kill_group_on_close(const std::array<int, 2>& pipe) {
     }
 }
 
-// Job control does not reach another session, so the program of a background job would take the shell's
-// input.
+// Replaces stdin by /dev/null if the wrapper is a background job. Job control does not reach another session,
+// so the program would otherwise take the shell's input.
 void leave_input_to_foreground() {
     const pid_t foreground = ::tcgetpgrp(STDIN_FILENO);
     if (foreground > 0 && foreground != ::getpgrp())
@@ -44,71 +44,92 @@ void leave_input_to_foreground() {
 }
 
 // Returns the pid of the program's first process, or -1 with errno set.
-pid_t fork_program(Supervision& shared, const std::vector<std::string>& command, leadership::Token token) {
+pid_t fork_program(Supervision& shared, const Launch& launch) {
+    for (const auto& [name, value] : launch.variables) {
+        ::unsetenv(name.c_str());
+        if (value && ::setenv(name.c_str(), value->c_str(), 1) != 0) return -1;
+    }
+
     std::array<int, 2> pipe{};
-    if (::setenv("OUTRIDER_FENCING_TOKEN", std::to_string(token).c_str(), 1) != 0) return -1;
     if (::pipe2(pipe.data(), O_CLOEXEC) != 0) return -1;
     const pid_t pid = ::fork();
     // Both processes set the group, so that it exists whichever runs first.
     if (pid >= 0) ::setpgid(pid, pid);
     if (pid != 0) return pid;
+
     kill_group_on_close(pipe);
-    // Any of the three processes may have been frozen since the order arrived.
+    // The deadline may have passed already, if the wrapper, the supervisor or this process was frozen.
     errno = ETIME;
-    if (uv::read_boot_clock() < shared.kill_at.load()) execute(command);
+    if (uv::read_boot_clock() < shared.kill_at.load()) execute(launch.command);
     shared.start_error = errno;
-    ::_exit(127);
+    ::_exit(kExitNotFound);
 }
 
-// Returns false if no child is left. Sets `first` to 0 once that process is reaped.
+// Reaps the children that have ended, and sets `first` to 0 if it is one. Returns false if no child is left.
 bool reap_program(Supervision& shared, pid_t& first) {
     for (;;) {
         int status = 0;
         const pid_t pid = ::waitpid(-1, &status, WNOHANG | __WALL);
         if (pid <= 0) return pid == 0;
         if (pid != first) continue;
-        shared.exit_code = WIFSIGNALED(status) ? 128 + WTERMSIG(status) : WEXITSTATUS(status);
+        shared.exit_code = WIFSIGNALED(status) ? kExitSignalBase + WTERMSIG(status) : WEXITSTATUS(status);
         first = 0;
     }
 }
 
-// A server stops its own workers, which would lose their tasks to the signal. But a shell or npm ends without
-// passing the signal on. So the first process gets it, and after that one's end each process without a
-// parent.
+// Signals the first process, or after its end each orphan. `signalled` remembers who has had the signal.
+// Workers get no signal, because they would lose their tasks, and their server stops them in order. Orphans
+// do, because a shell or npm ends without passing the signal on.
 void signal_program(int number, pid_t first, std::set<pid_t>& signalled) {
-    if (first != 0 && signalled.insert(first).second) ::kill(first, number);
+    const auto signal_once = [&](pid_t pid) {
+        const bool is_new = signalled.insert(pid).second;
+        if (is_new) ::kill(pid, number);
+    };
+    if (first != 0) signal_once(first);
+
     const auto all = descendants_of(::getpid());
     if (!all) return;
     for (const Descendant& one : *all) {
-        if (first == 0 && one.parent == ::getpid() && signalled.insert(one.pid).second)
-            ::kill(one.pid, number);
+        if (first == 0 && one.parent == ::getpid()) signal_once(one.pid);
     }
     // A stopped process handles its signal only when it continues.
     signal_groups(*all, SIGCONT);
 }
 
+void on_supervisor_signal(Supervision& shared, int number, bool from_wrapper, pid_t first) {
+    if (!from_wrapper) {
+        if (number == SIGTERM || number == SIGINT) shared.signalled_from_outside = true;
+    } else if (number != SIGCONT && first != 0) {
+        ::kill(number == SIGINT ? -first : first, number);
+    }
+}
+
+// Carries out what the wrapper has written to `shared`, until all of the program's processes have ended.
 void watch_program(Supervision& shared, pid_t wrapper, pid_t first, const sigset_t& signals) {
     bool exit_reported = false;
     std::set<pid_t> signalled;
-    int number = SIGCONT;  // ended the latest wait
+    // Only a signal announces a stop or a new orphan, so /proc is not read after a mere timeout.
+    bool woken_by_signal = true;
     while (reap_program(shared, first)) {
         const bool has_wrapper = ::getppid() == wrapper;
         const Duration left = shared.kill_at.load() - uv::read_boot_clock();
         if (!has_wrapper || left <= Duration(0)) shared.killed = true;
         if (shared.killed) {
-            // This group dies first, because reading /proc takes a while on a large machine.
+            // The first process's group is killed at once, because reading /proc is slow on a large machine.
             if (first != 0) ::kill(-first, SIGKILL);
             if (const auto all = descendants_of(::getpid())) signal_groups(*all, SIGKILL);
         } else if (shared.stop_signal != 0) {
-            if (number > 0) signal_program(shared.stop_signal, first, signalled);
+            if (woken_by_signal) signal_program(shared.stop_signal, first, signalled);
         } else if (first == 0 && !exit_reported) {
             exit_reported = ::kill(wrapper, SIGCHLD) == 0;
         }
+
         const Duration wait = shared.killed ? kSupervisorWaitMax : std::min(left, kSupervisorWaitMax);
         const timespec limit{0, static_cast<long>(wait.count())};
         siginfo_t info{};
-        number = ::sigtimedwait(&signals, &info, &limit);
-        if (number > 0 && number != SIGCONT && info.si_pid == wrapper && first != 0) ::kill(first, number);
+        const int number = ::sigtimedwait(&signals, &info, &limit);
+        woken_by_signal = number > 0;
+        if (woken_by_signal) on_supervisor_signal(shared, number, info.si_pid == wrapper, first);
     }
 }
 
@@ -121,6 +142,7 @@ void execute(const std::vector<std::string>& command) {
     sigset_t none;
     sigemptyset(&none);
     ::sigprocmask(SIG_SETMASK, &none, nullptr);
+
     std::vector<char*> argv;
     for (const std::string& word : command)
         argv.push_back(const_cast<char*>(word.c_str()));
@@ -128,8 +150,7 @@ void execute(const std::vector<std::string>& command) {
     ::execvp(argv[0], argv.data());
 }
 
-void supervise(Supervision& shared, pid_t wrapper, const std::vector<std::string>& command,
-               leadership::Token token) {
+void supervise(Supervision& shared, pid_t wrapper, const Launch& launch) {
     sigset_t signals;
     sigfillset(&signals);
     ::sigprocmask(SIG_SETMASK, &signals, nullptr);
@@ -138,7 +159,8 @@ void supervise(Supervision& shared, pid_t wrapper, const std::vector<std::string
     ::setsid();
     ::prctl(PR_SET_NAME, "exec-supervisor");
     ::prctl(PR_SET_PDEATHSIG, SIGCONT);
-    const pid_t first = ::prctl(PR_SET_CHILD_SUBREAPER, 1) == 0 ? fork_program(shared, command, token) : -1;
+
+    const pid_t first = ::prctl(PR_SET_CHILD_SUBREAPER, 1) == 0 ? fork_program(shared, launch) : -1;
     if (first < 0) {
         shared.start_error = errno;
     } else {

@@ -3,6 +3,8 @@
 //
 //   wrapper ── supervisor (its own session) ── program (its own process group) ── descendants
 //
+// The program's first process is the one that executes the command.
+//
 // The supervisor is a subreaper, so a descendant that daemonises stays its descendant. It exits when it has
 // no child left. It writes no message, because a full pipe could block it.
 //
@@ -11,36 +13,57 @@
 #pragma once
 
 #include <atomic>
+#include <map>
+#include <optional>
 #include <string>
 #include <vector>
 
 #include <sys/types.h>
 
 #include "base/time.h"
-#include "control/leadership/message.h"
 
 namespace outrider::cli {
 
-// Lives in memory that both processes share. Each process signals the other after a change that is urgent:
-// the wrapper with SIGCONT, the supervisor with SIGCHLD.
+// A shell uses these exit codes. For a process that a signal has ended, it adds the signal to the base.
+inline constexpr int kExitNotExecutable = 126;
+inline constexpr int kExitNotFound = 127;
+inline constexpr int kExitSignalBase = 128;
+
+// Describes how to start a program.
+struct Launch {
+    // The first word names the program, which is looked up in PATH.
+    std::vector<std::string> command;
+    // The program gets the wrapper's environment with these changes. A variable without a value is removed.
+    std::map<std::string, std::optional<std::string>> variables;
+};
+
+// This state is in memory that the wrapper and the supervisor share. After an urgent change, the wrapper
+// wakes the supervisor with SIGCONT, and the supervisor wakes the wrapper with SIGCHLD.
 struct Supervision {
-    // The wrapper writes these.
-    std::atomic<Instant> kill_at{};   // CLOCK_BOOTTIME
-    std::atomic<int> stop_signal{0};  // 0: the program may run
-    // The supervisor writes these.
-    std::atomic<int> start_error{0};  // an errno
-    std::atomic<int> exit_code{-1};   // as a shell reports it
+    // The wrapper sets the time of CLOCK_BOOTTIME at which the supervisor kills the program.
+    std::atomic<Instant> kill_at{};
+    // The wrapper sets the signal with which the supervisor stops the program. With 0, the program may run.
+    std::atomic<int> stop_signal{0};
+
+    // Holds the errno if the program could not start.
+    std::atomic<int> start_error{0};
+    // Holds the first process's exit code as a shell reports it, or -1 while that process runs.
+    std::atomic<int> exit_code{-1};
+    // True once a process other than the wrapper has sent SIGTERM or SIGINT to the supervisor.
+    std::atomic<bool> signalled_from_outside{false};
+    // True once the wrapper or the supervisor has begun to kill the program.
     std::atomic<bool> killed{false};
+    // True once the supervisor has reaped all of the program's processes.
     std::atomic<bool> gone{false};
 };
 static_assert(std::atomic<Instant>::is_always_lock_free);
 
-// Replaces this process, with all signals at their defaults. Returns only after a failure, with errno set.
+// Replaces this process by `command`, which starts with all signals unblocked and at their defaults.
+// Returns only after a failure, with errno set.
 void execute(const std::vector<std::string>& command);
 
-// Call this in a child of `wrapper`, right after fork(). Other signals from the wrapper go to the program's
-// first process.
-[[noreturn]] void supervise(Supervision& shared, pid_t wrapper, const std::vector<std::string>& command,
-                            leadership::Token token);
+// Turns this process into the supervisor, and starts the program. Call this in a child of `wrapper`, right
+// after fork(). The supervisor passes the wrapper's signals on as Program::forward() describes.
+[[noreturn]] void supervise(Supervision& shared, pid_t wrapper, const Launch& launch);
 
 }  // namespace outrider::cli

@@ -1,0 +1,94 @@
+#include "cli/exec/wrapper_process.h"
+
+#include <cerrno>
+#include <csignal>
+#include <cstdlib>
+#include <filesystem>
+#include <sstream>
+#include <vector>
+
+#include <fcntl.h>
+#include <sys/prctl.h>
+#include <sys/signalfd.h>
+#include <unistd.h>
+
+#include "base/uv/loop.h"
+#include "cli/common/admin_client.h"
+#include "cli/exec/descendants.h"
+#include "cli/exec/supervisor.h"
+
+namespace outrider::cli {
+
+namespace {
+
+// Returns 0, or the exit code of a shell that cannot run `name`. The check comes early, because a standby
+// must not discover a missing program only when it has to take over.
+int check_program(const std::string& name) {
+    std::vector<std::filesystem::path> candidates;
+    if (name.find('/') != std::string::npos) {
+        candidates.emplace_back(name);
+    } else {
+        const char* const path = std::getenv("PATH");
+        std::istringstream directories(std::string(path != nullptr ? path : "/bin:/usr/bin") + ":");
+        for (std::string directory; std::getline(directories, directory, ':');)
+            candidates.push_back(std::filesystem::path(directory) / name);
+    }
+
+    bool exists = false;
+    for (const std::filesystem::path& candidate : candidates) {
+        std::error_code error;
+        if (!std::filesystem::is_regular_file(candidate, error)) continue;
+        if (::access(candidate.c_str(), X_OK) == 0) return 0;
+        exists = true;
+    }
+
+    if (exists) {
+        failed("cannot start " + name + ": the file is not executable");
+        return kExitNotExecutable;
+    }
+    const bool is_script = name.find(' ') != std::string::npos;
+    failed("cannot start " + name + ": no such program; " +
+           (is_script ? "a shell command needs a shell: -- sh -c '...'" : "check its name and PATH"));
+    return kExitNotFound;
+}
+
+// Opens /dev/null for each closed standard stream, so that no descriptor of the wrapper gets its number.
+void open_standard_streams() {
+    for (const int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) {
+        if (::fcntl(fd, F_GETFD) < 0) ::open("/dev/null", O_RDWR);
+    }
+}
+
+}  // namespace
+
+Result<int> take_signals() {
+    open_standard_streams();
+    std::signal(SIGPIPE, SIG_IGN);
+    // With an inherited SIG_IGN, the kernel would discard the exit status of each child.
+    std::signal(SIGCHLD, SIG_DFL);
+    std::signal(SIGTERM, SIG_DFL);
+
+    sigset_t signals;
+    sigemptyset(&signals);
+    for (const int number : {SIGCHLD, SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR2, SIGWINCH}) {
+        struct sigaction action{};
+        ::sigaction(number, nullptr, &action);
+        if (action.sa_handler != SIG_IGN) sigaddset(&signals, number);
+    }
+    ::sigprocmask(SIG_BLOCK, &signals, nullptr);
+
+    const int fd = ::signalfd(-1, &signals, SFD_NONBLOCK | SFD_CLOEXEC);
+    if (fd < 0) return uv::os_error("cannot receive signals", -errno);
+    return fd;
+}
+
+int prepare_for_program(const std::string& name) {
+    if (const int code = check_program(name); code != 0) return code;
+    if (!can_list_descendants())
+        return failed("cannot watch the program's processes: mount /proc for this PID namespace");
+    if (::prctl(PR_SET_CHILD_SUBREAPER, 1) != 0)
+        return failed("cannot watch the program's processes: " + uv::error_text(-errno));
+    return 0;
+}
+
+}  // namespace outrider::cli
