@@ -20,6 +20,7 @@
 #include "base/uv/loop.h"
 #include "base/uv/rotation_signal.h"
 #include "cli/common/admin_client.h"
+#include "cli/exec/application.h"
 #include "cli/inject/inject.h"
 #include "cli/postgres_schema.h"
 #include "config/load.h"
@@ -128,15 +129,24 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
         failed(text.error().message);
         return 2;
     }
-    if (!print_only) {
+    if (!print_only && options.command.empty()) {
         init_log();
         return serve(kShorthandName, *text);
     }
+
     config::LoadResult loaded = config::parse(*text, kShorthandName, config::process_environment(),
                                               config::host_name(), memory_limit());
     for (config::Diagnostic& diagnostic : loaded.diagnostics)
         diagnostic.line = 0;  // the user wrote no file
     if (print_errors(loaded)) return 1;
+
+    if (!print_only) {
+        return run_application({.command = options.command,
+                                .address = loaded.settings->clusters.front().endpoints.front(),
+                                .listen = loaded.settings->listeners.front().listen,
+                                .config_text = *text,
+                                .config_name = kShorthandName});
+    }
     if (std::fputs(text->c_str(), stdout) >= 0 && std::fflush(stdout) == 0) return 0;
     return failed(std::string("cannot write the configuration: ") + std::strerror(errno));
 }
@@ -238,8 +248,10 @@ int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wa
     const Instant deadline = uv::read_clock() + wait;
     while (uv::read_clock() < deadline) {
         // The sidecar has ended if nothing responds, or if its successor does, on an inherited socket.
-        const auto state = admin_call(*address, "GET", "/ready", timeout);
-        if (!state || state->body.find("draining") == std::string::npos) return 0;
+        const auto state = admin_call(*address, "GET", "/server_info", timeout);
+        if (!state) return 0;
+        const auto info = nlohmann::json::parse(state->body, nullptr, /*allow_exceptions=*/false);
+        if (!info.is_object() || !info.value("draining", /*default_value=*/false)) return 0;
         delay_for(kAdminPollInterval);
     }
     return failed("still running after " + to_string(wait));

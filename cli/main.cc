@@ -161,7 +161,7 @@ class CommandLine {
 };
 
 void CommandLine::add_run() {
-    auto* run = app_.add_subcommand("run", "Run the sidecar: run --to 3000, or run -c FILE");
+    auto* run = app_.add_subcommand("run", "Run the sidecar: run --to 3000 [-- CMD ARG…], or run -c FILE");
     auto* file = run->add_option("-c,--config,file", config_path_, "Configuration file (TOML)");
     auto* to = run->add_option("--to", shorthand_.to,
                                "Serve this application without a file: PORT, HOST:PORT, URL or unix:/path")
@@ -170,7 +170,9 @@ void CommandLine::add_run() {
     const auto not_empty = [](const std::string& text) {
         return std::string(text.empty() ? "is empty" : "");
     };
-    run->add_option("--listen", shorthand_.listen, "Where clients connect (default 127.0.0.1:8080)")
+    run->add_option(
+           "--listen", shorthand_.listen,
+           "Where clients connect (default 127.0.0.1:8080; with a command, $PORT or 8080 on all addresses)")
         ->needs(to);
     run->add_option(
            "--keys", shorthand_.keys,
@@ -188,10 +190,18 @@ void CommandLine::add_run() {
         ->check(not_empty);
     run->add_option("--admin", shorthand_.admin, "Admin endpoint (default 127.0.0.1:9901, or any free port)")
         ->needs(to);
+    run->add_flag("--behind-proxy", shorthand_.behind_proxy,
+                  "Pass X-Forwarded-* on; only if all clients come through a platform's proxy")
+        ->needs(to);
     run->add_flag("--print-config", print_config_, "Print these options as a configuration file, and exit")
         ->needs(to);
     run->callback([=, this] {
         if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
+        if (const auto dashes = std::ranges::find(arguments_, "--"); dashes != arguments_.end()) {
+            if (to->empty()) throw CLI::RequiresError("a command", "--to");
+            shorthand_.command.assign(dashes + 1, arguments_.end());
+            if (shorthand_.command.empty()) throw CLI::RequiredError("a command after `--`");
+        }
         code_ = to->empty() ? cli::run_sidecar(config_path_) : cli::run_shorthand(shorthand_, print_config_);
     });
 }
@@ -416,8 +426,11 @@ int CommandLine::run(int argc, char** argv) {
     outrider::demo::add_ledger(app_, code_);
     cli::add_ctl(app_, code_);
 
+    // CLI11 must not see the command of `run`, because it would take the first word for the file.
+    const bool is_run = argc > 1 && arguments_[1] == "run";
+    const auto parsed_end = is_run ? std::ranges::find(arguments_, "--") : arguments_.end();
     try {
-        app_.parse(argc, argv);
+        app_.parse(static_cast<int>(parsed_end - arguments_.begin()), argv);
     } catch (const CLI::RequiredError& e) {
         const std::string unknown = unknown_command(app_);
         if (unknown.empty()) return app_.exit(e) == 0 ? 0 : 2;
@@ -430,6 +443,8 @@ int CommandLine::run(int argc, char** argv) {
         } else {
             app_.exit(CLI::ExtrasError(app_.remaining(/*recurse=*/true)));
         }
+        if (is_run && parsed_end == arguments_.end())
+            cli::failed("to start the application too, put `--` before its command");
         return 2;
     } catch (const CLI::ExtrasError& e) {
         const std::vector<std::string> unknown = unknown_options(app_, arguments_);

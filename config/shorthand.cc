@@ -87,7 +87,20 @@ Result<HostPort> parse_own_address(std::string_view text, const std::string& dir
 bool reaches(const HostPort& to, const HostPort& listen) {
     const auto plain = [](const std::string& host) { return host == "localhost" ? "127.0.0.1" : host; };
     return to.port == listen.port && (plain(to.host) == plain(listen.host) ||
-                                      (listen.host == "0.0.0.0" && plain(to.host) == "127.0.0.1"));
+                                      (listen.host == "0.0.0.0" && plain(to.host) == "127.0.0.1") ||
+                                      (listen.host == "::" && is_loopback(to.host)));
+}
+
+// A platform that runs one command connects from outside, to the port that it names in PORT.
+Result<HostPort> listen_address_for(const Shorthand& options, const std::string& directory,
+                                    const EnvLookup& env) {
+    if (!options.listen.empty()) return parse_own_address(options.listen, directory);
+    if (options.command.empty()) return parse_own_address(kDefaultListen, directory);
+
+    const std::string port = env("PORT").value_or("");
+    Result<HostPort> address = parse_listen_or_unix("[::]:" + (port.empty() ? "8080" : port));
+    if (!address) return Error{"missing, and the environment variable PORT is not the number of a port"};
+    return address;
 }
 
 // True if the text looks like a variable, a kind of store or a host. A directory would seem to work, but each
@@ -144,22 +157,29 @@ Result<StoreTable> store_for(const std::string& keys, const std::string& directo
 Result<std::string> file_for(const Shorthand& options, const std::string& directory, const EnvLookup& env) {
     const Result<TypedAddress> to = parse_upstream(options.to, directory);
     if (!to) return to.error().with_context("--to");
-    const Result<HostPort> listen = parse_own_address(
-        options.listen.empty() ? kDefaultListen : std::string_view(options.listen), directory);
+    const Result<HostPort> listen = listen_address_for(options, directory, env);
     if (!listen) return listen.error().with_context("--listen");
     if (reaches(to->address, *listen)) {
         return Error{"--to: outrider itself would listen on " + to_string(*listen) +
-                     "; choose another address with --listen"};
+                     (options.command.empty()
+                          ? "; choose another address with --listen"
+                          : "; choose another port with --to, which the application gets in PORT")};
     }
+    const bool is_remote = !is_unix_socket(to->address.host) && !is_loopback(to->address.host);
+    if (is_remote && !options.command.empty())
+        return Error{"--to: the command runs on this machine, so name only its port or its Unix socket"};
 
     std::string text = "[[listener]]\nname   = \"inbound\"\n";
     text += "listen = " + string_literal(to_string(*listen)) + "\n";
+    if (options.behind_proxy) text += "pass_forwarded = true\n";
     text += "\n[[route]]\nname     = \"app\"";
     text += "\nlistener = \"inbound\"\ncluster  = \"app\"\nobserve_duplicates = true\n";
     if (!options.keys.empty()) text += "\n[route.idempotency]\nstore = \"keys\"\n";
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
     if (to->https) text += "tls       = \"public\"\n";
+    // Readiness can look at a local port directly, but needs a health check to notice a remote one.
+    if (is_remote) text += "health    = { kind = \"tcp\", timeout = \"2s\" }\n";
     if (!options.hold.empty()) {
         const Result<Duration> hold = parse_duration(options.hold == "0" ? "0s" : options.hold);
         if (!hold) return hold.error().with_context("--hold");

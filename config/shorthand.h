@@ -7,6 +7,7 @@
 #pragma once
 
 #include <string>
+#include <vector>
 
 #include "base/result.h"
 #include "config/load.h"
@@ -21,6 +22,10 @@ struct Shorthand {
     std::string admin{};    // like `listen`
     std::string service{};  // node.service
     std::string hold{};     // a duration, or 0
+    // With this flag, the forwarding fields of every peer reach the application.
+    bool behind_proxy = false;
+    // This command starts the application. With a command, `listen` defaults to $PORT on all addresses.
+    std::vector<std::string> command{};
 };
 
 // Relative paths are resolved against the absolute `directory`, so the text means the same in any directory.

@@ -245,6 +245,10 @@ void Call::wait_for(Admission why) {
         worker_.loop().schedule(*this, *held_until_ - now);
 }
 
+void Call::fail_if_queued() {
+    if (wait_ == Wait::kQueue) fail(no_connection_.value_or(Failure::kNoEndpoint));
+}
+
 void Call::on_may_start() {
     stop_waiting();
     if (admitted_by_sink()) begin_attempt({.released = true});

@@ -67,6 +67,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void on_pause_ended();
     // Ends a call whose stream_kind() is not kNone, in the way that makes its client reconnect.
     void end_stream();
+    // Fails a call that waits in its cluster's queue, as if the cluster's `hold` were over.
+    void fail_if_queued();
     void fail(Failure failure, std::string_view detail = {}, std::optional<Duration> retry_after = {});
 
     // The call's attempt calls these.

@@ -44,15 +44,16 @@ client::ClientOptions quorum_options(const config::Settings& settings,
     return out;
 }
 
-// Returns the clusters on which readiness depends.
-std::vector<const config::ClusterSettings*> application_of(const Snapshot& snapshot) {
+// Returns the clusters on which readiness depends. The cluster of `run --to` counts wherever it runs.
+std::vector<const config::ClusterSettings*> application_of(const Snapshot& snapshot, bool has_file) {
     const config::Settings& settings = snapshot.settings;
     std::vector<const config::ClusterSettings*> out;
     // A cold standby runs no program, so its wrapper stands for the whole application.
     if (std::ranges::count(settings.leadership, config::Standby::kCold, &config::LeadershipSettings::standby))
         return out;
     for (const config::ClusterSettings& cluster : settings.clusters) {
-        if (snapshot.reachable_names.contains(cluster.name) && is_local(cluster)) out.push_back(&cluster);
+        if (snapshot.reachable_names.contains(cluster.name) && (is_local(cluster) || !has_file))
+            out.push_back(&cluster);
     }
     return out;
 }
@@ -185,7 +186,9 @@ void Server::announce_start() const {
 // The clients in the queue of an inherited socket never asked /ready. Their keyed requests would get 503
 // while the workers still connect to the store.
 void Server::begin_accepting() {
-    if (!listeners_.uses_inherited_socket() || (!draining() && stores_settled())) {
+    // A platform that runs one command does not ask either.
+    const bool waits_for_stores = listeners_.uses_inherited_socket() || notify_wrapper_;
+    if (!waits_for_stores || (!draining() && stores_settled())) {
         listeners_.accept();
         update_ports();
         schedule_application_poll();
@@ -278,7 +281,7 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
 
 void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     snapshot_ = std::move(snapshot);
-    application_ = application_of(*snapshot_);
+    application_ = application_of(*snapshot_, /*has_file=*/!fixed_text_);
     closing_listeners_.clear();
     for (const config::ListenerSettings& listener : snapshot_->settings.listeners) {
         auto clusters = clusters_that_close(snapshot_->settings, snapshot_->reachable, listener.name);
@@ -434,13 +437,21 @@ void Server::set_health_override(bool failing) {
     if (rollouts_) rollouts_->refresh();
 }
 
+void Server::fail_queued_requests() {
+    if (finishing_) return;
+    for (auto& worker : workers_)
+        worker->fail_queued_requests();
+}
+
 void Server::begin_drain(Drain::Scope scope) {
+    if (scope == Drain::Scope::kAll && notify_wrapper_) notify_wrapper_();
     if (scope == Drain::Scope::kAll && !drain_.ends_process()) uv::notify_service_manager("STOPPING=1");
     if (draining()) return drain_.widen(scope);
     config::DrainSettings times = snapshot_->settings.drain;
     // Without an inbound listener, no load balancer has to notice the drain.
     if (scope == Drain::Scope::kInbound && std::ranges::none_of(snapshot_->settings.listeners, is_inbound))
         times.delay = Duration(0);
+    if (notify_wrapper_) times = {.delay = Duration(0), .timeout = Duration::max()};
     drain_.start(scope, times,
                  listeners_.uses_inherited_socket() ? uv::SocketOrigin::kInherited : uv::SocketOrigin::kOwn,
                  *leadership_);

@@ -72,6 +72,13 @@ class Server {
     // Serves until shutdown, and returns the process's exit code.
     int run();
 
+    // Call this before start() if this process also runs the application. `on_drain` runs when a whole drain
+    // is asked for. A drain then has neither delay nor timeout: the wrapper ends it with shutdown_now().
+    void set_wrapper(std::function<void()> on_drain) { notify_wrapper_ = std::move(on_drain); }
+
+    // Fails the requests that now wait for an endpoint, which frees their idempotency keys.
+    void fail_queued_requests();
+
     // --- for admin and signals
     // `done` runs at once, unless a store must say whether it has keys. It never runs after the shutdown.
     void reload(const ReloadRequest& request, const std::function<void(const ReloadResult&)>& done);
@@ -219,6 +226,7 @@ class Server {
     std::unique_ptr<uv::Signals> signals_;
     std::optional<uv::RotationSignal> rotation_;
     Drain drain_;
+    std::function<void()> notify_wrapper_;  // empty without set_wrapper()
     std::shared_ptr<const Snapshot> snapshot_;
     std::vector<std::weak_ptr<const Snapshot>> old_snapshots_;  // alive while their requests are
     Instant started_at_{};

@@ -519,6 +519,10 @@ void Worker::end_streams() {
     });
 }
 
+void Worker::fail_queued_requests() {
+    loop_.post([this] { for_each_call([](Call& call) { call.fail_if_queued(); }); });
+}
+
 void Worker::drain() {
     loop_.post([this] {
         draining_ = true;

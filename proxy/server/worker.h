@@ -70,6 +70,8 @@ class Worker final : public WorkerContext, private Timer {
     void drain();
     // Ends the event streams, tunnels and gRPC streams that are open now (Call::end_stream).
     void end_streams();
+    // Fails the requests that wait in the queue of a cluster.
+    void fail_queued_requests();
     // Holds the cluster's requests until resume(). The cluster must be in the last published snapshot.
     void pause(const std::string& name);
     // Applies the stage to the paused clusters' calls, and counts those that the pause must wait for. Without

@@ -4,10 +4,13 @@
 #include <string>
 #include <utility>
 
+#include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
 namespace outrider::config {
 namespace {
+
+using testing::HasSubstr;
 
 std::optional<std::string> shorthand_environment(const std::string& name) {
     return name == "PASSWORD" ? std::optional<std::string>("sesame") : std::nullopt;
@@ -59,6 +62,41 @@ TEST(ConfigShorthand, ListensOnLoopbackUnlessToldOtherwise) {
         {"[::]:81", "[::]:81"}, {"./in", "unix:/srv/in"}, {"http://localhost:81", "localhost:81"}};
     for (const auto& [typed, meant] : cases)
         EXPECT_EQ(to_string(settings_for({"3000", typed}).listeners.at(0).listen), meant);
+}
+
+Result<std::string> file_on_platform(const Shorthand& options, const std::string& port) {
+    return file_for(options, "/srv", [&](const std::string&) { return std::optional(port); });
+}
+
+TEST(ConfigShorthand, WithACommandListensOnThePlatformsPort) {
+    const Shorthand options{.to = "3000", .command = {"app"}};
+    EXPECT_EQ(to_string(settings_for(options).listeners.at(0).listen), "[::]:8080");
+    EXPECT_THAT(file_on_platform(options, "").value(), HasSubstr("[::]:8080"));
+    EXPECT_THAT(file_on_platform(options, "81").value(), HasSubstr("[::]:81"));
+    EXPECT_THAT(file_on_platform({.to = "3000"}, "81").value(), HasSubstr("127.0.0.1:8080"));
+    EXPECT_THAT(file_on_platform({.to = "3000", .listen = "82", .command = {"app"}}, "81").value(),
+                HasSubstr("127.0.0.1:82"));
+}
+
+TEST(ConfigShorthand, ACommandNeedsALocalPortOfItsOwn) {
+    const auto error_for = [](const char* to, const char* port) {
+        return error_message(file_on_platform({.to = to, .command = {"app"}}, port));
+    };
+    EXPECT_THAT(error_for("3000", "3000"), HasSubstr("another port with --to"));
+    EXPECT_THAT(error_for("[::1]:8080", ""), HasSubstr("another port with --to"));
+    EXPECT_THAT(error_for("3000", "http"), HasSubstr("PORT is not"));
+    EXPECT_THAT(error_for("3000", "70000"), HasSubstr("PORT is not"));
+    EXPECT_THAT(error_for("app:3000", "81"), HasSubstr("on this machine"));
+}
+
+TEST(ConfigShorthand, PassesForwardingFieldsOnlyBehindAProxy) {
+    EXPECT_FALSE(settings_for({.to = "3000", .command = {"app"}}).listeners.at(0).pass_forwarded);
+    EXPECT_TRUE(settings_for({.to = "3000", .behind_proxy = true}).listeners.at(0).pass_forwarded);
+}
+
+TEST(ConfigShorthand, ChecksTheHealthOnlyOfARemoteApplication) {
+    EXPECT_FALSE(settings_for({.to = "3000"}).clusters.at(0).health);
+    EXPECT_EQ(settings_for({.to = "app:3000"}).clusters.at(0).health.value().kind, HealthKind::kTcp);
 }
 
 TEST(ConfigShorthand, StoresKeysAtAnAbsolutePath) {

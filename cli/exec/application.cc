@@ -1,0 +1,289 @@
+#include "cli/exec/application.h"
+
+#include <chrono>
+#include <csignal>
+#include <memory>
+#include <optional>
+
+#include <poll.h>
+#include <sys/signalfd.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "base/log.h"
+#include "base/uv/acceptor.h"
+#include "base/uv/poll.h"
+#include "base/uv/service_manager.h"
+#include "cli/common/admin_client.h"
+#include "cli/exec/program.h"
+#include "cli/exec/wrapper_process.h"
+#include "config/text/syntax.h"
+#include "proxy/admin/admin.h"
+#include "proxy/health/port_probe.h"
+#include "proxy/server/server.h"
+
+namespace outrider::cli {
+
+namespace {
+
+// A platform may send SIGKILL five seconds after its signal, and the application needs some of that time.
+constexpr Duration kRequestGrace = std::chrono::seconds(3);
+// Processes that outlive the application's first process are killed after this time.
+constexpr Duration kOrphanGrace = std::chrono::seconds(10);
+// During the boot and the stop, ports and deadlines are checked this often.
+constexpr std::chrono::milliseconds kApplicationStepInterval{20};
+
+// Says whether a socket listens at an address of this machine, or nothing if that stays unknown.
+std::optional<bool> has_listener(const config::HostPort& address) {
+    // A probe of localhost tries both IPv4 and IPv6.
+    const std::string host = config::is_wildcard(address.host) ? "localhost" : address.host;
+    const auto target = uv::SocketAddress::to_connect(host, address.port);
+    if (!target) return std::nullopt;
+    return proxy::is_listening(*target);
+}
+
+// Fails if the sidecar could not listen at `listen` after the boot. Otherwise it says where the socket will
+// come from. As a side effect, no inherited socket is passed on to the application.
+Result<uv::SocketOrigin> check_own_port(const config::HostPort& listen) {
+    const auto address = uv::SocketAddress::to_listen(listen.host, listen.port);
+    if (!address) return address.error();
+
+    uv::InheritedSockets inherited;
+    if (const auto taken = inherited.take(); !taken) return taken.error();
+    if (inherited.find(*address) != nullptr) return uv::SocketOrigin::kInherited;
+
+    if (const auto usable = uv::check_can_listen(uv::fit_to_machine(*address)); !usable)
+        return usable.error();
+    return uv::SocketOrigin::kOwn;
+}
+
+// Takes a started application through the steps that application.h lists. The inherited timer runs step()
+// while the sidecar drains.
+class ApplicationRunner final : uv::Poll::Handler, Timer {
+  public:
+    ApplicationRunner(const ApplicationOptions& options, Program& program, int signals)
+        : options_(options), program_(program), signals_(signals) {}
+
+    int run(uv::SocketOrigin origin) {
+        wait_for_boot(origin);
+        if (!stopping()) serve();
+        wait_until_gone();
+        return program_.exited() ? program_.first_exit_code() : program_.exit_code();
+    }
+
+  private:
+    const std::string& name() const { return options_.command.front(); }
+    bool stopping() const { return stop_signal_ != 0; }
+
+    void wait_for_boot(uv::SocketOrigin origin) {
+        log_info("started {}; waiting until it listens at {}", name(), config::to_string(options_.address));
+        while (!stopping() && !booted_) {
+            wait_and_step();
+            // Clients would reach such an application directly, and their retries would be executed again.
+            if (origin == uv::SocketOrigin::kOwn && has_listener(options_.listen).value_or(false)) {
+                give_up({fmt::format(
+                    "{} must listen at {}, but outrider's own address {} is now in use; if the "
+                    "command contains $PORT, a shell has replaced that too early",
+                    name(), config::to_string(options_.address), config::to_string(options_.listen))});
+            }
+            booted_ = has_listener(options_.address).value_or(false);
+        }
+    }
+
+    // The server's own handlers never see the signals that take_signals() has blocked.
+    void serve() {
+        proxy::Server server(options_.config_name, options_.config_text);
+        server.set_wrapper([this] { on_drain(); });
+        const auto poll = uv::Poll::open(server.loop(), signals_, *this);
+        if (!poll) give_up({"cannot receive signals: " + poll.error().message});
+        (*poll)->watch(/*readable=*/true, /*writable=*/false);
+
+        const auto problems = server.start([&server] { return std::make_unique<proxy::Admin>(server); });
+        if (!problems.empty()) give_up(problems);
+
+        server_ = &server;
+        server.run();
+        server.loop().cancel(*this);
+        server_ = nullptr;
+    }
+
+    // Stops the application, and exits with 1. A server that has started only partly cannot be shut down in
+    // order, so no destructor runs.
+    [[noreturn]] void give_up(const std::vector<std::string>& problems) {
+        for (const std::string& problem : problems)
+            log_error("{}", problem);
+        program_.set_kill_at(uv::read_boot_clock() + kOrphanGrace);
+        wait_until_gone();
+        flush_log();
+        ::_exit(1);
+    }
+
+    void wait_until_gone() {
+        begin_stop(SIGTERM);
+        while (!gone_at_)
+            wait_and_step();
+    }
+
+    // Stands in for the event loop before and after the sidecar runs.
+    void wait_and_step() {
+        pollfd entry{.fd = signals_, .events = POLLIN, .revents = 0};
+        ::poll(&entry, 1, static_cast<int>(kApplicationStepInterval.count()));
+        step();
+    }
+
+    void on_timeout(Instant) override { step(); }
+    void on_readable() override { step(); }
+    void on_writable() override {}
+
+    void step() {
+        signalfd_siginfo info{};
+        while (::read(signals_, &info, sizeof info) > 0)
+            on_signal(static_cast<int>(info.ssi_signo), /*from_terminal=*/info.ssi_code == SI_KERNEL);
+
+        const Instant now = uv::read_boot_clock();
+        reap(now);
+        if (program_.exited() || gone_at_) begin_stop(SIGTERM);
+        if (!stopping()) return;
+
+        if (!gone_at_) advance_application_stop(now);
+        if (server_ != nullptr) advance_drain(now);
+    }
+
+    void on_signal(int number, bool from_terminal) {
+        const bool is_ctrl_c = number == SIGINT && from_terminal;
+        const bool hung_up = number == SIGHUP && had_terminal_ && ::isatty(STDIN_FILENO) == 0;
+        if (is_ctrl_c && stopping()) {
+            why_killed_ = "Ctrl-C was pressed again";
+            program_.kill();
+        } else if (number == SIGTERM || number == SIGINT || hung_up) {
+            if (is_ctrl_c) log_info("press Ctrl-C again to kill {}", name());
+            stop_was_requested_ = true;
+            begin_stop(hung_up ? SIGTERM : number);
+        } else if (number != SIGCHLD) {
+            program_.forward(number);
+        }
+    }
+
+    // Only the first call counts, because platforms repeat their signals.
+    void begin_stop(int number) {
+        if (stopping()) return;
+        stop_signal_ = number;
+        signal_due_at_ = uv::read_boot_clock() + kRequestGrace;
+    }
+
+    // A drain that this class has not begun comes from the admin endpoint.
+    void on_drain() {
+        if (stopping()) return;
+        stop_was_requested_ = true;
+        begin_stop(SIGTERM);
+        server_->loop().schedule(*this, kApplicationStepInterval);
+    }
+
+    // Process 1 also reaps orphans that do not descend from the application, such as those of `docker exec`.
+    void reap(Instant now) {
+        for (;;) {
+            const pid_t pid = ::waitpid(-1, nullptr, WNOHANG | __WALL);
+            if (pid <= 0) break;
+            program_.on_reaped(pid);
+        }
+
+        if (gone_at_ || !program_.check_gone()) return;
+        gone_at_ = now;
+        log_info("{} {}", name(), program_.end_text(why_killed_));
+    }
+
+    void advance_application_stop(Instant now) {
+        const bool drained = server_ == nullptr;
+        if (!drained && now < signal_due_at_) return;
+        if (!signalled_) signal_application();
+        signalled_ = true;
+
+        // After a signal, an orphan may be the server itself, whose shell has ended. Its requests go on.
+        const bool orphans_may_serve = stop_was_requested_ && !drained;
+        if (!program_.exited() || orphans_may_serve || orphans_have_deadline_) return;
+        orphans_have_deadline_ = true;
+        program_.set_kill_at(now + kOrphanGrace);
+        // The background jobs of a shell ignore SIGINT.
+        if (stop_signal_ == SIGINT) program_.terminate(SIGTERM);
+    }
+
+    void signal_application() {
+        // Heroku and systemd signal every process, and a second signal makes many servers drop their
+        // requests. The supervisor's signal alone proves too little, because `pkill -f outrider` also sends
+        // one.
+        if (booted_ && program_.signalled_from_outside() && !has_listener(options_.address).value_or(true)) {
+            log_info("{} has had the signal already, and has closed its port", name());
+        } else if (stop_signal_ == SIGINT) {
+            log_info("sending SIGINT to {}", name());
+            program_.forward(SIGINT);
+        } else {
+            log_info("sending SIGTERM to {}", name());
+            program_.terminate(SIGTERM);
+        }
+    }
+
+    void advance_drain(Instant now) {
+        server_->begin_drain();
+        if (gone_at_) {
+            server_->fail_queued_requests();
+            // Slow clients may still read their last responses. After a crash, they must not delay the
+            // restart.
+            const Duration grace = stop_was_requested_ ? config::DrainSettings().timeout : kRequestGrace;
+            if (now >= *gone_at_ + grace) {
+                server_->shutdown_now();
+                return;
+            }
+        }
+        server_->loop().schedule(*this, kApplicationStepInterval);
+    }
+
+    const ApplicationOptions& options_;
+    Program& program_;
+    const int signals_;  // from take_signals()
+    const bool had_terminal_ = ::isatty(STDIN_FILENO) != 0;
+    proxy::Server* server_ = nullptr;  // null unless the sidecar runs
+    bool booted_ = false;
+
+    // The application gets this signal, by `signal_due_at_` at the latest. It is 0 until the stop begins.
+    int stop_signal_ = 0;
+    Instant signal_due_at_{};
+    bool signalled_ = false;
+    // False if only the application's own end has begun the stop.
+    bool stop_was_requested_ = false;
+    bool orphans_have_deadline_ = false;
+    const char* why_killed_ = "some of its processes did not end in time";
+    // Holds the time at which the last of the application's processes had ended.
+    std::optional<Instant> gone_at_;
+};
+
+}  // namespace
+
+int run_application(const ApplicationOptions& options) {
+    // A shell's background job inherits an ignored SIGINT, which must start a drain all the same.
+    std::signal(SIGINT, SIG_DFL);
+    const Result<int> signals = take_signals();
+    if (!signals) return failed(signals.error().message);
+    const std::string& name = options.command.front();
+    if (const int code = prepare_for_program(name); code != 0) return code;
+    const Result<uv::SocketOrigin> origin = check_own_port(options.listen);
+    if (!origin) return failed(origin.error().message);
+    const bool address_was_taken = has_listener(options.address).value_or(false);
+
+    // An application on a Unix socket gets no PORT, because it might also open the platform's port.
+    std::optional<std::string> port;
+    if (!config::is_unix_socket(options.address.host)) port = std::to_string(options.address.port);
+    const auto program = Program::start({.command = options.command, .variables = {{"PORT", port}}},
+                                        /*kill_at=*/Instant::max());
+    if (!program) return failed("cannot start " + name + ": " + program.error().message);
+
+    init_log();
+    if (address_was_taken) {
+        log_warning(
+            "another process already listens at {}, and gets the requests for {}; stop that process, or "
+            "change --to",
+            config::to_string(options.address), name);
+    }
+    return ApplicationRunner(options, **program, *signals).run(*origin);
+}
+
+}  // namespace outrider::cli

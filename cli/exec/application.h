@@ -1,0 +1,34 @@
+// `outrider run --to PORT -- COMMAND` runs the application and its sidecar as one command, for platforms that
+// start only one. This process is both the application's wrapper (wrapper_process.h) and the sidecar.
+//
+//   1. The application boots. The sidecar has not started, because a platform takes an open port for ready.
+//   2. Once the application listens, the sidecar serves.
+//   3. SIGTERM, SIGINT, `outrider drain` or the application's own end starts a drain.
+//   4. The application is signalled when the drain is complete, or after three seconds.
+//   5. This process exits when both the drain and all of the application's processes have ended.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "config/settings/settings.h"
+
+namespace outrider::cli {
+
+struct ApplicationOptions {
+    // Holds the program and its arguments, and must not be empty.
+    std::vector<std::string> command;
+    // The application will listen at this address, which must be on this machine.
+    config::HostPort address;
+    // The sidecar's only listener has this address.
+    config::HostPort listen;
+    // The sidecar serves this configuration, which messages call `config_name`.
+    std::string config_text;
+    std::string config_name;
+};
+
+// Returns the exit code of the application's first process, as a shell reports it. If the sidecar cannot
+// start, the exit code is 1. Call this before any thread starts, including that of init_log().
+int run_application(const ApplicationOptions& options);
+
+}  // namespace outrider::cli
