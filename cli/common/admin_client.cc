@@ -15,8 +15,22 @@ namespace {
 
 constexpr std::size_t kBodyMax = 32 << 20;
 
+Result<config::HostPort> parse_admin_address(const std::string& text) {
+    if (config::is_unix_socket(text)) return config::parse_endpoint(text);
+
+    const std::size_t colon = text.rfind(':');
+    const auto port = colon == std::string::npos ? std::nullopt : parse_decimal(text.substr(colon + 1));
+    if (!port || *port == 0 || *port > UINT16_MAX)
+        return Error{"'" + text + "' is neither host:port nor unix:/path"};
+
+    std::string host = text.substr(0, colon);
+    const bool in_brackets = host.size() > 2 && host.front() == '[';
+    if (in_brackets) host = host.substr(1, host.size() - 2);
+    return config::HostPort{host, static_cast<std::uint16_t>(*port)};
+}
+
 std::string check_address(const std::string& text) {
-    return error_message(admin_address({text, {}}));
+    return error_message(admin_address({.address = text, .config_path = {}}));
 }
 
 http::FetchRequest admin_request(const std::string& method, const std::string& path, Duration timeout) {
@@ -41,24 +55,16 @@ void add_admin_options(CLI::App& command, AdminTarget& target) {
 }
 
 Result<config::HostPort> admin_address(const AdminTarget& target) {
-    if (!target.address.empty()) {
-        if (config::is_unix_socket(target.address)) return config::parse_endpoint(target.address);
-        const std::size_t colon = target.address.rfind(':');
-        const auto port =
-            colon == std::string::npos ? std::nullopt : parse_decimal(target.address.substr(colon + 1));
-        if (!port || *port == 0 || *port > 65535)
-            return Error{"'" + target.address + "' is neither host:port nor unix:/path"};
-        std::string host = target.address.substr(0, colon);
-        if (host.size() > 2 && host.front() == '[') host = host.substr(1, host.size() - 2);
-        return config::HostPort{host, static_cast<std::uint16_t>(*port)};
-    }
+    if (!target.address.empty()) return parse_admin_address(target.address);
     if (!target.config_path.empty()) return config::load_admin_address(target.config_path);
+
     const auto socket = proxy::admin_socket(config::process_environment());
     if (!socket) return socket.error();
     return socket->value_or(config::AdminSettings().listen);
 }
 
 config::HostPort reachable_address(config::HostPort address) {
+    // On a machine without IPv6, a sidecar takes [::] for 0.0.0.0.
     if (address.host == "::") address.host = uv::fit_to_machine(*uv::SocketAddress::parse("::", 0)).ip();
     if (address.host == "0.0.0.0") address.host = "127.0.0.1";
     if (address.host == "::") address.host = "::1";

@@ -1,4 +1,4 @@
-// Sends one request to the admin endpoint for a command, and blocks until the response or the timeout.
+// Lets a command find a sidecar's admin endpoint, send requests to that endpoint, and report failures.
 #pragma once
 
 #include <string>
@@ -14,25 +14,36 @@ class App;
 
 namespace outrider::cli {
 
-// The sidecar refuses a change over TCP without this line.
+// A sidecar refuses a change over TCP unless the request has this header field. A web page cannot send it.
 inline constexpr const char* kAdminField = "Outrider-Admin: 1\r\n";
 
-// Adds --admin and --config.
+// Adds --admin and --config to `command`. Their values go into `target`, which must outlive the parse.
 void add_admin_options(CLI::App& command, AdminTarget& target);
+
+// Returns the address for which `target` stands. Fails if the address, the configuration file or the
+// variable OUTRIDER_SOCKET is invalid.
 Result<config::HostPort> admin_address(const AdminTarget& target);
-// A sidecar that listens on every address is reached on loopback.
+
+// Replaces a wildcard host, such as 0.0.0.0, by the loopback address. Any other address stays as it is.
 config::HostPort reachable_address(config::HostPort address);
+
+// Sends a request without a body, and blocks until the response has arrived, whatever its status.
+// A timeout, a failed connection, a body above 32 MiB, and a server other than outrider are errors.
 Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
                                 const std::string& path, Duration timeout);
-// Does the same on the caller's loop, without blocking.
+
+// Starts the same request on `loop`, and passes the result to `done`. The caller must keep the returned
+// handle, because destroying the handle cancels the request.
 http::Fetch start_admin_call(uv::Loop& loop, const config::HostPort& address, const std::string& method,
                              const std::string& path, Duration timeout, const HttpCallDone& done);
 
+// Returns the message for an admin call that has failed with `reason`.
 std::string unreachable_message(const config::HostPort& address, const std::string& reason);
+
 // Prints the reason on stderr, and returns the exit code 1.
 int failed(const std::string& reason);
 
-// Blocks between two polls; a command has nothing else to do meanwhile.
-void delay_for(Duration d);
+// Blocks the calling thread. Commands use this between two polls.
+void delay_for(Duration delay);
 
 }  // namespace outrider::cli

@@ -1,5 +1,5 @@
-// Declares the subcommands. Each returns the process's exit code: 0 on success, or 1 with the reason on
-// stderr.
+// Declares the subcommands that main.cc calls after it has parsed their options. Each returns the process's
+// exit code. Unless its comment says otherwise, that is 0 on success, or 1 with the reason on stderr.
 #pragma once
 
 #include <string>
@@ -11,16 +11,21 @@
 
 namespace outrider::cli {
 
+// Runs a sidecar with this configuration file, and returns when the sidecar has drained.
 int run_sidecar(const std::string& config_path);
-// Serves the file for which the options stand, or only prints that file. Returns 2 for a wrong option.
+
+// Generates a configuration from the options of `run --to`, and runs a sidecar with it. With `print_only`,
+// the function only prints the configuration. Returns 2 if an option is wrong.
 int run_shorthand(const config::Shorthand& options, bool print_only);
+
 // Runs one node of the control plane's quorum.
 int run_control(const std::string& config_path);
 
-// Prints OK, or every error as file:line:col: key: reason. Opens no socket. Takes a sidecar's file or a
-// control-plane node's.
+// Checks the file of a sidecar or of a quorum's node, without opening a socket. Prints OK on stdout, or else
+// each error as "file:line:column: key: reason".
 int validate(const std::string& config_path);
 
+// These print the JSON Schema of a sidecar's file, and the SQL for a PostgreSQL store.
 int print_config_schema();
 int print_postgres_schema();
 
@@ -28,27 +33,35 @@ int print_postgres_schema();
 // workloads. Prints nothing if a manifest is invalid.
 int inject_manifests(const std::vector<std::string>& paths, const InjectOptions& options);
 
-// Locates the admin endpoint, directly or through a configuration file. With both empty, OUTRIDER_SOCKET
-// or else the default applies.
+// Says where a sidecar's admin endpoint is: at `address`, or where the configuration file says. If both are
+// empty, the endpoint is the socket in OUTRIDER_SOCKET, or else 127.0.0.1:9901.
 struct AdminTarget {
-    std::string address;  // host:port
+    std::string address;  // host:port or unix:/path
     std::string config_path;
 };
-// Returns 0 when `path`, which is /ready or /live, returns 200. Prints the response.
+
+// Requests `path`, which is /ready or /live, and prints the response's body. Only status 200 is a success.
 int probe(const AdminTarget& target, const std::string& path, Duration timeout);
-// Requests a drain. With `wait`, returns when the sidecar's admin endpoint is gone, or fails after `wait`.
-// With `inbound`, the sidecar serves outgoing calls until SIGTERM.
+
+// Asks the sidecar to drain. With `inbound`, the sidecar still serves outgoing calls until SIGTERM.
+// `timeout` bounds each request. Unless `wait` is 0, the command fails if the drain lasts longer than `wait`.
 int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wait);
-// Asks the sidecar to read its file again, and prints the mistakes and warnings.
+
+// Asks the sidecar to read its file again, and prints the mistakes and warnings. With `allow_keys`, the
+// sidecar also accepts a file with which it loses live idempotency keys.
 int reload(const AdminTarget& target, Duration timeout, bool allow_keys);
-// Waits until the sidecar itself is ready, then execs `command`. That may be the application, so the wait
-// does not include the application.
+
+// Waits up to `timeout` for the sidecar to be ready, and then replaces this process by `command`, if given.
+// The application's health does not count, because `command` may be the application.
 int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector<std::string>& command);
-// Runs `command` while the sidecar holds the requests of `clusters`; without any, those of the application.
-// Returns the command's exit code if the command fails.
+
+// Runs `command` while the sidecar holds the requests for `clusters`, for at most `timeout`. An empty list
+// stands for the application's clusters. Returns the command's exit code if the command fails.
 int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clusters, Duration timeout,
                   const std::vector<std::string>& command);
-// Shows /overview each second; only once if `once` is set or stdout is not a terminal.
+
+// Shows the sidecar's overview, and refreshes it each second. With `once`, or if stdout is no terminal, the
+// command prints one overview and returns.
 int top(const AdminTarget& target, bool once);
 
 }  // namespace outrider::cli

@@ -12,6 +12,7 @@ http::Fetch start_http_call(uv::Loop& loop, const config::HostPort& address, htt
                             const HttpCallOptions& options, const HttpCallDone& done) {
     request.authority = config::is_unix_socket(address.host) ? "localhost" : config::to_string(address);
     request.fields += "User-Agent: outrider-cli\r\nConnection: close\r\n";
+
     const auto is_expected = [server = std::string(options.server)](const http::ResponseHead& head) {
         return server.empty() || head.value_of("Server") == server;
     };
@@ -19,10 +20,16 @@ http::Fetch start_http_call(uv::Loop& loop, const config::HostPort& address, htt
         return is_expected(head) ? http::FetchStep::kContinue : http::FetchStep::kStop;
     };
     const auto on_done = [is_expected, done](http::FetchResult& result) {
-        if (result.failure) return done(Error{result.failure->reason});
-        if (!is_expected(result.head)) return done(Error{"another web server does"});
-        done(HttpResponse{result.head.status, std::move(result.body)});
+        if (result.failure) {
+            done(Error{result.failure->reason});
+        } else if (!is_expected(result.head)) {
+            // This reason completes the message "no outrider responds at ADDRESS".
+            done(Error{"another web server does"});
+        } else {
+            done(HttpResponse{result.head.status, std::move(result.body)});
+        }
     };
+
     return http::fetch(loop,
                        {std::make_shared<http::NamedHost>(loop, address.host, address.port), options.tls},
                        std::move(request), {on_head, options.on_body, on_done});

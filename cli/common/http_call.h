@@ -1,4 +1,4 @@
-// Runs one http::fetch() for a command, and blocks until the fetch has ended.
+// Sends one HTTP request for a command, on a connection of its own. This wraps http::fetch().
 #pragma once
 
 #include <functional>
@@ -13,9 +13,12 @@ namespace outrider::cli {
 
 struct HttpCallOptions {
     tls::Options tls{};
+
     // Unless this is empty, a response with a different Server field is an error.
     std::string_view server{};
-    std::function<http::FetchStep(std::string_view)> on_body{};  // as in http::FetchSink
+
+    // If set, this receives the body of a 200 response in pieces, and HttpResponse::body stays empty.
+    std::function<http::FetchStep(std::string_view)> on_body{};
 };
 
 struct HttpResponse {
@@ -23,12 +26,15 @@ struct HttpResponse {
     std::string body;
 };
 
-// Takes the request's authority from `address`.
+// Sends `request` to `address`, which also becomes its authority, and blocks until the response has ended.
+// Any status is a success. Fails if the connection fails, or if a timeout or limit of `request` is exceeded.
 Result<HttpResponse> http_call(const config::HostPort& address, http::FetchRequest request,
                                const HttpCallOptions& options = {});
 
-// Does the same on the caller's loop, without blocking.
 using HttpCallDone = std::function<void(Result<HttpResponse>)>;
+
+// Starts the same request on `loop`, and passes the result to `done`. The caller must keep the returned
+// handle, because destroying the handle cancels the request.
 http::Fetch start_http_call(uv::Loop& loop, const config::HostPort& address, http::FetchRequest request,
                             const HttpCallOptions& options, const HttpCallDone& done);
 

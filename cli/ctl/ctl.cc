@@ -33,7 +33,7 @@ tls::Files with_key_from_environment(tls::Files files) {
     return files;
 }
 
-// The first three have etcdctl's names.
+// --cacert, --cert and --key have the same names as in etcdctl.
 void add_tls_options(CLI::App& ctl, CtlOptions& options) {
     ctl.add_option("--cacert", options.certificates.ca, "Use TLS, and trust the roots in this file")
         ->envname("OUTRIDER_CACERT");
@@ -48,16 +48,17 @@ void add_tls_options(CLI::App& ctl, CtlOptions& options) {
 }  // namespace
 
 tls::Options CtlOptions::tls_options() const {
-    if (certificates == tls::Files{} && server_name.empty() &&
-        endpoints.find("https://") == std::string::npos)
-        return {};
+    const bool has_https_endpoint = endpoints.find("https://") != std::string::npos;
+    if (certificates == tls::Files{} && server_name.empty() && !has_https_endpoint) return {};
+
     const tls::Files files = with_key_from_environment(certificates);
     if (files.certificate.empty() != files.key.empty() || (!files.key.empty() && files.ca.empty()))
         throw CLI::ValidationError(
             "--cert and --key need each other, and --cacert; $OUTRIDER_KEY counts only if it names a file");
     const auto identity = uv::read_identity(files);
     if (!identity) throw CLI::ValidationError(identity.error().message);
-    // The log says why a handshake failed. It belongs on stderr.
+
+    // Only the log says why a handshake failed. init_log() directs the log to stderr.
     static std::once_flag once;
     std::call_once(once, init_log);
     return {certificates.ca.empty() ? tls::Mode::kPublic : tls::Mode::kMutual, *identity, tls::Offer::kHttp1,
@@ -88,7 +89,7 @@ Duration CtlOptions::timeout_value() const {
 
 void add_ctl(CLI::App& app, int& code) {
     auto options = std::make_shared<CtlOptions>();
-    options->code = &code;
+    options->exit_code = &code;
     options->endpoints = "127.0.0.1:2379";
     auto* ctl = app.add_subcommand(
         "ctl",
@@ -96,6 +97,7 @@ void add_ctl(CLI::App& app, int& code) {
         "Leadership, gossip: ask a sidecar");
     ctl->require_subcommand(1);
     ctl->fallthrough();  // all its commands inherit this
+
     ctl->add_option("--endpoints", options->endpoints,
                     "Members to ask, host:port,… (default 127.0.0.1:2379, or $OUTRIDER_ENDPOINTS)")
         ->envname("OUTRIDER_ENDPOINTS")
@@ -117,6 +119,7 @@ void add_ctl(CLI::App& app, int& code) {
     ctl->add_option("--secret-file", options->secret_file,
                     "The file with the quorum's secret (or the secret itself in $OUTRIDER_CONTROL_SECRET)");
     add_tls_options(*ctl, *options);
+
     add_ctl_kv(*ctl, options);
     add_ctl_watch(*ctl, options);
     add_ctl_lease(*ctl, options);

@@ -21,38 +21,56 @@ namespace outrider::cli {
 // Holds the options that every ctl command takes.
 struct CtlOptions {
     std::string endpoints;  // comma separated
+
     // The default exceeds the 5 s that a member takes to report that it has no leader.
     std::string timeout = "8s";
+
     tls::Files certificates;
+
+    // A member's certificate must have this name. If the name is empty, the endpoint's host counts.
     std::string server_name;
+
     std::string secret_file;
     bool json = false;
-    int* code = nullptr;  // the process's exit code
 
+    // A command stores the process's exit code through this pointer.
+    int* exit_code = nullptr;
+
+    // Returns each endpoint as host:port, without a URL's scheme.
     std::vector<std::string> endpoint_list() const;
+
+    // Parses `timeout`, which the command line's parser has checked.
     Duration timeout_value() const;
-    // Reads the certificates; unusable ones are a usage error. An empty server_name means each endpoint's
-    // host.
+
+    // Reads the certificates. TLS is off unless an option for TLS or an https:// endpoint is given.
+    // Throws CLI::ValidationError if the certificates are incomplete or unusable.
     tls::Options tls_options() const;
-    // Reads the quorum's secret for client::token_field(). An unreadable file is a usage error.
+
+    // Returns the header line that proves the quorum's secret, or "" without a secret. The secret comes from
+    // `secret_file`, or else from the environment. Throws CLI::ValidationError if the file is unreadable.
     std::string token_field() const;
 };
 using CtlOptionsPtr = std::shared_ptr<CtlOptions>;
 
-// Prints the reason to stderr, and returns `code`.
+inline constexpr int kCtlUsageError = 2;
+
+// Prints the reason to stderr, and returns the exit code `code`.
 int ctl_failed(const std::string& reason, int code = 1);
 
-// Adds `ctl` with all its commands. A command runs when it is parsed, and sets `code`.
+// Adds `ctl` with all its commands. The chosen command runs while `app` parses, and stores the process's exit
+// code in `code`, which must outlive the parse.
 void add_ctl(CLI::App& app, int& code);
 
+// Each of these adds one group of commands for the quorum. add_ctl_member() also adds `ctl status`.
 void add_ctl_kv(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_watch(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_lease(CLI::App& ctl, const CtlOptionsPtr& options);
-void add_ctl_member(CLI::App& ctl, const CtlOptionsPtr& options);  // and status
+void add_ctl_member(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_fleet(CLI::App& ctl, const CtlOptionsPtr& options);
-// These call a sidecar, not the quorum.
+
+// The commands of these two groups call a sidecar's admin endpoint, not the quorum.
 void add_ctl_gossip(CLI::App& ctl, const CtlOptionsPtr& options);
 void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options);
 

@@ -22,7 +22,7 @@ constexpr std::string_view kEmptyFleetAdvice =
 struct FleetCommand {
     CtlOptionsPtr options;
     std::string prefix = config::QuorumSettings{}.prefix;
-    std::string service;  // empty: all
+    std::string service;  // empty for all services
 };
 
 std::string service_heading(const Fleet::Service& service) {
@@ -47,19 +47,28 @@ std::string vanished_lines(const Fleet::Service& service) {
     return out;
 }
 
+std::string version_cell(const Fleet::Sidecar& sidecar) {
+    if (sidecar.no_version) return "none";
+    return fmt::format("{}{}", sidecar.version, sidecar.canary ? " (canary)" : "");
+}
+
+std::string readiness_cell(const Fleet::Sidecar& sidecar) {
+    if (sidecar.ready) return "yes";
+    return sidecar.draining ? "drains" : "no";
+}
+
 std::string sidecars_table(const Fleet::Service& service) {
     const auto cell = [](std::string text) { return text.empty() ? "-" : std::move(text); };
     Table table({"SIDECAR", "ADDRESS", "OUTRIDER", "VERSION", "READY", "APPLICATION", "LEADS", "WRONG"});
     for (const Fleet::Sidecar& sidecar : service.sidecars) {
-        const bool known = sidecar.application != rollout::Health::Application::kUnknown;
-        const char* const unready = sidecar.draining ? "drains" : "no";
-        table.add({cell(sidecar.name), cell(sidecar.address), cell(sidecar.outrider),
-                   sidecar.no_version
-                       ? "none"
-                       : fmt::format("{}{}", sidecar.version, sidecar.canary ? " (canary)" : ""),
-                   sidecar.ready ? "yes" : unready, known ? std::string(name_of(sidecar.application)) : "-",
-                   cell(fmt::format("{}", fmt::join(sidecar.leads, ","))),
-                   sidecar.problems.empty() ? "-" : sidecar.problems.front().what});
+        const bool has_health = sidecar.application != rollout::Health::Application::kUnknown;
+        const std::string application = has_health ? std::string(name_of(sidecar.application)) : "-";
+        const std::string first_problem = sidecar.problems.empty() ? "-" : sidecar.problems.front().what;
+        table.add({cell(sidecar.name), cell(sidecar.address), cell(sidecar.outrider), version_cell(sidecar),
+                   readiness_cell(sidecar), application,
+                   cell(fmt::format("{}", fmt::join(sidecar.leads, ","))), first_problem});
+
+        // Each further problem gets a row of its own.
         for (std::size_t i = 1; i < sidecar.problems.size(); ++i)
             table.add({"", "", "", "", "", "", "", sidecar.problems[i].what});
     }
@@ -87,6 +96,7 @@ int show_fleet(const FleetCommand& command) {
     store::TxnRequest read;
     for (const std::string& folder : rollout::fleet_folders(command.prefix, command.service))
         read.success.push_back(rollout::get(folder));
+
     CtlRun run(*command.options);
     Fleet fleet;
     // The fleet is worth showing without the quorum's status, so a failure of that call is ignored.
@@ -96,11 +106,15 @@ int show_fleet(const FleetCommand& command) {
         print_fleet(run, fleet);
     };
     const auto on_keys = [&](const Result<rollout::TxnResult>& reply) {
-        if (!reply) return run.fail(reply.error().message);
+        if (!reply) {
+            run.fail(reply.error().message);
+            return;
+        }
         fleet = rollout::fleet_of(command.prefix, *reply);
-        if (fleet.services.empty() && !command.service.empty())
-            return run.fail(
-                fmt::format("the quorum knows no service {}; {}", command.service, kEmptyFleetAdvice));
+        if (fleet.services.empty() && !command.service.empty()) {
+            run.fail(fmt::format("the quorum knows no service {}; {}", command.service, kEmptyFleetAdvice));
+            return;
+        }
         run.client().call(v3::StatusRequest(), {.timeout = kFleetStatusTimeout}, on_status);
     };
     return run.run([&] { client::transact(run.client(), read, {}, on_keys); });
@@ -117,7 +131,7 @@ void add_ctl_fleet(CLI::App& ctl, const CtlOptionsPtr& options) {
     fleet->add_option("service", command->service, "Show only this service")
         ->check([](const std::string& text) { return error_message(config::parse_node_name(text)); });
     fleet->add_option("--prefix", command->prefix, "The sidecars' control.prefix (default outrider/)");
-    fleet->callback([command] { *command->options->code = show_fleet(*command); });
+    fleet->callback([command] { *command->options->exit_code = show_fleet(*command); });
 }
 
 }  // namespace outrider::cli

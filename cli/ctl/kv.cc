@@ -1,4 +1,4 @@
-// ctl kv: get, put, del, create, cas, compact.
+// Implements `outrider ctl kv`, with the commands get, put, del, create, cas and compact.
 #include <cstdio>
 #include <map>
 
@@ -23,7 +23,10 @@ struct RangeArguments {
         prefix_flag->excludes(last)->excludes(from_flag);
         from_flag->excludes(last);
     }
-    bool single() const { return end.empty() && !prefix && !from_key; }
+
+    bool is_single_key() const { return end.empty() && !prefix && !from_key; }
+
+    // In etcd's API, a NUL byte stands for the lowest key, and as a range's end for no end at all.
     template <typename Request>
     void fill(Request& request) const {
         request.set_key(key.empty() ? std::string(1, '\0') : key);
@@ -34,7 +37,7 @@ struct RangeArguments {
         } else {
             request.set_range_end(end);
         }
-        if (single()) request.set_key(key);
+        if (is_single_key()) request.set_key(key);
     }
 };
 
@@ -94,7 +97,7 @@ void show_range(CtlRun& run, const GetArguments& arguments, const v3::RangeRespo
         run.finish();
         return;
     }
-    if (response.kvs().empty() && arguments.range.single()) {
+    if (response.kvs().empty() && arguments.range.is_single_key()) {
         run.fail("there is no key " + printable(arguments.range.key));
         return;
     }
@@ -131,9 +134,13 @@ void add_get(CLI::App& kv, const CtlOptionsPtr& options) {
     get->add_flag("--descend", arguments->descend, "Sort from high to low");
     run_when_parsed(*get, options, [arguments](CtlRun& run) {
         run.execute(arguments->request(), [&](const v3::RangeResponse& response) {
-            if (!run.json()) return show_range(run, *arguments, response);
+            if (!run.json()) {
+                show_range(run, *arguments, response);
+                return;
+            }
             run.print(client::to_json(response) + "\n");
-            const bool absent = response.kvs().empty() && arguments->range.single() && !arguments->count_only;
+            const bool absent =
+                response.kvs().empty() && arguments->range.is_single_key() && !arguments->count_only;
             run.finish(absent ? 1 : 0);
         });
     });
@@ -141,14 +148,19 @@ void add_get(CLI::App& kv, const CtlOptionsPtr& options) {
 
 // ---- put, create, cas ----
 
-// A value given as "-" comes from standard input, whole.
+// Returns the argument, or all of standard input for "-". Returns nullopt if that is unreadable or too large.
 std::optional<std::string> value_from(const std::string& argument) {
     if (argument != "-") return argument;
+
+    // No server accepts a value of this size.
+    constexpr std::size_t kValueBytesMax = std::size_t{64} << 20;
     std::string value;
     char piece[64 * 1024];
-    for (std::size_t size = 0; (size = std::fread(piece, 1, sizeof piece, stdin)) != 0;) {
+    for (;;) {
+        const std::size_t size = std::fread(piece, 1, sizeof piece, stdin);
+        if (size == 0) break;
         value.append(piece, size);
-        if (value.size() > (std::size_t{64} << 20)) return std::nullopt;  // more than any server takes
+        if (value.size() > kValueBytesMax) return std::nullopt;
     }
     if (std::ferror(stdin) != 0) return std::nullopt;
     return value;
@@ -164,10 +176,11 @@ struct PutArguments {
     void add_lease(CLI::App& command) {
         command.add_option("--lease", lease, "Attach the key to this lease")->check(check_id);
     }
-    v3::PutRequest request(std::string from) const {
+
+    v3::PutRequest request(std::string content) const {
         v3::PutRequest request;
         request.set_key(key);
-        request.set_value(std::move(from));
+        request.set_value(std::move(content));
         request.set_lease(static_cast<std::int64_t>(*parse_id(lease)));
         request.set_prev_kv(previous);
         return request;
@@ -200,7 +213,7 @@ void add_put(CLI::App& kv, const CtlOptionsPtr& options) {
     arguments->add_lease(*put);
     put->add_flag("--previous", arguments->previous, "Print the previous value");
     put->callback([arguments, options] {
-        *options->code = run_with_value(options, arguments->value, [&](CtlRun& run, std::string value) {
+        *options->exit_code = run_with_value(options, arguments->value, [&](CtlRun& run, std::string value) {
             run.show(arguments->request(std::move(value)), [&](const v3::PutResponse& response) {
                 std::string text = "written at " + at_revision(response.header()) + "\n";
                 if (response.has_prev_kv()) text += "before: " + printable(response.prev_kv().value()) + "\n";
@@ -210,18 +223,18 @@ void add_put(CLI::App& kv, const CtlOptionsPtr& options) {
     });
 }
 
-// Puts if the comparison holds; otherwise exits with 1.
+// Writes the key if the comparison holds. If it does not, the run fails with `mismatch_message`.
 void put_if(CtlRun& run, const v3::Compare& compare, const v3::PutRequest& put,
-            const std::string& otherwise) {
+            const std::string& mismatch_message) {
     v3::TxnRequest txn;
     *txn.add_compare() = compare;
     *txn.add_success()->mutable_request_put() = put;
-    run.execute(txn, [&run, otherwise](const v3::TxnResponse& response) {
+    run.execute(txn, [&run, mismatch_message](const v3::TxnResponse& response) {
         if (run.json()) {
             run.print(client::to_json(response) + "\n");
             run.finish(response.succeeded() ? 0 : 1);
         } else if (!response.succeeded()) {
-            run.fail(otherwise);
+            run.fail(mismatch_message);
         } else {
             run.print("written at " + at_revision(response.header()) + "\n");
             run.finish();
@@ -236,7 +249,7 @@ void add_create(CLI::App& kv, const CtlOptionsPtr& options) {
     create->add_option("value", arguments->value, "The value; - reads it from standard input")->required();
     arguments->add_lease(*create);
     create->callback([arguments, options] {
-        *options->code = run_with_value(options, arguments->value, [&](CtlRun& run, std::string value) {
+        *options->exit_code = run_with_value(options, arguments->value, [&](CtlRun& run, std::string value) {
             v3::Compare absent;
             absent.set_key(arguments->key);
             absent.set_target(v3::Compare::CREATE);
@@ -255,7 +268,7 @@ void add_cas(CLI::App& kv, const CtlOptionsPtr& options) {
     cas->add_option("value", arguments->value, "The new value; - reads it from standard input")->required();
     arguments->add_lease(*cas);
     cas->callback([arguments, options] {
-        *options->code = run_with_value(options, arguments->value, [&](CtlRun& run, std::string value) {
+        *options->exit_code = run_with_value(options, arguments->value, [&](CtlRun& run, std::string value) {
             v3::Compare same;
             same.set_key(arguments->key);
             same.set_target(v3::Compare::VALUE);

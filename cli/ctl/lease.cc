@@ -1,4 +1,4 @@
-// ctl lease: grant, revoke, keepalive, ttl, list.
+// Implements `outrider ctl lease`, with the commands grant, revoke, keepalive, ttl and list.
 #include <csignal>
 
 #include "base/uv/acceptor.h"
@@ -11,6 +11,7 @@ namespace {
 std::int64_t lease_id(const std::string& text) {
     return static_cast<std::int64_t>(*parse_id(text));
 }
+
 std::string lease_text(std::int64_t id) {
     return hex_id(static_cast<std::uint64_t>(id));
 }
@@ -75,6 +76,7 @@ class KeepAliveRun {
             request, run_.call_options(),
             [this, sent](const client::Reply<v3::LeaseKeepAliveResponse>& reply) { on_reply(sent, reply); });
     }
+
     void on_reply(Instant sent, const client::Reply<v3::LeaseKeepAliveResponse>& reply) {
         const Instant now = run_.loop().now();
         const Duration ttl = std::chrono::seconds(reply.body.ttl());
@@ -86,6 +88,7 @@ class KeepAliveRun {
             run_.fail("there is no lease " + lease_text(id_));
             return;
         }
+
         if (!keeper_) keeper_.emplace(sent, ttl);
         if (reply.ok()) {
             keeper_->renewal_acked(sent, ttl, now);
@@ -97,6 +100,7 @@ class KeepAliveRun {
                       (reply.ok() ? "the response came too late" : reply.reason));
             return;
         }
+
         if (reply.ok()) {
             run_.print(run_.json() ? client::to_json(reply.body) + "\n"
                                    : "lease " + lease_text(id_) + " renewed for " +
@@ -113,6 +117,7 @@ class KeepAliveRun {
     const std::int64_t id_;
     const bool once_;
     uv::Signals signals_;
+    // This is empty until the first renewal has reported the lease's time to live.
     std::optional<client::LeaseKeeper> keeper_;
 };
 
@@ -127,9 +132,10 @@ void add_keepalive(CLI::App& lease, const CtlOptionsPtr& options) {
     keepalive->add_flag("--once", arguments->once, "Renew it once");
     keepalive->callback([arguments, options] {
         CtlRun run(*options);
-        std::unique_ptr<KeepAliveRun> keeping;
-        *options->code = run.run(
-            [&] { keeping = std::make_unique<KeepAliveRun>(run, lease_id(arguments->id), arguments->once); });
+        std::unique_ptr<KeepAliveRun> renewals;
+        *options->exit_code = run.run([&] {
+            renewals = std::make_unique<KeepAliveRun>(run, lease_id(arguments->id), arguments->once);
+        });
     });
 }
 

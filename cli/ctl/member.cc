@@ -1,4 +1,5 @@
-// ctl member: list, add, remove, promote, update. ctl status: each endpoint's own view.
+// Implements `outrider ctl member`, which lists and changes the quorum's members, and `outrider ctl status`,
+// which prints each endpoint's own view of the quorum.
 #include <cstdio>
 
 #include "base/bytes.h"
@@ -22,6 +23,10 @@ std::string table_of(const google::protobuf::RepeatedPtrField<v3::Member>& membe
     return table.text();
 }
 
+std::string peer_url(const std::string& peer) {
+    return peer.find("://") == std::string::npos ? "http://" + peer : peer;
+}
+
 // Returns the id of the member that `text` names: by its name, or by its id in hexadecimal or decimal.
 Result<std::uint64_t> find_member(const v3::MemberListResponse& list, const std::string& text) {
     std::optional<std::uint64_t> found;
@@ -30,6 +35,7 @@ Result<std::uint64_t> find_member(const v3::MemberListResponse& list, const std:
         if (found) return Error{"several members have the name " + printable(text) + ": use the id instead"};
         found = member.id();
     }
+
     const auto id = parse_id(text);
     for (const v3::Member& member : list.members()) {
         if (!found && id && member.id() == *id) found = member.id();
@@ -38,10 +44,10 @@ Result<std::uint64_t> find_member(const v3::MemberListResponse& list, const std:
     return *found;
 }
 
-// Looks the member up, then sends the request with its id.
+// Looks the member up, then sends the request with its id. `past_tense` is a word such as "removed".
 template <typename Request>
 int run_on_member(const CtlOptionsPtr& options, const std::string& text, Request request,
-                  const std::string& done) {
+                  const std::string& past_tense) {
     CtlRun run(*options);
     return run.run([&] {
         run.execute(v3::MemberListRequest(), [&](const v3::MemberListResponse& list) {
@@ -52,7 +58,7 @@ int run_on_member(const CtlOptionsPtr& options, const std::string& text, Request
             }
             request.set_id(*id);
             run.show(request, [&, id = *id](const typename client::Rpc<Request>::Response& response) {
-                return "member " + hex_id(id) + " " + done + "\n" + table_of(response.members());
+                return "member " + hex_id(id) + " " + past_tense + "\n" + table_of(response.members());
             });
         });
     });
@@ -66,7 +72,7 @@ void add_member_list(CLI::App& member, const CtlOptionsPtr& options) {
     });
 }
 
-void add_add(CLI::App& member, const CtlOptionsPtr& options) {
+void add_member_add(CLI::App& member, const CtlOptionsPtr& options) {
     struct Arguments {
         std::vector<std::string> peers;
         bool learner = false;
@@ -80,7 +86,7 @@ void add_add(CLI::App& member, const CtlOptionsPtr& options) {
     run_when_parsed(*add, options, [arguments](CtlRun& run) {
         v3::MemberAddRequest request;
         for (const std::string& peer : arguments->peers)
-            request.add_peerurls(peer.find("://") == std::string::npos ? "http://" + peer : peer);
+            request.add_peerurls(peer_url(peer));
         request.set_islearner(arguments->learner);
         run.show(request, [&](const v3::MemberAddResponse& response) {
             return "member " + hex_id(response.member().id()) + " added\n" + table_of(response.members());
@@ -93,7 +99,7 @@ void add_remove(CLI::App& member, const CtlOptionsPtr& options) {
     auto* remove = member.add_subcommand("remove", "Remove a member");
     remove->add_option("member", *name, "The member's name or id")->required();
     remove->callback([name, options] {
-        *options->code = run_on_member(options, *name, v3::MemberRemoveRequest(), "removed");
+        *options->exit_code = run_on_member(options, *name, v3::MemberRemoveRequest(), "removed");
     });
 }
 
@@ -102,7 +108,7 @@ void add_promote(CLI::App& member, const CtlOptionsPtr& options) {
     auto* promote = member.add_subcommand("promote", "Give a learner its vote");
     promote->add_option("member", *name, "The member's name or id")->required();
     promote->callback([name, options] {
-        *options->code = run_on_member(options, *name, v3::MemberPromoteRequest(), "promoted");
+        *options->exit_code = run_on_member(options, *name, v3::MemberPromoteRequest(), "promoted");
     });
 }
 
@@ -118,8 +124,8 @@ void add_update(CLI::App& member, const CtlOptionsPtr& options) {
     update->callback([arguments, options] {
         v3::MemberUpdateRequest request;
         for (const std::string& peer : arguments->peers)
-            request.add_peerurls(peer.find("://") == std::string::npos ? "http://" + peer : peer);
-        *options->code = run_on_member(options, arguments->name, request, "updated");
+            request.add_peerurls(peer_url(peer));
+        *options->exit_code = run_on_member(options, arguments->name, request, "updated");
     });
 }
 
@@ -129,7 +135,7 @@ std::string size_text(std::int64_t bytes) {
     static constexpr const char* kUnits[] = {"B", "KiB", "MiB", "GiB"};
     double size = static_cast<double>(bytes);
     std::size_t unit = 0;
-    for (; size >= 1024 && unit < 3; ++unit)
+    for (; size >= 1024 && unit + 1 < std::size(kUnits); ++unit)
         size /= 1024;
     char text[32];
     std::snprintf(text, sizeof text, unit == 0 ? "%.0f %s" : "%.1f %s", size, kUnits[unit]);
@@ -158,7 +164,8 @@ class StatusRun {
             run_.client().call(v3::StatusRequest(), options,
                                [this, i, begun](const client::Reply<v3::StatusResponse>& reply) {
                                    results_[i] = {reply, run_.loop().now() - begun};
-                                   if (++completed_ == endpoints_.size()) show();
+                                   ++completed_;
+                                   if (completed_ == endpoints_.size()) show();
                                });
         }
     }
@@ -175,6 +182,7 @@ class StatusRun {
         } else {
             show_table();
         }
+
         int failed = 0;
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
             if (results_[i].reply.ok()) continue;
@@ -187,6 +195,7 @@ class StatusRun {
         }
         run_.finish(failed == 0 ? 0 : 1);
     }
+
     void show_json() {
         std::string text;
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
@@ -200,6 +209,7 @@ class StatusRun {
         }
         run_.print(text);
     }
+
     void show_table() {
         Table table({"ENDPOINT", "MEMBER", "ROLE", "VERSION", "TERM", "INDEX", "APPLIED", "REVISION", "SIZE",
                      "TIME", "ERRORS"});
@@ -235,7 +245,7 @@ void add_ctl_member(CLI::App& ctl, const CtlOptionsPtr& options) {
     auto* member = ctl.add_subcommand("member", "Members of the quorum");
     member->require_subcommand(1);
     add_member_list(*member, options);
-    add_add(*member, options);
+    add_member_add(*member, options);
     add_remove(*member, options);
     add_promote(*member, options);
     add_update(*member, options);
@@ -244,8 +254,8 @@ void add_ctl_member(CLI::App& ctl, const CtlOptionsPtr& options) {
         ctl.add_subcommand("status", "Print the status of each endpoint; exit 1 when one does not respond");
     status->callback([options] {
         CtlRun run(*options);
-        std::unique_ptr<StatusRun> asking;
-        *options->code = run.run([&] { asking = std::make_unique<StatusRun>(run); });
+        std::unique_ptr<StatusRun> queries;
+        *options->exit_code = run.run([&] { queries = std::make_unique<StatusRun>(run); });
     });
 }
 

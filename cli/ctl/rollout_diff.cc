@@ -7,8 +7,8 @@
 #include <fmt/ranges.h>
 
 #include "base/printable.h"
+#include "cli/ctl/rollout_status.h"
 #include "config/text/source.h"
-#include "control/client/transact.h"
 #include "proxy/admin/admin_reply.h"
 
 namespace outrider::cli {
@@ -17,8 +17,7 @@ namespace {
 void print_diff_line(const CtlRun& run, const std::string& step, const std::string& text) {
     const proxy::Json json{{"step", step}, {"text", text}};
     const std::string line =
-        run.json() ? printable_json(json.dump(-1, ' ', false, proxy::Json::error_handler_t::replace)) + "\n"
-                   : fmt::format("{:<7} {}\n", step, printable_text(text));
+        run.json() ? json_line(json) : fmt::format("{:<7} {}\n", step, printable_text(text));
     std::fputs(line.c_str(), stdout);
 }
 
@@ -46,6 +45,7 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
             fmt::format("{} version {}", changes.empty() ? "no change from" : "changes from", number));
     }
     print_diff_lines(run, "diff", changes, changes_max);
+
     // Only the sidecars know whether a change with a variable changes a value.
     const bool certain = std::none_of(changes.begin(), changes.end(), [](const std::string& line) {
         return line.find("${") != std::string::npos;
@@ -60,6 +60,7 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
         if (certain && !allowed && plan.objection.empty()) plan.objection = lost.back();
     }
     print_diff_lines(run, "warning", lost, changes_max);
+
     if (!version.left_out.empty()) {
         print_diff_line(
             run, "diff",
@@ -72,7 +73,7 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
 
 int read_version(const std::string& path, const std::string& service, config::VersionText& out) {
     const Result<std::string> file = config::read_file(path);
-    if (!file) return ctl_failed(path + " " + file.error().message, 2);
+    if (!file) return ctl_failed(path + " " + file.error().message, kCtlUsageError);
     if (file->size() > rollout::kTextBytesMax) return ctl_failed(path + " is larger than 512 KiB");
     out = config::version_from(path, *file, service);
     for (const config::Diagnostic& mistake : out.mistakes)
@@ -82,24 +83,15 @@ int read_version(const std::string& path, const std::string& service, config::Ve
 
 void print_diff(CtlRun& run, rollout::Plan& plan, const config::VersionText& version, std::size_t changes_max,
                 std::function<void()> done) {
-    const rollout::Keys keys = plan.keys;
-    const auto read = [&run, keys](const std::string& key, std::function<void(rollout::View)> then) {
-        client::transact(run.client(), {{}, {rollout::get(key)}, {}}, {},
-                         [&run, keys, then = std::move(then)](const Result<rollout::TxnResult>& reply) {
-                             if (reply) {
-                                 then(keys.view_of(*reply));
-                             } else {
-                                 run.fail(reply.error().message);
-                             }
-                         });
-    };
-    read(keys.current(), [=, &run, &plan, &version](const rollout::View& first) {
-        const std::uint64_t number = first.current->id.number;
-        read(keys.version(number), [=, &run, &plan, &version](rollout::View second) {
-            print_comparison(run, plan, number, second.versions[number]->text, version, changes_max);
+    const auto on_current = [=, &run, &plan, &version](const rollout::View& view) {
+        const std::uint64_t number = view.current->id.number;
+        const auto on_text = [=, &run, &plan, &version](rollout::View with_text) {
+            print_comparison(run, plan, number, with_text.versions[number]->text, version, changes_max);
             done();
-        });
-    });
+        };
+        read_view(run, plan.keys, {rollout::get(plan.keys.version(number))}, on_text);
+    };
+    read_view(run, plan.keys, {rollout::get(plan.keys.current())}, on_current);
 }
 
 }  // namespace outrider::cli

@@ -10,12 +10,15 @@
 
 namespace outrider::cli {
 
-// Returns 0, or prints the file's mistakes and returns the exit code.
+// Reads the routes and clusters of the file at `path` into `out`, and returns 0. If the file is unreadable,
+// invalid, or meant for another service, the function prints the mistakes and returns an exit code.
 int read_version(const std::string& path, const std::string& service, config::VersionText& out);
 
-// Compares `version` with the current one, prints at most `changes_max` changes, and calls `done`. Fails the
-// run if the quorum does not respond. It writes no key. It sets plan.objection if a guardrail is lost for
-// certain, and the plan does not allow that. `plan` and `version` must outlive the run.
+// Compares `version` with the service's current version, prints at most `changes_max` changes, and calls
+// `done`. If the quorum does not respond, the run fails instead. `plan` and `version` must outlive the run.
+//
+// A guardrail is a safety that a version may give up only with --allow. If `version` certainly loses one that
+// the plan does not allow, the function stores the reason in plan.objection.
 void print_diff(CtlRun& run, rollout::Plan& plan, const config::VersionText& version, std::size_t changes_max,
                 std::function<void()> done);
 

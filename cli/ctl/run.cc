@@ -6,6 +6,8 @@
 #include <csignal>
 #include <cstdio>
 
+#include <fmt/format.h>
+
 #include "base/printable.h"
 
 namespace outrider::cli {
@@ -23,7 +25,7 @@ client::ClientOptions client_options(const CtlOptions& options) {
     return out;
 }
 
-// etcd's message does not say what is too large; etcd itself has no separate limit for keys.
+// etcd's API identifies this error by its text, which does not say what is too large.
 const std::string kTooLarge = "etcdserver: request is too large";
 constexpr const char* kLimits = " (outrider's limits are 16 KiB a key and 1.5 MiB a request)";
 
@@ -31,11 +33,13 @@ constexpr Duration kCloseTimeout = std::chrono::seconds(1);
 
 // A wider cell shifts the rest of its row, so that one long name cannot inflate all other rows.
 constexpr std::size_t kColumnMax = 80;
+constexpr std::size_t kColumnGap = 2;
 
 // Approximates the width in terminal columns by counting code points.
 std::size_t width_of(std::string_view text) {
-    return static_cast<std::size_t>(std::count_if(
-        text.begin(), text.end(), [](char c) { return (static_cast<unsigned char>(c) & 0xc0) != 0x80; }));
+    // In UTF-8, each byte after the first of a code point has the form 10xxxxxx.
+    const auto begins_code_point = [](unsigned char byte) { return (byte & 0xc0) != 0x80; };
+    return static_cast<std::size_t>(std::ranges::count_if(text, begins_code_point));
 }
 
 }  // namespace
@@ -47,12 +51,14 @@ int CtlRun::run(const std::function<void()>& begin) {
     std::signal(SIGPIPE, SIG_IGN);
     loop_.post(begin);
     loop_.run();
-    return code_;
+    return exit_code_;
 }
 
 void CtlRun::finish(int code) {
-    if (std::exchange(finished_, true)) return;
-    code_ = code;
+    if (finished_) return;
+    finished_ = true;
+    exit_code_ = code;
+
     if (!client_->has_session()) {
         loop_.stop();
         return;
@@ -62,8 +68,12 @@ void CtlRun::finish(int code) {
     loop_.after(kCloseTimeout, [this] { loop_.stop(); });
 }
 
-void CtlRun::open_session(std::function<void(bool once)> done) {
-    if (client().has_session()) return done(true);
+void CtlRun::open_session(std::function<void(bool in_session)> done) {
+    if (client().has_session()) {
+        done(true);
+        return;
+    }
+
     using Reply = client::Reply<v3::SessionOpenResponse>;
     client().call(
         v3::SessionOpenRequest(), call_options(), [this, done = std::move(done)](const Reply& reply) {
@@ -118,7 +128,7 @@ void CtlRun::print(std::string_view text) {
 void run_when_parsed(CLI::App& command, const CtlOptionsPtr& options, std::function<void(CtlRun&)> begin) {
     command.callback([options, begin = std::move(begin)] {
         CtlRun run(*options);
-        *options->code = run.run([&] { begin(run); });
+        *options->exit_code = run.run([&] { begin(run); });
     });
 }
 
@@ -128,12 +138,14 @@ std::string Table::text() const {
         for (std::size_t i = 0; i < row.size(); ++i)
             if (width_of(row[i]) <= kColumnMax) widths[i] = std::max(widths[i], width_of(row[i]));
     }
+
     std::string out;
     for (const auto& row : rows_) {
         std::string line;
         for (std::size_t i = 0; i < row.size(); ++i) {
             line += row[i];
-            if (i + 1 < row.size()) line.append(widths[i] - std::min(widths[i], width_of(row[i])) + 2, ' ');
+            if (i + 1 < row.size())
+                line.append(widths[i] - std::min(widths[i], width_of(row[i])) + kColumnGap, ' ');
         }
         line.erase(line.find_last_not_of(' ') + 1);
         out += line + "\n";
@@ -158,9 +170,7 @@ std::string shell_word(const std::string& word) {
 }
 
 std::string hex_id(std::uint64_t id) {
-    char text[24];
-    std::snprintf(text, sizeof text, "0x%016llx", static_cast<unsigned long long>(id));
-    return text;
+    return fmt::format("0x{:016x}", id);
 }
 
 std::optional<std::uint64_t> parse_id(std::string_view text) {
@@ -178,10 +188,9 @@ CLI::Validator whole_number(std::int64_t minimum, const std::string& unit) {
         const char* last = text.data() + text.size();
         const auto [end, error] = std::from_chars(text.data(), last, number);
         if (error == std::errc() && end == last && number >= minimum) return std::string();
-        return "\"" + text + "\" is not " +
-               (unit.empty() ? "a whole number, at least " + std::to_string(minimum)
-                             : "a number of " + unit + ", at least " + std::to_string(minimum) +
-                                   " and without a unit");
+        if (unit.empty()) return fmt::format("\"{}\" is not a whole number, at least {}", text, minimum);
+        return fmt::format("\"{}\" is not a number of {}, at least {} and without a unit", text, unit,
+                           minimum);
     };
     return CLI::Validator(check, "");
 }

@@ -1,4 +1,4 @@
-// Runs one `ctl` command: has a loop, a client and an exit code, and prints the results.
+// Holds what all `ctl` commands share: the run of one command, and helpers that print and parse values.
 #pragma once
 
 #include <cstdint>
@@ -16,14 +16,20 @@ namespace outrider::cli {
 
 namespace v3 = outrider::control::v3;
 
+// Owns the event loop and the quorum's client for one command. The command is a chain of callbacks on that
+// loop, and the last callback calls finish() or fail().
 class CtlRun {
   public:
+    // Copies the options. Throws CLI::ValidationError if their certificates or secret are unusable.
     explicit CtlRun(const CtlOptions& options);
 
-    // Calls `begin`, runs the loop until finish(), and returns its code.
+    // Calls `begin` from the loop, and blocks until the run has finished. Returns the exit code.
     int run(const std::function<void()>& begin);
+
+    // Closes the session, if one is open, and stops the loop. Only the first call counts.
     void finish(int code = 0);
-    // The reason goes to stderr.
+
+    // Prints the reason on stderr, and finishes with the exit code 1. Does nothing after finish().
     void fail(const std::string& reason);
 
     // Makes a call, and passes the response to `done`. A failed call ends the run with the reason. If the
@@ -33,12 +39,16 @@ class CtlRun {
                  std::function<void(const typename client::Rpc<Request>::Response&)> done) {
         if constexpr (client::kTakesSession<Request> &&
                       client::Rpc<Request>::kEffect == client::Effect::kOnce) {
-            open_session([this, request, done = std::move(done)](bool once) { call(request, once, done); });
+            open_session([this, request, done = std::move(done)](bool in_session) {
+                call(request, in_session, done);
+            });
         } else {
-            call(request, false, std::move(done));
+            call(request, /*in_session=*/false, std::move(done));
         }
     }
-    // Works like execute(), then prints text_of(response), or with --json the response, and finishes.
+
+    // Makes a call like execute(), prints the result, and finishes. `text_of` turns the response into text
+    // for a person. With --json, the response itself is printed.
     template <typename Request, typename TextOf>
     void show(const Request& request, TextOf text_of) {
         execute(request, [this, text_of](const typename client::Rpc<Request>::Response& response) {
@@ -46,7 +56,8 @@ class CtlRun {
             finish();
         });
     }
-    // Explains a failed reply to the user.
+
+    // Returns the message for a failed reply. The message says so if a write may have taken effect.
     template <typename Response>
     static std::string reason_of(const client::Reply<Response>& reply) {
         return reason_of(reply.outcome, reply.code, reply.endpoint, reply.reason);
@@ -58,18 +69,20 @@ class CtlRun {
     uv::Loop& loop() { return loop_; }
     const CtlOptions& options() const { return options_; }
     bool json() const { return options_.json; }
+
+    // Returns the options for a call that may take the whole --timeout.
     client::CallOptions call_options() const;
 
-    // Writes to stdout and flushes. The run fails if stdout has no reader.
+    // Writes to stdout and flushes. A failed write fails the run. Prints nothing after finish().
     void print(std::string_view text);
 
   private:
     template <typename Request>
-    void call(const Request& request, bool once,
+    void call(const Request& request, bool in_session,
               std::function<void(const typename client::Rpc<Request>::Response&)> done) {
         using Response = typename client::Rpc<Request>::Response;
         client::CallOptions options = call_options();
-        options.once = once;
+        options.once = in_session;
         client().call(request, options, [this, done = std::move(done)](const client::Reply<Response>& reply) {
             if (reply.ok()) {
                 done(reply.body);
@@ -78,16 +91,17 @@ class CtlRun {
             }
         });
     }
+
     // Opens the client's session, so that a write can be retried when a leader dies before it responds.
     // `done` gets false when the cluster opens none: it is an etcd, a member is too old, or its store is
     // full. The write then goes without a session, because a full store must still allow deletes.
-    void open_session(std::function<void(bool once)> done);
+    void open_session(std::function<void(bool in_session)> done);
 
     CtlOptions options_;
     uv::Loop loop_;
     std::unique_ptr<client::Client> client_;
     bool finished_ = false;
-    int code_ = 0;
+    int exit_code_ = 0;
 };
 
 // Once `command` is parsed, calls `begin` in a run of its own, and sets the exit code.
@@ -97,8 +111,14 @@ void run_when_parsed(CLI::App& command, const CtlOptionsPtr& options, std::funct
 class Table {
   public:
     explicit Table(std::vector<std::string> heading) : rows_{std::move(heading)} {}
+
+    // A row must not have more cells than the heading.
     void add(std::vector<std::string> row) { rows_.push_back(std::move(row)); }
+
+    // Returns whether the table has only its heading.
     bool empty() const { return rows_.size() == 1; }
+
+    // Returns all rows, each with a newline.
     std::string text() const;
 
   private:
@@ -107,14 +127,20 @@ class Table {
 
 // Formats a key or a value for display; bytes that are not printable UTF-8 become \xNN.
 std::string printable(std::string_view bytes);
-// Quotes a word of a printed command, if a shell needs that.
+
+// Returns `word` as a shell must get it: unchanged, or in single quotes if it has special characters.
 std::string shell_word(const std::string& word);
+
 // Formats a member or lease id as 0x and 16 hexadecimal digits.
 std::string hex_id(std::uint64_t id);
-// Parses that form, or decimal as in the API's JSON.
+
+// Parses an id in hexadecimal with 0x, or in decimal as in the API's JSON. Returns nullopt for other text.
 std::optional<std::uint64_t> parse_id(std::string_view text);
-std::string check_id(const std::string& text);  // CLI11 check; empty if valid
-// Returns a CLI11 check for whole numbers from `minimum` up.
+
+// Checks an option for CLI11. Returns "" if parse_id() accepts the text, and otherwise a message.
+std::string check_id(const std::string& text);
+
+// Returns a CLI11 check for whole numbers from `minimum` up. The message names `unit`, such as "seconds".
 CLI::Validator whole_number(std::int64_t minimum, const std::string& unit = {});
 
 }  // namespace outrider::cli

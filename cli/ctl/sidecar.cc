@@ -1,13 +1,11 @@
 // `outrider ctl leadership` and `outrider ctl gossip` call a sidecar's admin endpoint.
-#include <array>
 #include <cstdio>
 
 #include <nlohmann/json.hpp>
-#include <openssl/evp.h>
-#include <openssl/rand.h>
 
 #include "base/units.h"
 #include "cli/common/admin_client.h"
+#include "cli/common/secret_files.h"
 #include "cli/ctl/run.h"
 #include "config/text/syntax.h"
 
@@ -33,13 +31,16 @@ std::optional<Json> call_sidecar(const SidecarCommand& command, const char* meth
         ctl_failed(address.error().message);
         return std::nullopt;
     }
+
     const auto response = admin_call(*address, method, path, command.options->timeout_value());
-    const Json body = response ? Json::parse(response->body, nullptr, false) : Json();
+    if (!response) {
+        ctl_failed("no sidecar responds at " + config::to_string(*address) + ": " + response.error().message);
+        return std::nullopt;
+    }
+
+    const Json body = Json::parse(response->body, nullptr, /*allow_exceptions=*/false);
     if (body.is_object() && response->status == 200) return body;
-    ctl_failed(!response
-                   ? "no sidecar responds at " + config::to_string(*address) + ": " + response.error().message
-               : body.is_object() ? body.value("detail", response->body)
-                                  : response->body);
+    ctl_failed(body.is_object() ? body.value("detail", response->body) : response->body);
     return std::nullopt;
 }
 
@@ -50,6 +51,7 @@ int list_leaders(const SidecarCommand& command) {
         std::printf("%s\n", response->dump().c_str());
         return 0;
     }
+
     Table table({"GROUP", "LEADER", "TOKEN", "SINCE", "LEASE", "THIS MEMBER"});
     for (const Json& group : response->at("groups")) {
         std::string state = group.value("state", "");
@@ -84,11 +86,9 @@ int transfer_lead(const SidecarCommand& command) {
 }
 
 int print_gossip_key() {
-    std::array<unsigned char, 32> key{};
-    std::array<unsigned char, 45> base64{};
-    if (RAND_bytes(key.data(), key.size()) != 1) return ctl_failed("the system gives no random bytes");
-    EVP_EncodeBlock(base64.data(), key.data(), key.size());
-    std::puts(reinterpret_cast<const char*>(base64.data()));
+    const Result<std::string> key = new_shared_secret();
+    if (!key) return ctl_failed(key.error().message);
+    std::puts(key->c_str());
     return 0;
 }
 
@@ -100,6 +100,7 @@ int list_gossip_members(const SidecarCommand& command) {
         std::printf("%s\n", response->dump().c_str());
         return 0;
     }
+
     const auto cell = [](const Json& text) { return text == "" ? "-" : text.get<std::string>(); };
     Table members({"NAME", "SERVICE", "STATE", "READY", "ADDRESS", "GOSSIP"});
     for (const Json& member : response->at("members"))
@@ -107,6 +108,7 @@ int list_gossip_members(const SidecarCommand& command) {
                      member["ready"].get<bool>() ? "yes" : "no", cell(member["address"]),
                      cell(member["gossip"])});
     std::fputs(members.text().c_str(), stdout);
+
     Table marks({"ENDPOINT", "MARK", "BY", "FOR"});
     for (const Json& mark : response->at("marks")) {
         const std::chrono::seconds remaining(mark.value("remaining_seconds", 0));
@@ -148,17 +150,18 @@ void add_ctl_gossip(CLI::App& ctl, const CtlOptionsPtr& options) {
     command->options = options;
     add_admin_options(*gossip, command->target);
     gossip->add_subcommand("keygen", "Print a new key for gossip.keys")->callback([options] {
-        *options->code = print_gossip_key();
+        *options->exit_code = print_gossip_key();
     });
     gossip->add_subcommand("members", "List all members and marks")->callback([command] {
-        *command->options->code = list_gossip_members(*command);
+        *command->options->exit_code = list_gossip_members(*command);
     });
     auto* avoid = gossip->add_subcommand("avoid", "Make all members avoid an endpoint");
     auto* allow = gossip->add_subcommand("allow", "Let all members use an endpoint again");
     for (CLI::App* one : {avoid, allow}) {
         one->add_option("endpoint", command->endpoint, "IP:PORT")->required()->check(check_marked_endpoint);
-        one->callback(
-            [command, avoids = one == avoid] { *command->options->code = mark_endpoint(*command, avoids); });
+        one->callback([command, avoids = one == avoid] {
+            *command->options->exit_code = mark_endpoint(*command, avoids);
+        });
     }
     avoid->add_option("--for", command->avoid_for, "How long, up to 30d (default 1h)")
         ->check([](const std::string& text) { return error_message(parse_duration(text)); });
@@ -172,7 +175,7 @@ void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options) {
     command->options = options;
     add_admin_options(*leadership, command->target);
     leadership->add_subcommand("list", "Who leads the sidecar's groups")->callback([command] {
-        *command->options->code = list_leaders(*command);
+        *command->options->exit_code = list_leaders(*command);
     });
     auto* transfer =
         leadership->add_subcommand("transfer", "Move the lead to another member, and wait for the result");
@@ -184,7 +187,7 @@ void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options) {
     transfer->callback([command, &ctl] {
         // A hand-over waits for requests in flight, and its sidecar bounds that wait.
         if (ctl.count("--timeout") == 0) command->options->timeout = "10m";
-        *command->options->code = transfer_lead(*command);
+        *command->options->exit_code = transfer_lead(*command);
     });
 }
 

@@ -1,4 +1,4 @@
-// ctl snapshot: save, status and restore handle backups of the quorum.
+// Implements `outrider ctl snapshot`, whose commands save, inspect and restore backups of the quorum.
 #include <array>
 #include <cstdio>
 #include <filesystem>
@@ -26,8 +26,9 @@ struct SnapshotSave {
     std::vector<std::string> endpoints;  // host:port, tried in order
     std::string file;
     bool force = false;  // replaces an existing regular file
-    bool stale = false;
-    std::string data;  // replaces the endpoints
+    bool stale = false;  // needs no leader
+    // If this names a stopped node's directory, the backup is read from it, and no endpoint is asked.
+    std::string data;
     tls::Options tls{};
     std::string token_field{};
 };
@@ -58,14 +59,15 @@ class BackupReceiver {
     BackupReceiver(wal::File& file, std::string name) : file_(file), name_(std::move(name)) {}
 
     http::FetchStep take(std::string_view piece) {
-        text_.append(piece);
-        for (std::size_t end = 0; (end = text_.find('\n')) != std::string::npos;) {
-            if (!take_line(std::string_view(text_).substr(0, end))) return http::FetchStep::kStop;
-            text_.erase(0, end + 1);
+        unparsed_.append(piece);
+        for (std::size_t end = unparsed_.find('\n'); end != std::string::npos; end = unparsed_.find('\n')) {
+            if (!take_line(std::string_view(unparsed_).substr(0, end))) return http::FetchStep::kStop;
+            unparsed_.erase(0, end + 1);
         }
         return http::FetchStep::kContinue;
     }
-    bool complete() const { return any_ && remaining_ == 0; }
+
+    bool complete() const { return received_a_line_ && remaining_bytes_ == 0; }
     const std::string& parse_error() const { return parse_error_; }
     const std::string& write_error() const { return write_error_; }
 
@@ -76,13 +78,13 @@ class BackupReceiver {
             parse_error_ = piece.error().message;
             return false;
         }
-        any_ = true;
-        remaining_ = piece->remaining_bytes;
-        for (std::string_view left = piece->bytes; !left.empty();) {
-            const std::array<std::string_view, 1> pieces{left};
-            const wal::File::Count count = file_.write_at(at_, pieces);
-            at_ += count.bytes;
-            left.remove_prefix(count.bytes);
+        received_a_line_ = true;
+        remaining_bytes_ = piece->remaining_bytes;
+        for (std::string_view unwritten = piece->bytes; !unwritten.empty();) {
+            const std::array<std::string_view, 1> pieces{unwritten};
+            const wal::File::Count count = file_.write_at(file_offset_, pieces);
+            file_offset_ += count.bytes;
+            unwritten.remove_prefix(count.bytes);
             if (!count.error && count.bytes != 0) continue;
             write_error_ = fmt::format("cannot write {}: {}", name_, count.error.text());
             return false;
@@ -92,29 +94,31 @@ class BackupReceiver {
 
     wal::File& file_;
     const std::string name_;
-    std::uint64_t at_ = 0;
-    std::string text_;
+    std::uint64_t file_offset_ = 0;
+    std::string unparsed_;
     std::string parse_error_;
     std::string write_error_;
-    std::uint64_t remaining_ = 0;
-    bool any_ = false;
+    std::uint64_t remaining_bytes_ = 0;
+    bool received_a_line_ = false;
 };
 
-// Describes the outcome of one download. After a local problem no other endpoint is tried, since it would
-// fail the same way.
+// Describes the outcome of one download, which has succeeded if both problems are empty. After a local
+// problem, such as a full disk, no other endpoint is tried.
 struct Download {
-    std::string endpoint_problem;
-    std::string own_problem;
-    int status = 0;  // of a refusal
+    std::string endpoint_problem{};
+    std::string local_problem{};
+    int refusal_status = 0;  // 0 unless refused
 };
 
 Download download(const std::string& endpoint, const std::string& name, const SnapshotSave& save) {
     tls::Options secure = save.tls;
     const auto where = config::parse_host_port(endpoint);
-    if (!where) return {where.error().message, {}};
+    if (!where) return {.endpoint_problem = where.error().message};
     if (secure.server_name.empty()) secure.server_name = where->host;
     auto opened = wal::posix_files().open(name, wal::FileSystem::OpenMode::kCreate);
-    if (opened.error) return {{}, fmt::format("cannot create {}: {}", name, opened.error.text())};
+    if (opened.error)
+        return {.local_problem = fmt::format("cannot create {}: {}", name, opened.error.text())};
+
     BackupReceiver receiver(*opened.file, name);
     const auto response = http_call(
         *where,
@@ -126,13 +130,15 @@ Download download(const std::string& endpoint, const std::string& name, const Sn
          .connect_timeout = std::chrono::seconds(5),
          .read_timeout = std::chrono::seconds(60)},
         {.tls = secure, .on_body = [&](std::string_view piece) { return receiver.take(piece); }});
-    if (!receiver.write_error().empty()) return {{}, receiver.write_error()};
-    if (!receiver.parse_error().empty()) return {receiver.parse_error(), {}};
-    if (!response) return {response.error().message, {}};
-    if (response->status != 200) return {refusal_text(*response), {}, response->status};
-    if (!receiver.complete()) return {"the backup ended too early", {}};
+
+    if (!receiver.write_error().empty()) return {.local_problem = receiver.write_error()};
+    if (!receiver.parse_error().empty()) return {.endpoint_problem = receiver.parse_error()};
+    if (!response) return {.endpoint_problem = response.error().message};
+    if (response->status != 200)
+        return {.endpoint_problem = refusal_text(*response), .refusal_status = response->status};
+    if (!receiver.complete()) return {.endpoint_problem = "the backup ended too early"};
     if (const wal::IoError error = opened.file->sync_data())
-        return {{}, fmt::format("cannot sync {}: {}", name, error.text())};
+        return {.local_problem = fmt::format("cannot sync {}: {}", name, error.text())};
     return {};
 }
 
@@ -141,12 +147,17 @@ Result<void> download_from_any(const SnapshotSave& save, const std::string& name
     bool unavailable = false;
     bool refused = false;
     for (const std::string& endpoint : save.endpoints) {
-        const Download done = download(endpoint, name, save);
-        if (!done.own_problem.empty()) return Error{done.own_problem};
-        if (done.endpoint_problem.empty()) return {};
-        problems += (problems.empty() ? "" : "; ") + endpoint + ": " + done.endpoint_problem;
-        if (done.status != 0) (done.status == 503 ? unavailable : refused) = true;
+        const Download outcome = download(endpoint, name, save);
+        if (!outcome.local_problem.empty()) return Error{outcome.local_problem};
+        if (outcome.endpoint_problem.empty()) return {};
+        problems += (problems.empty() ? "" : "; ") + endpoint + ": " + outcome.endpoint_problem;
+        if (outcome.refusal_status == 503) {
+            unavailable = true;
+        } else if (outcome.refusal_status != 0) {
+            refused = true;
+        }
     }
+
     // A node that refuses for another reason, such as a missing secret, may belong to a sound quorum.
     if (!unavailable || refused || save.stale) return Error{problems};
     return Error{
@@ -163,22 +174,23 @@ Result<std::string> target_of(const std::string& named, bool force) {
     if (named == "-") return Error{"a backup is not written to standard output: give a file's name"};
     std::error_code error;
     std::string target = named;
-    fs::file_status there = fs::symlink_status(named, error);
-    if (fs::is_symlink(there)) {
+    fs::file_status existing = fs::symlink_status(named, error);
+    if (fs::is_symlink(existing)) {
         target = fs::canonical(named, error).string();
         if (error) return Error{named + " is a symbolic link to a file that does not exist"};
-        there = fs::status(target, error);
+        existing = fs::status(target, error);
     }
-    if (fs::exists(there) && !fs::is_regular_file(there))
+    if (fs::exists(existing) && !fs::is_regular_file(existing))
         return Error{named + " exists and is not a regular file"};
-    if (fs::exists(there) && !force) return Error{named + " already exists: --force replaces it"};
+    if (fs::exists(existing) && !force) return Error{named + " already exists: --force replaces it"};
+
     const fs::file_status part = fs::symlink_status(target + ".part", error);
     if (fs::exists(part) && !fs::is_regular_file(part))
         return Error{target + ".part exists and is not a regular file; delete or rename it"};
     return target;
 }
 
-void print(const std::string& file, const node::BackupStatus& status, bool json) {
+void print_backup_status(const std::string& file, const node::BackupStatus& status, bool json) {
     if (json) {
         fmt::print(
             "{{\"file\":\"{}\",\"cluster_id\":\"{}\",\"revision\":{},\"compacted\":{},\"applied_index\":{},"
@@ -220,8 +232,8 @@ Result<config::ControlSettings> settings_of(const SnapshotRestore& restore) {
     return out;
 }
 
-// Writes a temporary file and renames it, so the file appears only when the backup is complete, verified and
-// durable.
+// Writes a temporary file and renames it.
+// So the backup appears only when it is complete, verified and durable.
 int snapshot_save(const SnapshotSave& save, bool json) {
     const auto target = target_of(save.file, save.force);
     if (!target) return ctl_failed("snapshot save: " + target.error().message);
@@ -230,6 +242,7 @@ int snapshot_save(const SnapshotSave& save, bool json) {
         std::remove(part.c_str());
         return ctl_failed("snapshot save: " + reason);
     };
+
     wal::FileSystem& files = wal::posix_files();
     const auto saved =
         save.data.empty() ? download_from_any(save, part) : node::save_stopped_node(files, save.data, part);
@@ -241,7 +254,8 @@ int snapshot_save(const SnapshotSave& save, bool json) {
     if (const wal::IoError error = files.sync_directory(node::parent_of(*target)))
         return ctl_failed(
             fmt::format("snapshot save: cannot sync {}: {}", node::parent_of(*target), error.text()));
-    print(save.file, *status, json);
+
+    print_backup_status(save.file, *status, json);
     if (save.stale || !save.data.empty())
         fmt::print(stderr,
                    "warning: this backup may be stale, because no leader has confirmed it. Among the backups "
@@ -252,7 +266,7 @@ int snapshot_save(const SnapshotSave& save, bool json) {
 int snapshot_status(const std::string& file, bool json) {
     const auto status = node::read_backup(wal::posix_files(), file);
     if (!status) return ctl_failed(status.error().message);
-    print(file, *status, json);
+    print_backup_status(file, *status, json);
     return 0;
 }
 
@@ -265,6 +279,7 @@ int propose_revision(const CLI::App& command, const std::string& file) {
     const std::int64_t revision =
         micros > status->revision ? micros
                                   : std::min(status->revision, node::kRestoredRevisionMax) + micros / 1000;
+
     std::string words;
     for (const CLI::Option* option : command.get_options()) {
         for (const std::string& value : option->results())
@@ -274,7 +289,7 @@ int propose_revision(const CLI::App& command, const std::string& file) {
                                   "number for each restore:\n"
                                   "  outrider ctl snapshot restore{} --revision {}",
                                   words, revision),
-                      2);
+                      kCtlUsageError);
 }
 
 int snapshot_restore(const SnapshotRestore& restore, bool json) {
@@ -282,7 +297,7 @@ int snapshot_restore(const SnapshotRestore& restore, bool json) {
     if (!settings) return ctl_failed("snapshot restore: " + settings.error().message);
     const auto status = node::restore_backup(wal::posix_files(), restore.file, *settings, restore.revision);
     if (!status) return ctl_failed("snapshot restore: " + status.error().message);
-    print(restore.file, *status, json);
+    print_backup_status(restore.file, *status, json);
     if (!json)
         fmt::print("restored to {}, at revision {}; start the nodes when all are restored\n", settings->data,
                    restore.revision);
@@ -309,13 +324,14 @@ void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options) {
         save->endpoints = options->endpoint_list();
         save->tls = options->tls_options();
         save->token_field = options->token_field();
-        *options->code = snapshot_save(*save, options->json);
+        *options->exit_code = snapshot_save(*save, options->json);
     });
 
     auto file = std::make_shared<std::string>();
     auto* status_command = snapshot->add_subcommand("status", "Check a backup and print what it contains");
     status_command->add_option("file", *file, "The backup")->required();
-    status_command->callback([file, options] { *options->code = snapshot_status(*file, options->json); });
+    status_command->callback(
+        [file, options] { *options->exit_code = snapshot_status(*file, options->json); });
 
     auto restore = std::make_shared<SnapshotRestore>();
     auto* restore_command = snapshot->add_subcommand(
@@ -333,8 +349,8 @@ void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options) {
                      "revisions. Without it, the command proposes a number and restores nothing")
         ->check(CLI::Range(std::int64_t{1}, node::kRestoredRevisionMax));
     restore_command->callback([restore, restore_command, options] {
-        *options->code = restore->revision == 0 ? propose_revision(*restore_command, restore->file)
-                                                : snapshot_restore(*restore, options->json);
+        *options->exit_code = restore->revision == 0 ? propose_revision(*restore_command, restore->file)
+                                                     : snapshot_restore(*restore, options->json);
     });
 }
 

@@ -1,4 +1,4 @@
-// ctl watch prints events as they happen, across disconnects and compactions, until Ctrl-C.
+// `outrider ctl watch` prints events as they happen, across disconnects and compactions, until Ctrl-C.
 #include "control/client/watch.h"
 
 #include <csignal>
@@ -16,16 +16,19 @@ struct WatchArguments {
     bool previous = false;
     bool state = false;
     std::int64_t revision = 0;
-    std::int64_t count = 0;
+    std::int64_t count = 0;  // 0 for no limit
+
+    client::WatchCursor::First starting_point() const {
+        if (state) return client::WatchCursor::First::kState;
+        return revision > 0 ? client::WatchCursor::First::kRevision : client::WatchCursor::First::kNow;
+    }
 
     client::WatchOptions options(Duration timeout) const {
         client::WatchOptions out;
         out.check_timeout = timeout / 2;
         out.cursor.range.key = key.empty() ? std::string(1, '\0') : key;
         out.cursor.range.end = prefix ? client::prefix_end(key) : end;
-        out.cursor.first = state          ? client::WatchCursor::First::kState
-                           : revision > 0 ? client::WatchCursor::First::kRevision
-                                          : client::WatchCursor::First::kNow;
+        out.cursor.first = starting_point();
         out.cursor.revision = {revision};
         out.cursor.prev_kv = previous;
         return out;
@@ -50,7 +53,6 @@ class WatchRun {
 
   private:
     void show(const client::WatchUpdate& update) {
-        std::string text;
         const bool lost = update.why == client::WatchUpdate::Why::kCompacted ||
                           update.why == client::WatchUpdate::Why::kHistoryLost;
         if (lost) {
@@ -60,13 +62,17 @@ class WatchRun {
                              : "the cluster lost its history",
                          static_cast<long long>(update.revision.value));
         }
+
+        std::string text;
         for (const v3::Event& event : update.events) {
             text += run_.json() ? client::to_json(event) + "\n" : line_of(event);
-            if (arguments_.count != 0 && ++shown_ == arguments_.count) break;
+            ++shown_;
+            if (shown_ == arguments_.count) break;
         }
         run_.print(text);
         if (arguments_.count != 0 && shown_ >= arguments_.count) run_.finish();
     }
+
     static std::string line_of(const v3::Event& event) {
         const bool deleted = event.type() == v3::Event::DELETE;
         std::string line = (deleted ? "DELETE " : "PUT    ") + std::to_string(event.kv().mod_revision()) +
@@ -75,11 +81,17 @@ class WatchRun {
         if (event.has_prev_kv()) line += "  (before: " + printable(event.prev_kv().value()) + ")";
         return line + "\n";
     }
+
     // Reports a repeated failure only once: the watch retries by itself.
     void on_error(const std::string& reason) {
-        if (!watch_.ever_streamed() && client::is_about_secret(reason)) return run_.fail(reason);
-        const bool known = std::exchange(last_error_, reason) == reason;
-        if (watch_.ever_streamed() && !known)
+        if (!watch_.ever_streamed() && client::is_about_secret(reason)) {
+            run_.fail(reason);
+            return;
+        }
+
+        const bool repeated = reason == last_error_;
+        last_error_ = reason;
+        if (watch_.ever_streamed() && !repeated)
             std::fprintf(stderr, "outrider ctl: the watch continues after a failure: %s\n", reason.c_str());
     }
 
@@ -111,7 +123,7 @@ void add_ctl_watch(CLI::App& ctl, const CtlOptionsPtr& options) {
     watch->callback([arguments, options] {
         CtlRun run(*options);
         std::unique_ptr<WatchRun> watching;
-        *options->code = run.run([&] { watching = std::make_unique<WatchRun>(run, *arguments); });
+        *options->exit_code = run.run([&] { watching = std::make_unique<WatchRun>(run, *arguments); });
     });
 }
 
