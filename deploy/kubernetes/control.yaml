@@ -1,27 +1,56 @@
-# Three nodes of the control plane's quorum (docs/explanations/control.md), each with a stable name and a persistent volume.
-# The pods wait for their Secret:
-#   kubectl create secret generic outrider-control --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
-#
-# `replicas` must equal the number of nodes in `peers`. Changing it adds or removes no member (docs/recipes/quorum-nodes.md).
-# Each volume belongs to its node. To replace a lost volume, see docs/recipes/quorum-nodes.md, "A lost volume in Kubernetes".
+# Three nodes of the quorum (docs/recipes/kubernetes.md). They wait for the Secret that `outrider secrets` prints.
+# scripts/control-manifest generates this file from deploy/helm/outrider-control, so change the chart instead.
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy                   # without TLS, a second defence beside the secret
+metadata:
+  name: outrider-control
+spec:
+  podSelector:
+    matchLabels: { app: outrider-control }
+  policyTypes: ["Ingress"]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: { app: outrider-control }
+      ports:
+        - { port: 2380 }
+        - { port: 2379 }
+    - from:
+        - podSelector:                # sidecars and operators
+            matchLabels: { outrider-control-client: "true" }
+          namespaceSelector: {}
+      ports:
+        - { port: 2379 }
+    - ports:                          # only metrics and probes
+        - { port: 9902 }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: outrider-control
+spec:
+  maxUnavailable: 1                   # two of three are a majority
+  selector:
+    matchLabels: { app: outrider-control }
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: outrider-control
 data:
+  # In TOML, \u0024 is a dollar sign. Written so, the variables survive envsubst and Flux's substitution.
   control.toml: |
     [control]
-    name        = "${POD_NAME:-outrider-control-0}"
+    name        = "\u0024{POD_NAME:-outrider-control-0}"
     data        = "/var/lib/outrider/control"
     api_listen  = "[::]:2379"         # IPv4 and IPv6
     peer_listen = "[::]:2380"
-    secret      = "${OUTRIDER_CONTROL_SECRET}"
-
+    secret      = "\u0024{OUTRIDER_CONTROL_SECRET}"
     [control.peers]                   # names of the headless Service, the same in every pod
     outrider-control-0 = "outrider-control-0.outrider-control:2380"
     outrider-control-1 = "outrider-control-1.outrider-control:2380"
     outrider-control-2 = "outrider-control-2.outrider-control:2380"
-
     [admin]
     listen = "[::]:9902"              # kubelet, Prometheus
 ---
@@ -46,38 +75,6 @@ spec:
   ports:
     - { name: api, port: 2379, targetPort: api }
 ---
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy                   # without TLS, a second defence beside the secret
-metadata:
-  name: outrider-control
-spec:
-  podSelector:
-    matchLabels: { app: outrider-control }
-  policyTypes: ["Ingress"]
-  ingress:
-    - from:
-        - podSelector:
-            matchLabels: { app: outrider-control }
-      ports:
-        - { port: 2380 }
-        - { port: 2379 }
-    - from:
-        - podSelector:                # sidecars and operators only: they can change every service's routes
-            matchLabels: { outrider-control-client: "true" }
-      ports:
-        - { port: 2379 }
-    - ports:
-        - { port: 9902 }
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: outrider-control
-spec:
-  maxUnavailable: 1                   # two of three are a majority
-  selector:
-    matchLabels: { app: outrider-control }
----
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -85,6 +82,7 @@ metadata:
   labels: { app: outrider-control }
 spec:
   serviceName: outrider-control
+  # This must equal the number of peers. Changing it adds or removes no member (docs/recipes/quorum-nodes.md).
   replicas: 3
   podManagementPolicy: Parallel       # the first pod is ready only when a second runs. An update still goes one by one
   selector:
@@ -102,8 +100,10 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor         # tainted machines do not count
           labelSelector:
             matchLabels: { app: outrider-control }
+      automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
         fsGroup: 65532
@@ -136,9 +136,12 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          resources:                      # initial values; the whole key space is in memory (control.max_store)
-            requests: { cpu: 250m, memory: 512Mi }
-            limits: { memory: 6Gi }
+          resources:
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 50m
+              memory: 128Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -151,9 +154,11 @@ spec:
         - name: configuration
           configMap: { name: outrider-control }
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: ["ReadWriteOnce"]
         resources:
-          requests: { storage: 16Gi }     # seven times control.max_store (docs/recipes/quorum.md, Room on the disk), on a disk that syncs in milliseconds
+          requests: { storage: 2Gi }

@@ -1,5 +1,5 @@
 # Three nodes of the quorum (docs/explanations/control.md):  kubectl apply -k deploy/kubernetes
-# Create their Secret first, as control.yaml says.
+# They wait for the Secret that `outrider secrets` prints.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [control.yaml]

@@ -41,6 +41,14 @@ def rule(plural, verbs, name=None):
             **({"resourceNames": [name]} if name else {})}
 
 
+def helm_directory(major):
+    """Returns the directory that has Helm 3 or 4. Skips the test if that version is missing."""
+    directory = f"/usr/local/lib/outrider-tests/helm{major}/bin"
+    if not shutil.which("helm", path=directory):
+        pytest.skip(f"Helm {major} is not installed (scripts/setup nightly)")
+    return directory
+
+
 class ApiServer:
     """The API server and its store, without controllers. Skips the test if a tool is missing.
 
@@ -230,11 +238,12 @@ class Cluster(ApiServer):
 
 
 class Namespace:
-    """A new namespace with a random name."""
+    """A new namespace with a random name, or the namespace `name`, which somebody else creates."""
 
-    def __init__(self, server):
-        self.server, self.name = server, f"test-{secrets.token_hex(4)}"
-        server.post("/api/v1/namespaces", {"metadata": {"name": self.name}})
+    def __init__(self, server, name=None):
+        self.server, self.name = server, name or f"test-{secrets.token_hex(4)}"
+        if not name:
+            server.post("/api/v1/namespaces", {"metadata": {"name": self.name}})
 
     def path(self, plural, name=""):
         group = f"/apis/{GROUPS[plural]}" if plural in GROUPS else "/api"

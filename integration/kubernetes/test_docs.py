@@ -68,7 +68,7 @@ class Reader:
                   "export PATH=$PWD/bin:$PATH KUBECONFIG=$PWD/kubeconfig", "set -x"]
         for line in lines:
             # The page calls the namespace `shop`, where a command must name it.
-            line = re.sub(r"(-n|namespace) shop\b", rf"\1 {self.namespace.name}", line)
+            line = re.sub(r"(-n|namespace|secrets) shop\b", rf"\1 {self.namespace.name}", line)
             if line.endswith("&"):
                 # A person waits for the first line of `kubectl port-forward`.
                 script += [f"{line[:-1]} >background &",
@@ -241,7 +241,6 @@ CHECKS = {
     "Every pod of a namespace": (deploy_shop, each_pod_replays),
     "Calling another Service": (None, the_account_may_discover),
     "The quorum": (None, the_quorum_has_a_leader),
-    "Rollouts": (lambda reader: reader.run(SCRIPTS["The quorum"]), the_pods_share_their_keys("ledger")),
     "Certificates": (write_certificates, the_certificates_can_be_mounted),
     "Changing the file": (deploy_shop, each_sidecar_logs_requests),
     "When a pod is ready": (inject_shop, each_pod_replays),

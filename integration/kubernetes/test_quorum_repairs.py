@@ -9,7 +9,7 @@ from test_docs import IMAGE, SCRIPTS, Reader
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 
 QUORUM = "statefulset/outrider-control"
-EXPORT_SECRET = SCRIPTS["Rollouts"][0]
+EXPORT_SECRET = "export OUTRIDER_CONTROL_SECRET=$(cat outrider-secrets/control.secret)"
 
 
 @pytest.fixture

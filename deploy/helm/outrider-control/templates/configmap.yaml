@@ -1,0 +1,24 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: outrider-control
+data:
+  # In TOML, \u0024 is a dollar sign. Written so, the variables survive envsubst and Flux's substitution.
+  control.toml: |
+    [control]
+    name        = "\u0024{POD_NAME:-outrider-control-0}"
+    data        = "/var/lib/outrider/control"
+    api_listen  = "[::]:2379"         # IPv4 and IPv6
+    peer_listen = "[::]:2380"
+    secret      = "\u0024{OUTRIDER_CONTROL_SECRET}"
+    {{- if .Values.join }}
+    join        = true
+    {{- end }}
+
+    [control.peers]                   # names of the headless Service, the same in every pod
+    outrider-control-0 = "outrider-control-0.outrider-control:2380"
+    outrider-control-1 = "outrider-control-1.outrider-control:2380"
+    outrider-control-2 = "outrider-control-2.outrider-control:2380"
+
+    [admin]
+    listen = "[::]:9902"              # kubelet, Prometheus

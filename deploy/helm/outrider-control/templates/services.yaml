@@ -1,0 +1,20 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: outrider-control              # for the nodes: an address for each pod, also before it is ready
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { app: outrider-control }
+  ports:
+    - { name: peer, port: 2380 }
+    - { name: api, port: 2379 }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: outrider-control-api          # for clients that know one address: any node accepts any request
+spec:
+  selector: { app: outrider-control }
+  ports:
+    - { name: api, port: 2379, targetPort: api }

@@ -1,0 +1,94 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: outrider-control
+  labels: { app: outrider-control }
+spec:
+  serviceName: outrider-control
+  # This must equal the number of peers. Changing it adds or removes no member (docs/recipes/quorum-nodes.md).
+  replicas: 3
+  podManagementPolicy: Parallel       # the first pod is ready only when a second runs. An update still goes one by one
+  selector:
+    matchLabels: { app: outrider-control }
+  template:
+    metadata:
+      labels: { app: outrider-control }
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "9902"
+        prometheus.io/path: /metrics
+    spec:
+      terminationGracePeriodSeconds: 20   # SIGTERM transfers leadership and exits within 5 s
+      topologySpreadConstraints:          # one pod for each machine, if there are enough machines
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor         # tainted machines do not count
+          labelSelector:
+            matchLabels: { app: outrider-control }
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: outrider
+          image: {{ include "outrider-control.image" . }}
+          args: ["control", "-c", "/etc/outrider/control.toml"]
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: OUTRIDER_CONTROL_SECRET
+              valueFrom: { secretKeyRef: { name: outrider-control, key: secret } }
+          ports:
+            - { name: api, containerPort: 2379 }
+            - { name: peer, containerPort: 2380 }
+            - { name: status, containerPort: 9902 }
+          startupProbe:                   # the node listens when it has read its log and its snapshot
+            httpGet: { path: /live, port: status }
+            periodSeconds: 2
+            timeoutSeconds: 3
+            failureThreshold: 150
+          readinessProbe:                 # not /health: the next pod may stop only when this one reaches the others
+            httpGet: { path: /ready, port: status }
+            periodSeconds: 2
+            timeoutSeconds: 3
+          livenessProbe:                  # not /ready: without a majority no restart helps
+            httpGet: { path: /live, port: status }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            runAsUser: 65532
+            capabilities: { drop: ["ALL"] }
+          volumeMounts:
+            - { name: configuration, mountPath: /etc/outrider, readOnly: true }
+            - { name: data, mountPath: /var/lib/outrider }
+      volumes:
+        - name: configuration
+          configMap: { name: outrider-control }
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: ["ReadWriteOnce"]
+        resources:
+          requests: { storage: {{ .Values.storage.size }} }
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}

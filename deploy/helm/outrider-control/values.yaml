@@ -1,0 +1,28 @@
+# The chart makes no Secret, because Argo CD would renew it at each rendering. `outrider secrets` prints it.
+# The objects' names and the number of nodes are fixed, because `outrider inject --control` relies on them.
+
+# Where your cluster pulls outrider from. The default is outrider:VERSION.
+image: ""
+imagePullSecrets: []
+
+# The NetworkPolicy admits pods with the label `outrider-control-client: "true"`, which inject adds.
+# Unless this list is empty, these pods must also be in one of its namespaces. Each client needs the secret.
+clientNamespaces: []
+
+# Set this once the quorum runs. A node that has lost its volume then waits to be added again.
+# A node reads the value when it starts.
+join: false
+
+# All keys are in memory. The quorum refuses writes above a third of the memory limit, or above 2 GiB.
+resources:
+  requests: { cpu: 50m, memory: 128Mi }
+  limits: { memory: 1Gi }
+
+# Each node needs twice its memory limit, on a disk that syncs in milliseconds.
+# Kubernetes refuses to change these two values after the installation.
+storage:
+  size: 2Gi
+  className: ""
+
+nodeSelector: {}
+tolerations: []

@@ -1,0 +1,146 @@
+"""Runs the README's three commands under load, and goes on with docs/recipes/kubernetes-fleet.md.
+
+Each scene has a cluster of its own, so the commands keep their names of namespaces.
+"""
+import contextlib
+import os
+import pathlib
+import re
+import shutil
+
+import pytest
+
+from harness.built import PROGRAM
+from harness.kubernetes import REPOSITORY, TIMEOUT, Cluster, Namespace, helm_directory
+from harness.kubernetes_load import Load
+from harness.recipe_text import Section
+from harness.sidecar import wait_until
+
+IMAGE = "registry.example/outrider:0.3.0"
+PAGE = "kubernetes-fleet"
+README = (REPOSITORY / "README.md").read_text()
+README_COMMANDS = re.search(r"```sh\n(helm .*?)```", README, re.S)[1].splitlines()
+
+
+def test_the_readme_and_the_recipe_show_the_same_three_commands():
+    assert len(README_COMMANDS) == 3 and README_COMMANDS == Section(PAGE, "Install").commands
+
+
+class Operator:
+    """Has outrider's sources, and a running Deployment without sidecars."""
+
+    def __init__(self, cluster, folder, helm):
+        self.cluster, self.folder, self.helm = cluster, folder, helm
+        self.shop, self.quorum = Namespace(cluster, "default"), Namespace(cluster, "outrider")
+        shutil.copytree(REPOSITORY / "deploy", folder / "deploy")
+        shutil.copy(pathlib.Path(__file__).with_name("deployment.yaml"), folder)
+        cluster.outrider_image(IMAGE)
+        self.run("kubectl apply -f deployment.yaml")
+        self.shop.rollout("deployment/shop")
+
+    def run(self, *lines):
+        script = ["set -euo pipefail", "trap 'jobs -p | xargs -r kill' EXIT", f"cd {self.folder}",
+                  f"export HOME=$PWD PATH={self.helm}:{os.path.dirname(PROGRAM)}:$PATH", *lines]
+        return self.cluster.run("bash", "-c", "\n".join(script), timeout=3 * TIMEOUT).stdout
+
+    def pods(self):
+        """Maps the name of each pod of the shop to its address."""
+        return {pod["metadata"]["name"]: pod["status"]["podIP"] for pod in self.shop.pods("app=shop")}
+
+    def start_redis(self):
+        self.cluster.image("redis:7", "redis-server")
+        self.run("sed s/ledger/shop/g deploy/kubernetes/example/keys.yaml | kubectl apply -f -",
+                 "kubectl create secret generic redis --from-literal=url=redis://shop-keys:6379")
+        self.shop.rollout("statefulset/shop-keys")
+
+    def install(self, options):
+        chart, secrets, inject = README_COMMANDS
+        self.run(chart, secrets, inject.replace(" | ", f" {options} | "))
+        self.quorum.rollout("statefulset/outrider-control")
+        self.shop.rollout("deployment/shop")
+
+        def fleet_is_ready():
+            output = self.run(*Section(PAGE, "Look at the fleet").commands)
+            return "2 of 2 ready" in output and "default.shop: version 0 is current" in output
+
+        wait_until(fleet_is_ready, TIMEOUT, "two registered sidecars", 1)
+        status, body = self.quorum.fetch("outrider-control-api", 2379, "/v3/kv/put", "POST", "{}")
+        assert status == 400 and b"secret is missing" in body
+
+    def roll_out(self):
+        recipe, file = Section(PAGE, "Roll out a version"), self.folder / "sidecar.toml"
+        fetch_file, forward_port, apply = recipe.commands
+        self.run(fetch_file)
+        file.write_text(file.read_text().replace("[[route]]", recipe.blocks[0] + "[[route]]", 1))
+        # A person waits for the first line of `kubectl port-forward`.
+        output = self.run(forward_port.replace("&", ">forwarding &"),
+                          "until [ -s forwarding ]; do kill -0 $!; sleep 1; done", apply)
+        assert "2 sidecars serve version 1" in output
+
+    def kill_quorum(self):
+        # No replacement can be scheduled, and the running nodes get no time to say goodbye.
+        self.cluster.patch(self.quorum.path("statefulsets", "outrider-control"),
+                           {"spec": {"updateStrategy": {"type": "OnDelete", "rollingUpdate": None},
+                                     "template": {"spec": {"nodeSelector": {"machine": "none"}}}}})
+        containers = [pod["status"]["containerStatuses"][0]["containerID"] for pod in self.quorum.pods()]
+        self.run(*(f"ctr -n k8s.io tasks kill -s KILL {one.rpartition('/')[2]}" for one in containers),
+                 "kubectl delete pods --all -n outrider")
+
+    def replace_pod(self, name):
+        self.shop.kubectl("delete", "pod", name)
+        self.shop.rollout("deployment/shop")
+
+    @contextlib.contextmanager
+    def describing_failures(self):
+        try:
+            yield
+        except AssertionError:
+            print(self.quorum.describe(), self.shop.describe())
+            raise
+
+
+def greeting(_key):
+    """Returns a request that succeeds only at a sidecar with the new version."""
+    return "GET", "/hello", None
+
+
+@pytest.mark.nightly
+@pytest.mark.realtime
+@pytest.mark.whole_cluster
+@pytest.mark.parametrize("options, family, helm_major", [
+    pytest.param("", 6, 3, id="as_written"),
+    pytest.param("--leader --keys-secret redis", 4, 4, id="with_leader_and_keys")])
+def test_new_pods_serve_the_version_without_the_quorum(tmp_path, options, family, helm_major):
+    helm, shares_keys = helm_directory(helm_major), "--keys-secret" in options
+    with Cluster(family=family) as cluster:
+        operator = Operator(cluster, tmp_path, helm)
+        shop = operator.shop
+        if shares_keys:
+            operator.start_redis()
+
+        with operator.describing_failures():
+            with Load(shop, "shop", 80) as early, early.step("the three commands"):
+                operator.install(options)
+            old_pods = operator.pods()
+            assert shop.fetch("shop", 80, "/hello")[0] == 404
+
+            with Load(shop, "shop", 80, copies=2) as payments:
+                with payments.step("the rollout"):
+                    operator.roll_out()
+                with Load(shop, "shop", 80, request=greeting) as greetings:
+                    with payments.step("the quorum dies"):
+                        operator.kill_quorum()
+                    with payments.step("the pods are replaced"):
+                        for name in old_pods:
+                            operator.replace_pod(name)
+
+            print(early.summary(), payments.summary(), "requests for the new route:", greetings.summary(),
+                  sep="\n")
+            assert not early.failed() and not payments.failed() and not greetings.failed()
+            if shares_keys:
+                assert not payments.doubled()
+            assert {pod["status"]["phase"] for pod in operator.quorum.pods()} == {"Pending"}
+            new_pods = operator.pods()
+            assert len(new_pods) == 2 and new_pods.keys().isdisjoint(old_pods)
+            for address in new_pods.values():
+                assert shop.fetch(address, 8080, "/hello") == (200, b"good morning\n")
