@@ -140,7 +140,8 @@ def configurations(root: str) -> Iterator[Tuple[str, int, str]]:
                 if block.language == "toml":
                     yield path, block.line, block.text
     for path in tree(root):
-        if path.startswith("deploy/") and path.endswith(".yaml"):
+        # The templates of the chart are checked in their rendered form, deploy/kubernetes/control.yaml.
+        if path.startswith("deploy/") and path.endswith(".yaml") and "/templates/" not in path:
             text = read(root, path)
             # A block scalar: every following line that is empty or further in.
             for match in re.finditer(r"^( *)[\w.-]+\.toml: \|\n((?:\1 +[^\n]*\n|[ \t]*\n)+)", text, re.M):
@@ -163,7 +164,7 @@ def check_toml(root: str, outrider: str) -> Iterator[Violation]:
         # The certificates that a page names are on the reader's machine.
         output = re.sub(r"\nblock: warning: tls: the certificate file cannot be read: no such file.*\Z", "",
                         output)
-        if re.search(r'^secret *= *\[?"(?!\$\{)', text, re.M):
+        if re.search(r'^secret *= *\[?"(?!(\$|\\u0024)\{)', text, re.M):
             yield Violation(path, line, "toml", "readers would copy this secret; write ${VARIABLE}")
         if run.returncode != 0 or output != "OK":
             yield Violation(path, line, "toml", output)
