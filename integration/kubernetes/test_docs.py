@@ -23,8 +23,7 @@ PAGE = (REPOSITORY / "docs/recipes/kubernetes.md").read_text()
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
 IMAGE = "registry.example/outrider:0.3.0"
 NOT_RUN = {
-    f"docker build -t {IMAGE} . && docker push {IMAGE}": "needs a registry",
-    "kubectl apply -k deploy/kubernetes/admission": "needs Kubernetes 1.36"}
+    f"docker build -t {IMAGE} . && docker push {IMAGE}": "needs a registry"}
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)
 SECTIONS = {text.partition("\n")[0]: text for text in re.split(r"^##? ", PAGE, flags=re.M)[1:]}
 
@@ -139,11 +138,8 @@ def inject_shop(reader):
 def write_kustomization(reader):
     folder = reader.folder / "shop"
     folder.mkdir()
-    text = DEPLOYMENT.read_text().replace("targetPort: http", "targetPort: outrider")
-    (folder / "deployment.yaml").write_text(
-        text.replace("name: shop\n", "name: shop\n  labels: { outrider: sidecar }\n", 1))
-    (folder / "kustomization.yaml").write_text(blocks(SECTIONS["I use kustomize"], "yaml")[0])
-    shutil.copy(REPOSITORY / "deploy/kubernetes/sidecar/sidecar.toml", folder)
+    shutil.copy(DEPLOYMENT, folder)
+    (folder / "kustomization.yaml").write_text("resources: [deployment.yaml]")
 
 
 def write_certificates(reader):
@@ -158,6 +154,12 @@ def write_certificates(reader):
 def each_pod_replays(reader):
     for address in reader.addresses("shop"):
         assert reader.executions([address] * 3) == 1
+
+
+def the_rendered_folder_has_the_sidecar(reader):
+    reader.run(["kubectl apply --server-side -f rendered"])
+    reader.await_workloads()
+    each_pod_replays(reader)
 
 
 def the_pods_share_their_keys(app):
@@ -237,8 +239,7 @@ CHECKS = {
     "I have a Deployment": (deploy_shop, the_pods_share_their_keys("shop")),
     "One leader among the replicas": (deploy_shop, one_pod_executes("shop")),
     "A program that may run only once": (deploy_shop, one_program_runs),
-    "I use kustomize": (write_kustomization, each_pod_replays),
-    "Every pod of a namespace": (deploy_shop, each_pod_replays),
+    "GitOps": (write_kustomization, the_rendered_folder_has_the_sidecar),
     "Calling another Service": (None, the_account_may_discover),
     "The quorum": (None, the_quorum_has_a_leader),
     "Certificates": (write_certificates, the_certificates_can_be_mounted),
@@ -276,7 +277,7 @@ def test_the_commands_of_a_section_do_what_it_says(images, cluster_namespace, tm
 def test_the_manifests_work_with_only_ipv6(tmp_path_factory):
     with Cluster(family=6) as cluster:
         load_images(cluster)
-        for title in ("The example", "The example with a leader", "Every pod of a namespace", "The quorum"):
+        for title in ("The example", "The example with a leader", "GitOps", "The quorum"):
             namespace = cluster.namespace()
             try:
                 follow(title, namespace, tmp_path_factory.mktemp("reader"))

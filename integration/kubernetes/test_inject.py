@@ -3,7 +3,6 @@ import json
 import os
 import pathlib
 import re
-import shlex
 import tarfile
 
 import pytest
@@ -61,7 +60,9 @@ def test_the_printed_patch_prepares_a_port_without_a_name(cluster_namespace):
     refused = run("inject", "-f", "-", input=text)
     assert refused.returncode == 1 and not refused.stdout
     with Load(cluster_namespace, "shop", 80) as load, load.step("two steps"):
-        cluster_namespace.kubectl(*shlex.split(re.search(r"kubectl (patch .*)", refused.stderr)[1]))
+        commands = "\n".join(re.findall(r"^  (.*)", refused.stderr, re.M))
+        cluster_namespace.server.run("sh", "-ec",
+                                     commands.replace("kubectl", f"kubectl -n {cluster_namespace.name}"))
         cluster_namespace.rollout("deployment/shop")
         deploy(cluster_namespace, inject(cluster_namespace, text, "--new"))
     assert not load.failed(), load.summary()
@@ -132,6 +133,50 @@ def test_behind_an_ingress_no_request_fails_in_an_injection_or_its_undo(cluster_
     assert {pod["spec"].get("serviceAccountName") for pod in namespace.pods("app=shop")} <= {None, "default"}
 
 
+def is_pruned(manifest):
+    """Says whether Argo CD or Flux deletes an object that has left Git."""
+    marks = manifest["metadata"].get("annotations", {})
+    return (marks.get("argocd.argoproj.io/sync-options") != "Prune=false"
+            or marks.get("kustomize.toolkit.fluxcd.io/prune") != "disabled")
+
+
+def test_no_request_fails_when_a_commit_with_a_leader_is_reverted(cluster_namespace):
+    def sync(text):
+        namespace.kubectl("apply", "--server-side", "-f", "-", input=text)
+
+    namespace = cluster_namespace
+    # The old pod must serve for longer than a lease, and than the API server remembers a deleted account.
+    original = shop(namespace, 3000).replace("periodSeconds: 1", "initialDelaySeconds: 30")
+    injected = inject(namespace, shop(namespace, 3000), "--leader")
+    sync(injected)
+    namespace.rollout("deployment/shop")
+    with Load(namespace, "shop", 80, timeout=10) as load:
+        load.await_successes()
+        with load.step("revert"):
+            sync(original)
+            for added in filter(is_pruned, list(yaml.safe_load_all(injected))[2:]):
+                namespace.kubectl("delete", "-f", "-", input=json.dumps(added))
+            namespace.rollout("deployment/shop")
+    assert not load.failed("revert"), load.summary()
+
+
+def test_each_pod_answers_a_scrape_itself(cluster_namespace):
+    namespace = cluster_namespace
+    workload, service = yaml.safe_load_all(shop(namespace, 3000).replace("replicas: 1", "replicas: 2"))
+    # The ledger has no metrics. Its list of transfers also tells one pod from another.
+    service["metadata"]["annotations"] = {"prometheus.io/scrape": "true", "prometheus.io/path": "/transfers"}
+    deploy(namespace, inject(namespace, yaml.safe_dump_all([workload, service]), "--leader"))
+    with Load(namespace, "shop", 80) as load:
+        load.await_successes()
+
+    def pods_with_a_transfer(path):
+        return sum(b"amount" in namespace.fetch(pod["status"]["podIP"], 8080, path)[1]
+                   for pod in namespace.pods())
+
+    assert pods_with_a_transfer("/transfers") == 1
+    assert pods_with_a_transfer("/transfers/1") == 2
+
+
 @pytest.fixture
 def static_program(tmp_path):
     if path := os.environ.get("OUTRIDER_STATIC_BIN"):
@@ -139,8 +184,8 @@ def static_program(tmp_path):
     with tarfile.open(os.environ.get("OUTRIDER_IMAGE_ARCHIVE") or pytest.skip("no static program")) as image:
         for name in json.load(image.extractfile("manifest.json"))[0]["Layers"]:
             with tarfile.open(fileobj=image.extractfile(name)) as layer:
-                if "usr/bin/outrider-static" in layer.getnames():
-                    (tmp_path / "static").write_bytes(layer.extractfile("usr/bin/outrider-static").read())
+                if "usr/bin/outrider" in layer.getnames():
+                    (tmp_path / "static").write_bytes(layer.extractfile("usr/bin/outrider").read())
     (tmp_path / "static").chmod(0o755)
     return tmp_path / "static"
 

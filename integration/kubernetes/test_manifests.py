@@ -13,15 +13,14 @@ import yaml
 from harness.built import PROGRAM
 from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT
 from harness.sidecar import run, wait_until
+from harness.tiers import PATH
 
 MANIFESTS = REPOSITORY / "deploy/kubernetes"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
-# `admission` needs Kubernetes 1.36, so `admission-v1beta1` stands for it. `sidecar` is a component.
-SOURCES = [".", "example", "rollouts", "admission-v1beta1",
+SOURCES = [".", "example", "rollouts",
            *sorted(path.name for path in MANIFESTS.glob("*.yaml")
                    if path.name not in ("kustomization.yaml", "control.yaml"))]
 PAUSE = {"preStop": {"sleep": {"seconds": 10}}}
-OWN_HOOK = {"preStop": {"exec": {"command": ["flush"]}}}
 
 
 def outrider(*words, **environment):
@@ -41,6 +40,22 @@ def first(objects, kind):
 
 def spec_of(objects):
     return first(objects, "Deployment")["spec"]["template"]["spec"]
+
+
+def shop(**container):
+    objects = parse(DEPLOYMENT.read_text())
+    spec_of(objects)["containers"][0].update(container)
+    return objects
+
+
+def try_inject(objects, *flags):
+    return run("inject", "-f", "-", *flags, input=yaml.safe_dump_all(objects))
+
+
+def injected(objects, *flags):
+    done = try_inject(objects, *flags)
+    assert done.returncode == 0, done.stderr
+    return parse(done.stdout)
 
 
 SIDECAR = spec_of(parse((MANIFESTS / "sidecar/sidecar.yaml").read_text()))
@@ -193,11 +208,13 @@ def test_a_restricted_namespace_accepts_the_pod_that_restores_a_backup(restricte
 def test_every_configuration_is_valid_and_listens_on_both_families(api_server, tmp_path, address):
     files = [item["data"][name] for source in SOURCES for item in render(api_server, source)
              if item["kind"] == "ConfigMap" for name in item["data"]]
-    assert len(files) == 4
+    example = pod_of(first(render(api_server, "example"), "Deployment"))
+    files.append(example["metadata"]["annotations"]["outrider/config"])
+    assert len(files) == 3
     for text in [*files, (MANIFESTS / "sidecar/sidecar.toml").read_text()]:
         (tmp_path / "file.toml").write_text(text)
-        assert outrider("validate", "-c", tmp_path / "file.toml", POD_IP=address,
-                        OUTRIDER_CONTROL_SECRET="s" * 32) == "OK\n"
+        assert outrider("validate", "-c", tmp_path / "file.toml", POD_IP=address, POD_NAME="a-0",
+                        KEYS_URL="redis://keys", OUTRIDER_CONTROL_SECRET="s" * 32) == "OK\n"
         assert "0.0.0.0" not in text
 
 
@@ -212,147 +229,135 @@ def test_no_manifest_has_a_secret_or_an_image_of_another_version():
 def test_leader_yaml_has_the_sidecar_and_the_role_that_inject_adds(api_server):
     objects = render(api_server, "leader.yaml")
     assert spec_of(objects)["initContainers"] == SIDECAR["initContainers"]
-    injected = outrider("inject", "-f", DEPLOYMENT, "--image", "outrider:test", "--leader")
-    role = first(parse(injected.replace("shop", "ledger")), "Role")
+    output = outrider("inject", "-f", DEPLOYMENT, "--image", "outrider:test", "--leader")
+    role = first(parse(output.replace("shop", "ledger")), "Role")
     assert first(objects, "Role")["rules"] == role["rules"]
 
 
-# ---- the component
+@pytest.mark.needs("kube-apiserver")
+def test_the_pause_joins_other_hooks_and_replaces_none(restricted):
+    started, own = {"postStart": {"exec": {"command": ["warm"]}}}, {"preStop": {"exec": {"command": ["end"]}}}
+    for given, wanted in (started, {**started, **PAUSE}), (own, own):
+        pod = admit(restricted, pod_of(injected(shop(lifecycle=given))[0]))
+        assert pod["spec"]["containers"][0]["lifecycle"] == wanted
 
 
-def with_component(server, directory, labels, **container):
-    objects = parse(DEPLOYMENT.read_text())
-    first(objects, "Deployment")["metadata"]["labels"] = labels
-    spec_of(objects)["containers"][0].update(container)
-    (directory / "deployment.yaml").write_text(yaml.safe_dump_all(objects))
-    component = os.path.relpath(MANIFESTS / "sidecar", directory)
-    (directory / "kustomization.yaml").write_text(f"resources: [deployment.yaml]\ncomponents: [{component}]")
-    return render(server, directory)
+# ---- GitOps
+
+
+def shell(script, folder, **variables):
+    environment = {**os.environ, "PATH": f"{os.path.dirname(PROGRAM)}:{PATH}", **variables}
+    return subprocess.run(["sh", "-ec", script], cwd=folder, env=environment, capture_output=True, text=True,
+                          timeout=TIMEOUT)
+
+
+def test_the_example_is_the_output_of_inject():
+    folder = MANIFESTS / "example"
+    command = re.search(r"(outrider inject .*) >(.*)", (folder / "kustomization.yaml").read_text())
+    assert shell(command[1], folder).stdout == (folder / command[2]).read_text(), f"run: {command[0]}"
+
+
+@pytest.mark.needs("kubectl")
+def test_the_line_for_ci_fails_when_the_committed_output_is_stale(tmp_path):
+    section = (REPOSITORY / "docs/recipes/kubernetes.md").read_text().partition("## GitOps")[2]
+    generate, compare = re.findall(r"```sh\n(.*?)```", section, re.S)[:2]
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/kustomization.yaml").write_text("resources: [deployment.yaml]")
+    (tmp_path / "shop/deployment.yaml").write_text(DEPLOYMENT.read_text())
+    assert shell(generate, tmp_path).returncode == 0
+    assert shell(compare, tmp_path).returncode == 0
+
+    for changed in DEPLOYMENT.read_text().replace("replicas: 2", "replicas: 3"), "a: b: c":
+        (tmp_path / "shop/deployment.yaml").write_text(changed)
+        assert shell(compare, tmp_path).returncode == 1
+
+
+@pytest.mark.parametrize("flags", [["--leader"], ["--exec", "--keys-secret", "keys", "--control", "quorum"]])
+@pytest.mark.needs("kubectl", "envsubst")
+def test_envsubst_replaces_only_the_variables_of_the_user(tmp_path, flags):
+    """Flux substitutes after kustomize, which writes the YAML anew."""
+    (tmp_path / "shop.yaml").write_text(yaml.safe_dump_all(injected(shop(image="shop:${TAG}"), *flags)))
+    (tmp_path / "kustomization.yaml").write_text("resources: [shop.yaml]")
+    substituted = parse(shell("kubectl kustomize | envsubst", tmp_path, TAG="7").stdout)
+    assert first(substituted, "Deployment") == injected(shop(image="shop:7"), *flags)[0]
+
+
+# ---- autoscalers, LimitRanges and quotas
+
+SMALL = {"requests": {"cpu": "100m"}, "limits": {"cpu": "200m", "memory": "128Mi"}}
+
+
+def manifest(kind, version="v1", **spec):
+    return {"apiVersion": version, "kind": kind, "metadata": {"name": "shop"}, "spec": spec}
+
+
+def unchecked_pod(objects, *flags):
+    """Returns the pod that inject makes when it does not see the limits."""
+    return pod_of(injected(objects, *flags)[0])
+
+
+@pytest.mark.parametrize("side", ["--server-side=false", "--server-side"])
+@pytest.mark.parametrize("version", ["v1", "v2"])
+@pytest.mark.needs("kube-apiserver")
+def test_a_running_autoscaler_gets_the_applications_container(namespace, version, side):
+    def metrics_after(autoscaler):
+        namespace.kubectl("apply", side, "-f", "-", input=json.dumps(autoscaler))
+        path = f"/apis/autoscaling/v2/namespaces/{namespace.name}/horizontalpodautoscalers/shop"
+        return namespace.server.get(path)["spec"]["metrics"]
+
+    cpu = {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 70}}
+    whole_pod = {"type": "Resource", "resource": cpu}
+    goal = {"targetCPUUtilizationPercentage": 70} if version == "v1" else {"metrics": [whole_pod]}
+    original = manifest("HorizontalPodAutoscaler", f"autoscaling/{version}", maxReplicas=6, **goal,
+                        scaleTargetRef={"apiVersion": "apps/v1", "kind": "Deployment", "name": "shop"})
+    assert metrics_after(original) == [whole_pod]
+    assert metrics_after(injected([*shop(), original])[-1]) == [
+        {"type": "ContainerResource", "containerResource": {**cpu, "container": "app"}}]
+    assert whole_pod in metrics_after(original)
+
+
+@pytest.mark.parametrize("limit, flags, fits", [
+    ({"type": "Container", "max": {"cpu": "1"}}, [], True),
+    ({"type": "Container", "max": {"cpu": "999m"}}, [], False),
+    ({"type": "Container", "min": {"memory": "65Mi"}}, [], False),
+    ({"type": "Container", "maxLimitRequestRatio": {"cpu": "10"}}, [], True),
+    ({"type": "Container", "maxLimitRequestRatio": {"cpu": "9"}}, [], False),
+    ({"type": "Container", "max": {"ephemeral-storage": "1Gi"}}, [], True),
+    ({"type": "Pod", "max": {"memory": "384Mi"}}, [], True),
+    ({"type": "Pod", "max": {"memory": "383Mi"}}, [], False),
+    ({"type": "Pod", "max": {"memory": "511Mi"}}, ["--exec"], False)])
+@pytest.mark.needs("kube-apiserver")
+def test_inject_and_the_api_server_agree_about_a_limit_range(namespace, limit, flags, fits):
+    objects, limits = shop(resources=SMALL), manifest("LimitRange", limits=[limit])
+    namespace.server.post(namespace.path("limitranges"), limits)
+    admit(namespace, pod_of(objects[0]))
+    assert try_pod(namespace, unchecked_pod(objects, *flags))[0] == (201 if fits else 403)
+    assert try_inject([*objects, limits], *flags).returncode == (0 if fits else 1)
+
+
+@pytest.mark.parametrize("name, bound, fits", [
+    ("cpu", "200m", True), ("cpu", "199m", False),
+    ("limits.memory", "384Mi", True), ("limits.memory", "383Mi", False)])
+@pytest.mark.needs("kube-apiserver")
+def test_inject_and_the_api_server_agree_about_a_quota(namespace, name, bound, fits):
+    objects, quota = shop(resources=SMALL), manifest("ResourceQuota", hard={name: bound})
+    objects[0]["spec"].update(replicas=1, strategy={"type": "Recreate"})
+    namespace.server.post(namespace.path("resourcequotas"), quota)
+    # No controller runs that would write the status.
+    namespace.server.patch(namespace.path("resourcequotas", "shop/status"),
+                           {"status": {"hard": {name: bound}, "used": {name: "0"}}})
+    wait_until(lambda: "must specify" in try_pod(namespace, pod_of(shop()[0]))[1].get("message", ""), TIMEOUT,
+               "a quota that is in force", POLL_INTERVAL)
+    admit(namespace, pod_of(objects[0]))
+    assert try_pod(namespace, unchecked_pod(objects))[0] == (201 if fits else 403)
+    assert try_inject([*objects, quota]).returncode == (0 if fits else 1)
 
 
 @pytest.mark.needs("kube-apiserver")
-def test_the_component_adds_the_sidecar_and_the_pause(restricted, tmp_path):
-    started = {"postStart": {"exec": {"command": ["warm"]}}}
-    objects = with_component(restricted.server, tmp_path, {"outrider": "sidecar"}, lifecycle=started)
-    assert [item["kind"] for item in objects] == ["Service", "Deployment"]
-    assert spec_of(objects)["initContainers"] == SIDECAR["initContainers"]
-    assert spec_of(objects)["containers"][0]["lifecycle"] == {**started, **PAUSE}
-    assert_accepted(restricted, objects)
-
-
-@pytest.mark.needs("kube-apiserver")
-def test_the_component_leaves_a_deployment_without_its_label_alone(api_server, tmp_path):
-    assert spec_of(with_component(api_server, tmp_path, {})) == spec_of(parse(DEPLOYMENT.read_text()))
-
-
-@pytest.mark.needs("kube-apiserver")
-def test_the_component_keeps_a_hook_that_a_label_announces(api_server, tmp_path):
-    labels = {"outrider": "sidecar", "outrider/pre-stop": "own"}
-    spec = spec_of(with_component(api_server, tmp_path, labels, lifecycle=OWN_HOOK))
-    assert spec["containers"][0]["lifecycle"] == OWN_HOOK and spec["initContainers"]
-
-
-@pytest.mark.needs("kube-apiserver")
-def test_the_component_never_drops_a_hook_silently(restricted, tmp_path):
-    objects = with_component(restricted.server, tmp_path, {"outrider": "sidecar"}, lifecycle=OWN_HOOK)
-    status, response = try_pod(restricted, pod_of(first(objects, "Deployment")))
-    assert status == 422 and "may not specify more than 1 handler type" in response["message"]
-
-
-# ---- the admission policy
-
-
-def shop(ports=(3000,), upstream=None, **container):
-    pod = pod_of(first(parse(DEPLOYMENT.read_text()), "Deployment"))
-    app = pod["spec"]["containers"][0]
-    del app["readinessProbe"]
-    app.update(container,
-               ports=[port if isinstance(port, dict) else {"containerPort": port} for port in ports])
-    if upstream:
-        pod["metadata"]["annotations"] = {"outrider/upstream": upstream}
-    return pod
-
-
-@pytest.fixture(scope="module")
-def policed(api_server):
-    namespace = restricted_namespace(api_server)
-    namespace.apply(render(api_server, "admission-v1beta1"))
-    data = {"image": SIDECAR["initContainers"][0]["image"]}
-    api_server.post(namespace.path("configmaps"), {"metadata": {"name": "outrider"}, "data": data})
-    label(namespace, {"outrider": "sidecar"})
-    wait_until(lambda: "initContainers" in try_pod(namespace, shop())[1].get("spec", {}), TIMEOUT,
-               "a pod with a sidecar", POLL_INTERVAL)
-    return namespace
-
-
-@pytest.mark.needs("kube-apiserver")
-def test_the_policy_adds_what_sidecar_yaml_has(policed, restricted):
-    by_hand = shop(lifecycle=PAUSE)
-    by_hand["spec"].update(SIDECAR, terminationGracePeriodSeconds=40)
-    specs = [admit(policed, shop())["spec"], admit(restricted, by_hand)["spec"]]
-    for spec in specs:
-        spec["volumes"].sort(key=lambda volume: volume["name"])
-    assert specs[0] == specs[1]
-
-
-@pytest.mark.parametrize("ports, annotation, upstream, port", [
-    ([], None, "localhost:3000", 8080),
-    ([8000, 9090], None, "localhost:8000", 8080),
-    ([{"containerPort": 53, "protocol": "UDP"}, 8000], None, "localhost:8000", 8080),
-    ([{"containerPort": 8080, "name": "http-metrics"}, 8000], None, "localhost:8000", 8081),
-    ([6379, {"containerPort": 8000, "name": "http"}], None, "localhost:8000", 8080),
-    ([6379], "localhost:8000", "localhost:8000", 8080),
-    ([8080], None, "localhost:8080", 8081),
-    ([8081, 8080, 8083], None, "localhost:8081", 8082),
-    ([9090], "[::1]:8080", "[::1]:8080", 8081),
-    ([], "unix:/run/outrider/app.sock", "unix:/run/outrider/app.sock", 8080)])
-@pytest.mark.needs("kube-apiserver")
-def test_the_policy_finds_the_application_and_a_free_port(policed, ports, annotation, upstream, port):
-    pod = admit(policed, shop(ports, annotation))
-    sidecar = pod["spec"]["initContainers"][0]
-    assert pod["metadata"]["annotations"]["outrider/upstream"] == upstream
-    assert {"name": "outrider", "containerPort": port, "protocol": "TCP"} in sidecar["ports"]
-    assert {"name": "OUTRIDER_PORT", "value": str(port)} in sidecar["env"]
-
-
-@pytest.mark.needs("kube-apiserver")
-def test_the_policy_keeps_hooks_and_adds_the_pause_to_the_grace_period(policed):
-    pod, started = shop(lifecycle=OWN_HOOK), {"postStart": {"exec": {"command": ["warm"]}}}
-    pod["spec"]["terminationGracePeriodSeconds"] = 120
-    assert admit(policed, pod)["spec"]["terminationGracePeriodSeconds"] == 120
-    pod["spec"]["containers"].append({**shop([], lifecycle=started)["spec"]["containers"][0], "name": "b"})
-    spec = admit(policed, pod)["spec"]
-    assert [container["lifecycle"] for container in spec["containers"]] == [OWN_HOOK, {**started, **PAUSE}]
-    assert spec["terminationGracePeriodSeconds"] == 130
-
-
-@pytest.mark.needs("kube-apiserver")
-def test_the_policy_uses_the_pods_own_volume_for_sockets_and_starts_the_sidecar_first(policed):
-    pod = shop()
-    pod["spec"]["volumes"] = [{"name": "outrider-run", "emptyDir": {}}]
-    pod["spec"]["initContainers"] = [{**shop([])["spec"]["containers"][0], "name": "migrate"}]
-    spec = admit(policed, pod)["spec"]
-    assert [volume["name"] for volume in spec["volumes"]] == ["outrider-run", "outrider"]
-    assert [container["name"] for container in spec["initContainers"]] == ["outrider", "migrate"]
-
-
-@pytest.mark.needs("kube-apiserver")
-def test_the_policy_leaves_other_pods_alone(policed, restricted):
-    excused = shop()
-    excused["metadata"]["labels"]["outrider"] = "none"
-    own = [pod_of(item) for source in (".", "example") for item in render(policed.server, source)
-           if "template" in item.get("spec", {})]
-    for pod in (excused, shop([5432, 9187]), *own):
-        assert admit(policed, pod)["spec"] == admit(restricted, pod)["spec"]
-
-
-@pytest.mark.needs("kube-apiserver")
-def test_the_policy_warns_of_a_service_that_bypasses_the_sidecar(policed):
-    def warnings(target):
-        service = first(parse(DEPLOYMENT.read_text()), "Service")
-        service["spec"]["ports"][0]["targetPort"] = target
-        return policed.kubectl("create", "--dry-run=server", "-f", "-", input=json.dumps(service)).stderr
-
-    wait_until(lambda: "bypass the sidecar" in warnings("http"), TIMEOUT, "the warning", POLL_INTERVAL)
-    assert "bypass the sidecar" in warnings(3000)
-    assert warnings("outrider") == ""
+def test_the_annotations_of_the_recipe_set_the_sidecars_resources(restricted):
+    recipe = (REPOSITORY / "docs/recipes/inject.md").read_text()
+    block = re.search(r"```yaml\n(outrider/.*?)```", recipe, re.S)
+    objects = shop()
+    objects[0]["spec"]["template"]["metadata"]["annotations"] = yaml.safe_load(block[1])
+    assert admit(restricted, unchecked_pod(objects))["spec"]["initContainers"][0]["resources"] == {
+        "requests": {"cpu": "50m", "memory": "128Mi"}, "limits": {"cpu": "500m", "memory": "512Mi"}}

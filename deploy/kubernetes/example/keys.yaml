@@ -4,7 +4,6 @@ apiVersion: v1
 kind: Service
 metadata:
   name: ledger-keys                   # not headless: the address stays when the pod is replaced
-  labels: { outrider: none }
 spec:
   selector: { app: ledger-keys }
   ports:

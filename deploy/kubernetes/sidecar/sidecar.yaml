@@ -1,5 +1,5 @@
-# The sidecar, as kustomize adds it to a Deployment. `outrider inject` embeds this file and adds the same lines to
-# any workload. The admission policy and leader.yaml have copies, which integration/kubernetes/test_manifests.py compares.
+# The template of the sidecar. `outrider inject` embeds this file, and adapts its container and volumes to each workload.
+# ../leader.yaml has a copy, which integration/kubernetes/test_manifests.py compares.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

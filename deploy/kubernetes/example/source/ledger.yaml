@@ -4,7 +4,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: ledger
-  labels: { app: ledger, outrider: sidecar }      # the second label requests the sidecar
+  labels: { app: ledger }
 spec:
   replicas: 3
   selector:
