@@ -1,11 +1,11 @@
 #include "cli/inject/inject.h"
 
 #include <algorithm>
-#include <cstdlib>
 #include <map>
 #include <set>
 
 #include "base/check.h"
+#include "base/contains.h"
 #include "cli/inject/autoscalers.h"
 #include "cli/inject/control.h"
 #include "cli/inject/network_policies.h"
@@ -20,12 +20,14 @@
 namespace outrider::cli {
 namespace {
 
-constexpr std::size_t kTextMax = std::size_t{4} * 1024 * 1024;  // config::read_file truncates above this
+// config::read_file() truncates a larger file.
+constexpr std::size_t kTextMax = std::size_t{4} * 1024 * 1024;
+constexpr std::size_t kObjectNameMax = 253;
 
+// Says whether `text` consists of the characters in `ends`, and inside also of those in `between`.
 bool is_word_with(std::string_view text, std::string_view ends, std::string_view between) {
-    const auto in = [](std::string_view set, char c) { return set.find(c) != std::string_view::npos; };
-    return !text.empty() && in(ends, text.front()) && in(ends, text.back()) &&
-           std::all_of(text.begin(), text.end(), [&](char c) { return in(ends, c) || in(between, c); });
+    return !text.empty() && contains(ends, text.front()) && contains(ends, text.back()) &&
+           std::ranges::all_of(text, [&](char c) { return contains(ends, c) || contains(between, c); });
 }
 
 constexpr std::string_view kLowerAndDigits = "abcdefghijklmnopqrstuvwxyz0123456789";
@@ -40,11 +42,12 @@ std::vector<Manifest> manifests_in(const std::vector<YamlDocument>& documents) {
     std::vector<Manifest> all;
     for (const YamlDocument& document : documents) {
         if (!is_list(document.value)) {
-            all.push_back({&document.value, document.value, document.root.begin});
+            all.push_back(
+                {.given = &document.value, .wanted = document.value, .offset = document.root.begin});
             continue;
         }
         for (const Json& item : document.value["items"])
-            all.push_back({&item, item, document.root.begin});
+            all.push_back({.given = &item, .wanted = item, .offset = document.root.begin});
     }
     return all;
 }
@@ -56,11 +59,14 @@ std::vector<Json> documents_of(const std::vector<YamlDocument>& given, std::vect
     for (const YamlDocument& document : given) {
         documents.push_back(document.value);
         if (!is_list(document.value)) {
-            documents.back() = std::move((next++)->wanted);
+            documents.back() = std::move(next->wanted);
+            ++next;
             continue;
         }
-        for (Json& item : documents.back()["items"])
-            item = std::move((next++)->wanted);
+        for (Json& item : documents.back()["items"]) {
+            item = std::move(next->wanted);
+            ++next;
+        }
     }
     for (; next != all.end(); ++next) {
         if (given.size() == 1 && is_list(given[0].value)) {
@@ -88,29 +94,33 @@ const char* why_skipped(const Workload& workload, const InjectOptions& options) 
     if (has_port_for_requests(workload)) return "";
     if (has_port_without_http(workload))
         return "it seems to speak no HTTP, like a database or broker; if a port speaks HTTP, name it `http`";
-    // Such a pod would never be ready. A wrapper or a user's own file needs no port.
+    // A pod without a port would never be ready. A wrapper or a user's own file needs no port.
     if (!options.exec && options.config.empty())
         return "it has no port for requests; if it takes any, add the port to the container's `ports` and to "
                "its Service";
     return "";
 }
 
+// Runs the steps of an injection on each workload of one input.
 class Injector {
   public:
-    Injector(const std::string& text, const std::vector<YamlDocument>& documents)
-        : text_(text), all_(manifests_in(documents)) {}
+    Injector(const Locator& locate, const std::vector<YamlDocument>& documents)
+        : locate_(locate), all_(manifests_in(documents)) {}
 
     Result<void> run(const InjectOptions& options) {
         const Result<void> changed =
             for_each_workload([&](Workload& workload) { change(workload, options); });
         if (!changed) return changed;
-        if (injected_ == 0 &&
-            (options.leader || options.exec || !options.keys_secret.empty() || !options.control.empty()))
-            return Error{"1:1: the input has no workload to which the options can apply" +
+
+        const bool needs_workload =
+            options.leader || options.exec || !options.keys_secret.empty() || !options.control.empty();
+        if (injected_ == 0 && needs_workload)
+            return Error{locate_(0) + ": the input has no workload to which the options can apply" +
                          (notes.empty() ? "" : "; " + notes.front())};
         if (injected_ == 0 && notes.empty())
             notes.emplace_back(
                 "the input has no Deployment, Rollout, StatefulSet, DaemonSet, Job or CronJob; unchanged");
+
         if (const Result<void> fits = check_quotas(); !fits) return fits;
         if (injected_ > 0) mention_secrets();
         return for_each_workload(check_services);
@@ -121,7 +131,7 @@ class Injector {
 
   private:
     Error error_at(const Manifest& manifest, const std::string& reason) const {
-        return Error{position_in(text_, manifest.offset) + ": " + title_of(*manifest.given) + ": " + reason};
+        return Error{locate_(manifest.offset) + ": " + title_of(*manifest.given) + ": " + reason};
     }
 
     Result<void> check_quotas() const {
@@ -161,13 +171,18 @@ class Injector {
     }
 
     void change(Workload& workload, const InjectOptions& options) {
-        if (const std::string why = why_skipped(workload, options); !why.empty())
-            return workload.note("unchanged, because " + why);
+        if (const std::string why = why_skipped(workload, options); !why.empty()) {
+            workload.note("unchanged, because " + why);
+            return;
+        }
+
         const InjectPlan plan = plan_injection(workload, options);
         const std::string space = namespace_of(workload.object());
-        if (plan.standby && !leases_.insert(space + "/" + plan.lease).second)
+        if (plan.standby && leases_.contains(space + "/" + plan.lease))
             throw InjectRefusal{"another workload has the same name, and so the same Lease; rename one"};
+        if (plan.standby) leases_.insert(space + "/" + plan.lease);
         if (!options.service.empty()) refuse_second_application(workload, space);
+
         change_pod(workload, plan);
         if (!plan.control.empty()) join_control(workload, plan);
         point_services(workload, plan);
@@ -178,24 +193,50 @@ class Injector {
         ++injected_;
     }
 
+    // --service joins the keys of all workloads in a namespace, so each must share a Service with the first.
     void refuse_second_application(const Workload& workload, const std::string& space) {
         std::vector<const Json*> own;
         for (const Manifest* service : workload.services())
             own.push_back(service->given);
-        if (own.empty() ||
-            std::ranges::find_first_of(own, first_services_.emplace(space, own).first->second) != own.end())
-            return;
+        if (own.empty()) return;
+
+        first_services_.emplace(space, own);
+        if (std::ranges::find_first_of(own, first_services_[space]) != own.end()) return;
         throw InjectRefusal{
             "with --service it would share keys with a workload behind other Services; set the pod "
             "annotation `outrider/service: NAME` instead"};
     }
 
-    const std::string& text_;
+    const Locator& locate_;
     std::vector<Manifest> all_;
     std::set<std::string> leases_;
     std::map<std::string, std::vector<const Json*>> first_services_;  // by namespace
     std::size_t injected_ = 0;
 };
+
+Result<Injected> inject_text(const std::string& text, const InjectOptions& options, const Locator& locate) {
+    require(options.image.empty() || is_image(options.image), "inject() needs a valid image name");
+    if (text.size() > kTextMax) return Error{locate(0) + ": the file is larger than 4 MiB"};
+    const Result<std::vector<YamlDocument>> given = read_yaml(text, locate);
+    if (!given) return given.error();
+
+    Injector injector(locate, *given);
+    if (const Result<void> done = injector.run(options); !done) return done.error();
+    const std::vector<Json> wanted = documents_of(*given, injector.manifests());
+
+    // JSON has no further documents, so one object and its new ones become a List.
+    if (given->size() == 1 && wanted.size() > 1 && given->front().root.flow) {
+        const YamlNode& root = given->front().root;
+        const std::string list =
+            text.substr(0, root.begin) + R"({"apiVersion": "v1", "kind": "List", "items": [)" +
+            text.substr(root.begin, root.end - root.begin) + "]}" + text.substr(root.end);
+        return inject_text(list, options, locate);
+    }
+
+    Result<std::string> changed = rewrite_yaml(text, wanted, locate);
+    if (!changed) return changed.error();
+    return Injected{.text = std::move(*changed), .notes = std::move(injector.notes)};
+}
 
 }  // namespace
 
@@ -204,7 +245,7 @@ bool is_image(std::string_view text) {
 }
 
 bool is_object_name(std::string_view text) {
-    return text.size() <= 253 && is_word_with(text, kLowerAndDigits, ".-");
+    return text.size() <= kObjectNameMax && is_word_with(text, kLowerAndDigits, ".-");
 }
 
 bool is_namespace_name(std::string_view text) {
@@ -220,45 +261,28 @@ bool is_secret_reference(std::string_view text) {
 }
 
 Result<Injected> inject(const std::string& text, const InjectOptions& options) {
-    require(options.image.empty() || is_image(options.image), "inject() needs a valid image name");
-    if (text.size() > kTextMax) return Error{"1:1: the file is larger than 4 MiB"};
-    const Result<std::vector<YamlDocument>> given = read_yaml(text);
-    if (!given) return given.error();
-    Injector injector(text, *given);
-    if (const Result<void> done = injector.run(options); !done) return done.error();
-    const std::vector<Json> wanted = documents_of(*given, injector.manifests());
-
-    // JSON has no further documents, so one object and its new ones become a List.
-    if (given->size() == 1 && wanted.size() > 1 && given->front().root.flow) {
-        const YamlNode& root = given->front().root;
-        return inject(text.substr(0, root.begin) + R"({"apiVersion": "v1", "kind": "List", "items": [)" +
-                          text.substr(root.begin, root.end - root.begin) + "]}" + text.substr(root.end),
-                      options);
-    }
-    Result<std::string> changed = rewrite_yaml(text, wanted);
-    if (!changed) return changed.error();
-    return Injected{std::move(*changed), std::move(injector.notes)};
+    return inject_text(text, options, [&](std::size_t offset) { return position_in(text, offset); });
 }
 
 Result<Injected> inject_files(const std::vector<ManifestFile>& files, const InjectOptions& options) {
+    const bool several = files.size() > 1;
     std::string text;
-    std::vector<std::int64_t> lines_before;
+    std::vector<std::size_t> starts;
     for (const ManifestFile& file : files) {
         // The first file needs the marker too: kubectl reads all of a text as JSON if it begins with a brace.
-        if (files.size() > 1) text += text.empty() || text.ends_with('\n') ? "---\n" : "\n---\n";
-        lines_before.push_back(std::ranges::count(text, '\n'));
-        text += file.text.substr(files.size() > 1 && file.text.starts_with("\xEF\xBB\xBF") ? 3 : 0);
+        if (several) text += text.empty() || text.ends_with('\n') ? "---\n" : "\n---\n";
+        starts.push_back(text.size());
+        text += file.text.substr(several ? byte_order_mark_size(file.text) : 0);
     }
-    Result<Injected> injected = inject(text, options);
-    if (injected) return injected;
-    const std::string& message = injected.error().message;
-    const std::int64_t line =
-        std::max<std::int64_t>(std::strtoll(message.c_str(), nullptr, 10), lines_before[0] + 1);
-    std::size_t i = files.size() - 1;
-    while (lines_before[i] >= line)
-        --i;
-    return Error{files[i].name + ":" + std::to_string(line - lines_before[i]) +
-                 message.substr(message.find(':'))};
+
+    return inject_text(text, options, [&](std::size_t offset) {
+        offset = std::max(offset, starts.front());
+        std::size_t i = files.size() - 1;
+        while (starts[i] > offset)
+            --i;
+        return files[i].name + ":" +
+               position_in(std::string_view(text).substr(starts[i]), offset - starts[i]);
+    });
 }
 
 }  // namespace outrider::cli

@@ -1,5 +1,6 @@
-// Adds the sidecar to the workloads in a file of Kubernetes manifests. docs/recipes/inject.md says what
-// changes.
+// Implements `outrider inject`, which adds the sidecar to the workloads in a text of Kubernetes manifests.
+// docs/reference/inject.md has the rules. For each workload, plan.h makes the decisions, and the other steps
+// write them into the objects' values. yaml_editor.h then carries the new values into the text.
 //
 // Invariants:
 //   * The result depends on the text and the options alone. A second injection changes nothing.
@@ -15,39 +16,46 @@
 
 namespace outrider::cli {
 
-// An empty option was not given.
+// Holds the options of the command line. An empty text means that the option was not given.
 struct InjectOptions {
+    // The sidecar's image must pass is_image().
     std::string image{};
-    std::string config{};       // a ConfigMap's name
-    std::string keys_secret{};  // NAME or NAME/KEY
+    // Names a ConfigMap with the user's own sidecar.toml.
+    std::string config{};
+    // Names the Secret with the URL of a shared store, as NAME or NAME/KEY.
+    std::string keys_secret{};
     bool leader = false;
     bool exec = false;
     std::string lease{};  // a duration
-    bool is_new = false;  // no pod runs yet
+    // With --new, no running pod needs a name for the application's port.
+    bool is_new = false;
+    // Names the Service to which the idempotency keys belong.
     std::string service{};
     std::string control{};  // the quorum's namespace
 };
 
 struct Injected {
     std::string text;
-    // Each is a message for the user. A warning begins with "warning: ".
+    // These are whole messages for the user, both notes and warnings.
     std::vector<std::string> notes;
 };
 
-// These check the options. The image and the objects need not exist.
+// These check the syntax of an option's value. The image and the objects need not exist.
 bool is_image(std::string_view text);
 bool is_object_name(std::string_view text);
 bool is_namespace_name(std::string_view text);
 bool is_secret_reference(std::string_view text);
 
-// An error is "LINE:COLUMN: reason".
+// Takes up to 4 MiB of YAML or JSON. Fails if the text is malformed, or if one workload cannot get a sidecar
+// that works. The error is "LINE:COLUMN: reason".
 Result<Injected> inject(const std::string& text, const InjectOptions& options = {});
 
 struct ManifestFile {
     std::string name;
     std::string text;
 };
-// Joins one or more files into one text. An error is "NAME:LINE:COLUMN: reason".
+
+// Joins one or more files into one text, and injects that text. The error is "NAME:LINE:COLUMN: reason".
 Result<Injected> inject_files(const std::vector<ManifestFile>& files, const InjectOptions& options);
 
 }  // namespace outrider::cli

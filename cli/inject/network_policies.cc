@@ -1,9 +1,11 @@
 #include "cli/inject/network_policies.h"
 
 #include <algorithm>
+#include <span>
 
 #include <fmt/format.h>
 
+#include "base/contains.h"
 #include "cli/inject/control.h"
 #include "cli/inject/ports.h"
 
@@ -11,6 +13,9 @@ namespace outrider::cli {
 namespace {
 
 constexpr const char* kPoliciesAnnotation = "outrider/network-policies";
+constexpr std::uint16_t kApiServerPorts[] = {443, 6443};
+// These belong to Redis without and with TLS, to PostgreSQL and to PgBouncer.
+constexpr std::uint16_t kKeyStorePorts[] = {6379, 6380, 5432, 6432};
 
 bool matches_pods(const Json& selector, const Workload& workload) {
     // A selector with the sidecar's label comes from an earlier injection.
@@ -18,6 +23,7 @@ bool matches_pods(const Json& selector, const Workload& workload) {
            label_selector_matches(selector, workload.labels());
 }
 
+// Returns the labels that tell the pods of this workload from other pods.
 const Json& own_labels(const Workload& workload) {
     const Json& selected = at(workload.object(), "spec", "selector", "matchLabels");
     return selected.empty() ? workload.labels() : selected;
@@ -33,10 +39,10 @@ Json only_sidecars(const Workload& workload, Json peer = {}) {
 
 bool has_type(const Json& spec, const std::string& type) {
     const Json& types = items_of(at(spec, "policyTypes"));
-    return types.empty() ? type == "Ingress" || !at(spec, "egress").empty()
-                         : std::ranges::count(types, Json(type)) > 0;
+    return types.empty() ? type == "Ingress" || !at(spec, "egress").empty() : contains(types, Json(type));
 }
 
+// Says whether the policy restricts the workload's pods in the direction `type`: "Ingress" or "Egress".
 bool isolates(const Workload& workload, const Json& policy, const std::string& type) {
     return workload.is_beside(policy) && has_type(at(policy, "spec"), type) &&
            matches_pods(at(policy, "spec", "podSelector"), workload);
@@ -90,7 +96,8 @@ Json sidecars_among_peers(const Workload& workload, const Json& policy, const Js
     return peers;
 }
 
-// A block with exceptions usually stands for the internet.
+// Says whether a peer's ipBlock may cover the private addresses of pods. A block with exceptions usually
+// stands for the internet.
 bool may_contain_pods(const Json& peer) {
     const std::string block = text_of(at(peer, "ipBlock", "cidr"));
     const auto prefixes = {"0.", "10.", "100.", "172.", "192.168.", "::", "fc", "fd"};
@@ -110,6 +117,7 @@ void append_once(Json& list, const Json& item) {
         list.push_back(item);
 }
 
+// Lets the pods that may call the application's port call the sidecar's port too.
 void fit_callers(const Workload& workload, const InjectPlan& plan, Manifest& policy) {
     for (const Json& rule : items_of(at(*policy.given, "spec", "egress"))) {
         const Json ports = missing_ports(workload, plan, rule);
@@ -125,7 +133,8 @@ void fit_callers(const Workload& workload, const InjectPlan& plan, Manifest& pol
     }
 }
 
-// Changes a policy of this workload alone. The rules for any other policy go into `own`.
+// Adds the sidecar's port to a policy that selects only this workload. A policy that also selects other pods
+// stays as it is, and the new rules go into `own`, the spec of the policy NAME-outrider.
 void fit_ingress(const Workload& workload, const InjectPlan& plan, Manifest& policy, Json& own) {
     const Json& spec = at(*policy.given, "spec");
     const bool alone = !own_labels(workload).empty() &&
@@ -144,7 +153,7 @@ void fit_ingress(const Workload& workload, const InjectPlan& plan, Manifest& pol
 
 // The input has neither the API server's address nor the store's, so a rule for a usual port must do.
 void check_own_calls(const Workload& workload, const InjectPlan& plan, const Json& rules) {
-    const auto admits = [&](std::initializer_list<std::uint16_t> ports, bool may_be_pod) {
+    const auto admits = [&](std::span<const std::uint16_t> ports, bool may_be_pod) {
         return std::ranges::any_of(rules, [&](const Json& rule) {
             const Json& peers = items_of(at(rule, "to"));
             const auto fits = [&](const Json& peer) {
@@ -155,12 +164,12 @@ void check_own_calls(const Workload& workload, const InjectPlan& plan, const Jso
                                        [&](std::uint16_t port) { return admitted_up_to(rule, port) != 0; });
         });
     };
-    if (plan.standby && !admits({443, 6443}, false))
+    if (plan.standby && !admits(kApiServerPorts, /*may_be_pod=*/false))
         refuse_unless_checked(
             workload,
             "no NetworkPolicy lets the sidecars reach the API server; add an egress rule with the ipBlock "
             "and port of `kubectl get endpointslice kubernetes -n default`");
-    if (!plan.keys_secret.empty() && !admits({6379, 6380, 5432, 6432}, true))
+    if (!plan.keys_secret.empty() && !admits(kKeyStorePorts, /*may_be_pod=*/true))
         refuse_unless_checked(workload,
                               "no NetworkPolicy lets the sidecars reach the store of keys; add egress rules "
                               "for the store's port and for DNS");
@@ -202,12 +211,14 @@ void fit_network_policies(Workload& workload, const InjectPlan& plan) {
                               fmt::format("a NetworkPolicy admits clients to the sidecar's port {} who may "
                                           "not reach the application; take that port out of the rule",
                                           plan.port));
+
     // Followers forward requests to the leader's sidecar.
     const bool forwards = plan.standby && plan.inbound;
     const Json members = Json::array({only_sidecars(workload)});
     const Json port = Json::array({{{"port", plan.port}}});
     Json own = only_sidecars(workload);
-    Json calls;  // null: not isolated
+    // Collects the egress rules for the pods. It stays null if no policy restricts their egress.
+    Json calls;
     for (Manifest* policy : workload.all_of_kind("NetworkPolicy")) {
         const Json before = policy->wanted;
         fit_callers(workload, plan, *policy);
@@ -230,6 +241,7 @@ void fit_network_policies(Workload& workload, const InjectPlan& plan) {
                           " now also admits the sidecar. To undo the injection, roll the workload back "
                           "before that policy");
     }
+
     if (!calls.is_null()) check_own_calls(workload, plan, calls);
     if (own.contains("ingress")) own["policyTypes"].push_back("Ingress");
     if (own.contains("egress")) own["policyTypes"].push_back("Egress");

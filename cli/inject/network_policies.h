@@ -1,16 +1,19 @@
-// Keeps the NetworkPolicies of the input true: exactly those who may reach the application's port may reach
-// the sidecar's. Probes pass any policy, so otherwise a rollout would leave only pods that no request
-// reaches.
+// Adapts the NetworkPolicies of the input, so that exactly the clients of the application's port may reach
+// the sidecar's port. The kubelet's probes pass every policy. Without this step a rollout would therefore
+// succeed, and leave only pods that no request reaches.
 #pragma once
 
 #include "cli/inject/plan.h"
 
 namespace outrider::cli {
 
-// If a rule admits `plan.port` but not the application's port, returns the end of its range. Otherwise 0.
+// Looks for a rule that admits `plan.port` but not the application's port. With the sidecar on that port, the
+// rule would expose the application. Returns the last port of the rule's range, or 0 without such a rule.
+// A workload that was injected before keeps its port, and always gives 0.
 std::uint16_t opened_up_to(const Workload& workload, const InjectPlan& plan);
 
-// Throws InjectRefusal where the right rule depends on an address that the input lacks.
+// Adds the sidecar's ports to the input's policies, or to the new policy NAME-outrider. Throws InjectRefusal
+// if the sidecar would expose the application, or if a rule needs an address that the input lacks.
 void fit_network_policies(Workload& workload, const InjectPlan& plan);
 
 }  // namespace outrider::cli

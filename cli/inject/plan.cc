@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "base/contains.h"
 #include "cli/inject/control.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/scraping.h"
@@ -24,10 +25,15 @@ std::string lease_name(const Workload& workload) {
     if (!is_object_name(name))
         throw InjectRefusal{"the Lease is named after metadata.name, which is not valid"};
     if (name.size() <= kLeaseNameMax) return name;
-    return name.substr(0, name.find_last_not_of("-.", kLeaseNameMax - 10) + 1) + "-" + short_digest(name);
+
+    // The digest keeps two long names apart.
+    const std::string suffix = "-" + short_digest(name);
+    const std::string start = name.substr(0, kLeaseNameMax - suffix.size());
+    return start.substr(0, start.find_last_not_of("-.") + 1) + suffix;
 }
 
-// The name is fixed in the output, so a canary that is copied from the output shares the keys.
+// Returns the Service to which the keys belong, or "". The name is fixed in the output, so a canary that is
+// copied from the output shares the keys.
 std::string service_name(const Workload& workload, const InjectPlan& plan) {
     std::set<std::string> names;
     for (const Manifest* service : workload.services()) {
@@ -45,7 +51,7 @@ std::string service_name(const Workload& workload, const InjectPlan& plan) {
                     names.empty() ? "none" : fmt::to_string(fmt::join(names, " and ")), kServiceAnnotation)};
 }
 
-// Returns `url`, unless the input has the Secret and shows a better key.
+// Returns the key under which a Secret has the store's URL: `url`, or the only key that the input shows.
 std::string key_in_secret(const Workload& workload, const std::string& name) {
     const Manifest* const secret = workload.beside("Secret", name);
     if (secret == nullptr) return "url";
@@ -55,7 +61,7 @@ std::string key_in_secret(const Workload& workload, const std::string& name) {
         for (auto entry = data.begin(); data.is_object() && entry != data.end(); ++entry)
             keys.push_back(entry.key());
     }
-    if (keys.empty() || std::ranges::count(keys, "url") > 0) return "url";
+    if (keys.empty() || contains(keys, "url")) return "url";
     if (keys.size() == 1) return keys.front();
     throw InjectRefusal{fmt::format("Secret {0} has no key url; name the key: --keys-secret {0}/KEY", name)};
 }
@@ -82,7 +88,8 @@ InjectPlan earlier_options(const Workload& workload) {
     return plan;
 }
 
-// Returns whether a user's own file must now do more than before.
+// Puts the command line's options over the earlier ones. Returns whether a user's own file now needs other
+// settings than before, or is another file.
 bool take_options(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     const InjectPlan earlier = plan;
     plan.image = options.image;
@@ -90,6 +97,7 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
     plan.gossip_service = gossip_service_name(workload);
     plan.service_is_option = !options.service.empty();
     plan.service = plan.service_is_option ? options.service : workload.annotation(kServiceAnnotation);
+
     // --leader never turns a cold standby into a hot one, because then several programs would run.
     if (options.leader && !plan.standby) plan.standby = config::Standby::kHot;
     if (options.exec) plan.standby = config::Standby::kCold;
@@ -98,6 +106,7 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
     plan.lease_time = options.lease.empty() ? workload.annotation(kLeaseTimeAnnotation) : options.lease;
     if (!options.lease.empty() && (plan.own_file || !options.config.empty()))
         throw InjectRefusal{"--lease cannot change your own file; set `lease` in its [leadership] table"};
+
     if (!options.keys_secret.empty()) {
         const std::size_t slash = options.keys_secret.find('/');
         plan.keys_secret = options.keys_secret.substr(0, slash);
@@ -110,6 +119,7 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
             fmt::format("the store's URL (redis://, rediss:// or postgres://) is the key {} of Secret {}",
                         plan.keys_key, plan.keys_secret));
     }
+
     if (!options.config.empty()) {
         plan.own_file = true;
         plan.config_map = options.config;
@@ -136,8 +146,10 @@ bool is_on_this_pod(const config::HostPort& address) {
     return config::is_loopback(address.host) || config::is_unix_socket(address.host);
 }
 
+// Says where a file takes requests from other pods, and where it sends them.
 struct InboundPath {
-    std::uint16_t port = 0;  // 0: no listener for other pods
+    // The port is 0 if the file has no listener for other pods.
+    std::uint16_t port = 0;
     std::optional<config::HostPort> application{};
 };
 
@@ -147,10 +159,12 @@ InboundPath inbound_path(const config::Settings& settings, std::uint16_t port) {
     const std::vector<config::ReachableCluster> reachable = config::reachable_clusters(settings);
     for (const config::ListenerSettings& listener : settings.listeners) {
         if (is_on_this_pod(listener.listen)) continue;
-        InboundPath path{listener.listen.port};
+        InboundPath path{.port = listener.listen.port};
         const config::RouteSettings* previous = nullptr;
         for (const auto& [route, cluster] : reachable) {
-            if (route->listener != listener.name || std::exchange(previous, route) == route) continue;
+            if (route->listener != listener.name || route == previous) continue;
+            previous = route;
+
             // The last route is the most general one.
             if (cluster->endpoints.size() == 1 && is_on_this_pod(cluster->endpoints.front()))
                 path.application = cluster->endpoints.front();
@@ -190,12 +204,14 @@ Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
         loaded = load_sidecar_file(workload, plan);
     }
     if (!loaded) return Error{"does not load (" + loaded.error().message + ")", loaded.error().code};
+
     plan.settings = std::move(*loaded);
     const std::uint16_t port = inbound_path(*plan.settings, plan.port).port;
     plan.inbound = port != 0;
     if (plan.inbound) plan.port = port;
     plan.status_port = plan.settings->admin.status_listen.value_or(config::HostPort{}).port;
     refuse_collisions(workload, plan);
+
     std::set<std::uint16_t> used = ports_in_use(workload, plan);
     used.insert({plan.status_port, plan.settings->admin.listen.port});
     for (const config::ListenerSettings& listener : plan.settings->listeners)
@@ -204,6 +220,7 @@ Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
     return {};
 }
 
+// Says whether the user's own file, which has loaded, has the settings that the plan's options need.
 bool fulfils_options(const InjectPlan& plan) {
     const config::Settings& settings = *plan.settings;
     if (!plan.keys_secret.empty()) {
@@ -220,28 +237,28 @@ bool fulfils_options(const InjectPlan& plan) {
     const auto group = std::ranges::find(settings.leadership, plan.lease, &config::LeadershipSettings::name);
     return group != settings.leadership.end() && group->standby == plan.standby &&
            group->backend == config::LeadershipBackend::kKubernetes &&
-           (!plan.inbound ||
-            std::ranges::count(settings.routes, plan.lease, &config::RouteSettings::leader_guard) > 0);
+           (!plan.inbound || contains(settings.routes, plan.lease, &config::RouteSettings::leader_guard));
 }
 
-void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool needs_more) {
+void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool options_changed) {
     const Result<void> known = follow_own_file(workload, plan);
     const bool has_options = plan.standby || !plan.keys_secret.empty() || !plan.control.empty();
-    if (has_options && (known ? !fulfils_options(plan) : needs_more && !plan.file.empty())) {
+    const bool is_unfit = known ? !fulfils_options(plan) : options_changed && !plan.file.empty();
+    if (has_options && is_unfit) {
         throw InjectRefusal{fmt::format(
             "{} {}, and inject does not change it. For --control, --leader, --exec or --keys-secret it "
             "needs these lines:\n{}",
             file_title(plan), known ? "lacks a setting" : known.error().message, lines_for_options(plan))};
     }
     if (known) return;
-    if (has_options && needs_more) {
+    if (has_options && options_changed) {
         const char* const effect =
             plan.standby || !plan.keys_secret.empty() ? "becomes ready" : "joins the quorum";
         workload.warn(fmt::format("no new pod {} unless {} has these lines:{}", effect, file_title(plan),
                                   lines_for_options(plan)));
     }
     const std::set<std::uint16_t> used = ports_in_use(workload, plan);
-    const bool admin_collides = used.contains(9901) || used.contains(9902);
+    const bool admin_collides = used.contains(kSidecarAdminPort) || used.contains(kSidecarStatusPort);
     workload.warn(fmt::format(
         "{} {}, so inject cannot check it. It must listen on port {} (\"[::]:${{OUTRIDER_PORT}}\") and "
         "forward to {} (\"${{UPSTREAM}}\"){}",
@@ -301,21 +318,25 @@ std::string commands_that_name_port(const Workload& workload, const InjectPlan& 
 std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, bool is_new) {
     std::string earlier = text_of(at(earlier_port(workload), "name"));
     if (!plan.inbound || plan.application_port() == 0) return earlier.empty() ? "outrider" : earlier;
-    bool by_number = false;
-    bool prepared = false;
+
+    bool targets_number = false;
+    bool targets_sidecar = false;
     for (const Manifest* service : workload.services()) {
         for (const Json& port : items_of(at(*service->given, "spec", "ports"))) {
             const Json& target = target_of(port);
-            prepared |= target == "outrider";
+            targets_sidecar |= target == "outrider";
             if (target == kStatusPortName || port_number(target, plan.containers) != plan.application_port())
                 continue;
             if (target.is_string()) return text_of(target);
-            by_number = true;
+            targets_number = true;
         }
     }
     if (!earlier.empty()) return earlier;
+
     std::string name = port_name(plan.application_port(), plan.containers);
-    if (name == kStatusPortName || (!by_number && (prepared || (name.empty() && !is_new)))) return "outrider";
+    // Unless a Service must change its target, the running pods need no name in common with the sidecars.
+    const bool needs_no_common_name = !targets_number && (targets_sidecar || (name.empty() && !is_new));
+    if (name == kStatusPortName || needs_no_common_name) return "outrider";
     if (const std::uint16_t first = port_number(name, plan.containers);
         first != 0 && first != plan.application_port())
         throw InjectRefusal{
@@ -323,6 +344,7 @@ std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, 
                         "{} another name, and roll that out first",
                         first, plan.application_port(), name, plan.application_port())};
     if (!name.empty()) return name;
+
     name = unused_port_name(workload, plan);
     if (is_new || workload.is_job()) return name;
     throw InjectRefusal{fmt::format(
@@ -337,11 +359,12 @@ std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, 
 
 InjectPlan plan_injection(const Workload& workload, const InjectOptions& options) {
     InjectPlan plan = earlier_options(workload);
-    const bool needs_more = take_options(workload, options, plan);
+    const bool options_changed = take_options(workload, options, plan);
     plan.containers = containers_with_probes(workload);
     plan.upstream = find_upstream(workload, plan);
     choose_sidecar_ports(workload, plan);
-    if (plan.own_file) plan_with_own_file(workload, plan, needs_more);
+    if (plan.own_file) plan_with_own_file(workload, plan, options_changed);
+
     plan.application = find_application(workload, plan);
     if (!plan.own_file) refuse_tls(workload, plan);
     plan.port_name = sidecar_port_name(workload, plan, options.is_new);

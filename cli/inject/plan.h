@@ -1,4 +1,7 @@
-// Decides what a workload gets. The options of an earlier injection are read from the workload itself.
+// Makes the decisions for one workload: its options, its ports and its sidecar's file. No object changes yet.
+//
+// The "earlier" injection is the one that produced the input, if any; its options are read from the workload.
+// An "own file" is a sidecar.toml that the user wrote or edited. inject never changes such a file.
 #pragma once
 
 #include <cstddef>
@@ -14,6 +17,7 @@
 
 namespace outrider::cli {
 
+// These annotations belong to the pod template.
 inline constexpr const char* kFileAnnotation = "outrider/config";
 inline constexpr const char* kUpstreamAnnotation = "outrider/upstream";
 inline constexpr const char* kServiceAnnotation = "outrider/service";
@@ -21,6 +25,7 @@ inline constexpr const char* kStandbyAnnotation = "outrider/standby";
 inline constexpr const char* kLeaseTimeAnnotation = "outrider/lease";
 // Keeps the probes that --exec removes, because each injection makes the health check from them.
 inline constexpr const char* kProbesAnnotation = "outrider/probes";
+
 inline constexpr const char* kKeysVariable = "KEYS_URL";
 inline constexpr const char* kServiceVariable = "SERVICE_NAME";
 inline constexpr const char* kSidecarLabel = "outrider/sidecar";
@@ -28,29 +33,39 @@ inline constexpr const char* kStatusPortName = "outrider-status";
 inline constexpr const char* kProbeKeys[] = {"startupProbe", "readinessProbe", "livenessProbe"};
 
 struct InjectPlan {
-    std::string image;    // empty: stays
-    std::string service;  // owns the keys; empty: ambiguous
+    // If this is empty, the sidecar keeps its earlier or default image.
+    std::string image;
+
+    // Names the Service to which the keys belong. It is empty if the input shows no single such Service.
+    std::string service;
     bool service_is_option = false;
-    // The Secret with the store's URL. Both are empty without one.
+
+    // These name the Secret with the store's URL, and its key. Both are empty without a shared store.
     std::string keys_secret;
     std::string keys_key;
-    std::optional<config::Standby> standby;  // --leader or --exec
+
+    // The standby is hot with --leader, and cold with --exec.
+    std::optional<config::Standby> standby;
+    // Names both the Lease and the leadership group.
     std::string lease;
     std::string lease_time;  // empty: the default
 
-    // True for a file that the user wrote or edited. Otherwise `file` goes into the annotation.
+    // Unless the user has an own file, inject writes `file` into the pod's annotation.
     bool own_file = false;
+    // Names the ConfigMap that has the own file, if any.
     std::string config_map;
+    // The text of sidecar.toml is empty if an own file is outside the input.
     std::string file;
-    // Has a value if the file's text is known, and loads.
+    // Has a value if `file` is known and valid.
     std::optional<config::Settings> settings;
 
-    // The pod's containers, with the probes that an earlier --exec removed.
+    // Holds the pod's containers, with the probes that an earlier --exec removed.
     Json containers;
-    std::size_t application = 0;
-    // Has no value for a program without a port.
+    std::size_t application = 0;  // index into `containers`
+    // Says where the application listens. It has no value for a program without a port.
     std::optional<config::HostPort> upstream;
-    // These apply to the program of a cold standby.
+
+    // With --exec, the program gets these times to start and to stop. Otherwise both are zero.
     Duration start_timeout{};
     Duration stop_timeout{};
 
@@ -59,6 +74,7 @@ struct InjectPlan {
 
     // False if the sidecar takes no requests from other pods.
     bool inbound = true;
+    // Services lead to this port of the sidecar, by its name.
     std::uint16_t port = 0;
     std::string port_name;
     std::uint16_t admin_port = 0;
@@ -72,10 +88,12 @@ struct InjectPlan {
 
     bool cold() const { return standby == config::Standby::kCold; }
     const Json& container() const { return containers[application]; }
+
+    // Returns 0 if the application has no port, or listens on a Unix socket.
     std::uint16_t application_port() const { return upstream ? upstream->port : 0; }
 };
 
-// Throws InjectRefusal.
+// Records its notes and warnings in `workload`. Throws InjectRefusal if no plan would give a working pod.
 InjectPlan plan_injection(const Workload& workload, const InjectOptions& options);
 
 }  // namespace outrider::cli

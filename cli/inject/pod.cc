@@ -15,10 +15,11 @@
 namespace outrider::cli {
 namespace {
 
-// Added to drain.delay for the application's pause, and to the whole drain for the grace period.
+// The application's pause exceeds drain.delay by this margin, and the grace period exceeds the whole drain.
 constexpr std::int64_t kMarginSeconds = 5;
 constexpr const char* kRbacVersion = "rbac.authorization.k8s.io/v1";
 
+// Returns the pod's spec of the embedded template.
 const Json& shipped_pod() {
     static const Json pod = at(read_yaml(kSidecarText)->front().value, "spec", "template", "spec");
     return pod;
@@ -60,6 +61,7 @@ int pod_suffixes(const Workload& workload) {
     return owners + (at(job, "spec", "completionMode") == "Indexed" ? 1 : 0);
 }
 
+// Returns the template's container, merged with what the user may have changed in an earlier sidecar.
 Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
     const Json& shipped = named(at(shipped_pod(), "initContainers"), "outrider");
     Json sidecar = workload.earlier_sidecar();
@@ -79,14 +81,18 @@ Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
     sidecar["resources"] = sidecar_resources(workload, at(shipped, "resources"));
     for (const char* key : kProbeKeys)
         sidecar[key]["httpGet"]["port"] = plan.probe_port;
-    Json& env = sidecar["env"];
+    return sidecar;
+}
+
+void set_sidecar_variables(const Workload& workload, const InjectPlan& plan, Json& env) {
     const auto set = [&env](const char* name, const std::string& value) {
         put_named(env, {{"name", name}, {"value", value}});
     };
     set("OUTRIDER_PORT", std::to_string(plan.port));
     set("OUTRIDER_PROBE_PORT", std::to_string(plan.probe_port));
-    // The application may drop a request that lacks its probe's fields. That probe already proves the
-    // protocol.
+
+    // The sidecar checks the application's protocol with a GET. The application may drop a request that lacks
+    // its probe's headers. The check is then off, because the probe already proves the protocol.
     if (const Json& probe = http_probe_of(plan.application_port(), plan.containers); !probe.is_null())
         set("OUTRIDER_CHECK_PATH",
             probe.contains("path") && at(probe, "httpHeaders").empty() ? text_of(probe["path"]) : "off");
@@ -100,9 +106,9 @@ Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
         const Json reference = {{"name", plan.keys_secret}, {"key", plan.keys_key}};
         put_named(env, {{"name", kKeysVariable}, {"valueFrom", {{"secretKeyRef", reference}}}});
     }
-    return sidecar;
 }
 
+// Returns a downwardAPI source that shows a field of the pod as the file `path`.
 Json file_of_field(const char* path, const std::string& field) {
     return {{"items", Json::array({{{"path", path}, {"fieldRef", {{"fieldPath", field}}}}})}};
 }
@@ -137,11 +143,12 @@ void annotate(const InjectPlan& plan, Json& pod_template) {
     pod_template["metadata"]["annotations"].erase(kFileAnnotation);
 }
 
-// Probes and hooks look a name up in their own container, so they get the number.
-void take_port_name(const std::string& name, Json& container) {
+// Renames the container's port `name`, because that name moves to the sidecar. Probes and hooks look a name
+// up in their own container, so they get the port's number instead.
+void release_port_name(const std::string& name, Json& container) {
     const Json number = at(named(at(container, "ports"), name), "containerPort");
     if (number.is_null()) return;
-    // `kubectl apply` would not remove a name that it has not written, and the Service would find that one.
+    // The port needs another name, because `kubectl apply` would not remove a name that it has not written.
     for (Json& port : container["ports"]) {
         if (at(port, "name") == name) port["name"] = fmt::format("app-{}", number_of(number));
     }
@@ -177,7 +184,8 @@ void fit_shutdown(const Workload& workload, const InjectPlan& plan, Json& pod) {
                             text_of(at(container, "name")), pause));
         }
     }
-    const std::int64_t given = number_of(at(pod, "terminationGracePeriodSeconds"), 30);
+
+    const std::int64_t given = grace_seconds_of(pod);
     const std::int64_t needed =
         whole_seconds(drain.delay + std::max(drain.timeout, plan.stop_timeout)) + kMarginSeconds;
     if (added > 0 || given < needed) pod["terminationGracePeriodSeconds"] = std::max(given + added, needed);
@@ -204,7 +212,8 @@ std::string choose_account(Workload& workload, const std::string& own) {
     std::string account = text_of(at(pod, "serviceAccountName"));
     if (account.empty()) account = text_of(at(pod, "serviceAccount"));
     if (account.empty() || account == "default") {
-        pod["serviceAccountName"] = account = own;
+        account = own;
+        pod["serviceAccountName"] = own;
         workload.note(
             "the pods get the service account " + own +
             "; give it the imagePullSecrets and permissions of `default`, if they need any. An application "
@@ -245,28 +254,35 @@ void grant_lease(Workload& workload, const InjectPlan& plan) {
     binding["subjects"].push_back(std::move(subject));
 }
 
+void add_sidecar(const Workload& workload, const InjectPlan& plan, Json& init_containers) {
+    Json sidecar = sidecar_container(workload, plan);
+    set_sidecar_variables(workload, plan, sidecar["env"]);
+
+    // The sidecar starts first, so that other init containers can make calls through it.
+    if (init_containers.is_null()) init_containers = Json::array();
+    if (workload.earlier_sidecar().is_null())
+        init_containers.insert(init_containers.begin(), Json{{"name", "outrider"}});
+    put_named(init_containers, sidecar);
+}
+
 }  // namespace
 
 void change_pod(Workload& workload, const InjectPlan& plan) {
     Json& pod_template = workload.wanted_template();
     annotate(plan, pod_template);
-    {
-        Json& containers = pod_template["spec"]["initContainers"];
-        // The sidecar starts first, so that other init containers can make calls through it.
-        if (containers.is_null()) containers = Json::array();
-        if (workload.earlier_sidecar().is_null())
-            containers.insert(containers.begin(), Json{{"name", "outrider"}});
-        put_named(containers, sidecar_container(workload, plan));
-    }
+    add_sidecar(workload, plan, pod_template["spec"]["initContainers"]);
     add_volumes(plan, pod_template);
     if (plan.cold()) wrap_application(workload, plan);
-    // With --new, the port may have this name in the cluster alone. Only another name replaces it there.
+
+    // With --new, a patch may have given the port this name in the cluster, but not in the manifest. The port
+    // gets the name here too, so that the loop below replaces it.
     if (workload.earlier_sidecar().is_null() && plan.port_name != "outrider" &&
         port_name(plan.application_port(), plan.containers).empty())
         declared_port(pod_template["spec"]["containers"][plan.application], plan.application_port())["name"] =
             plan.port_name;
     for (Json& container : pod_template["spec"]["containers"])
-        take_port_name(plan.port_name, container);
+        release_port_name(plan.port_name, container);
+
     fit_shutdown(workload, plan, pod_template["spec"]);
     if (plan.standby) grant_lease(workload, plan);
 }

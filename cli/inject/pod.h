@@ -5,7 +5,8 @@
 
 namespace outrider::cli {
 
-// What a user has added to an earlier sidecar stays: variables, mounts, ports, resources, security context.
+// Adds or updates the sidecar. An earlier sidecar keeps the user's variables, mounts, ports, resources and
+// security context. Throws InjectRefusal for a wrong annotation, or for a probe that --exec cannot run.
 void change_pod(Workload& workload, const InjectPlan& plan);
 
 }  // namespace outrider::cli

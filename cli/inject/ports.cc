@@ -5,6 +5,7 @@
 
 #include <fmt/format.h>
 
+#include "base/contains.h"
 #include "cli/inject/control.h"
 #include "cli/inject/network_policies.h"
 #include "cli/inject/wrapping.h"
@@ -13,13 +14,15 @@
 namespace outrider::cli {
 namespace {
 
+// The application is expected on this port if the manifests name none.
 constexpr std::uint16_t kFallbackPort = 3000;
 // Higher ports belong to outgoing connections.
 constexpr std::uint16_t kSidecarPortMax = 32767;
-// MySQL, PostgreSQL, AMQP, Redis, PgBouncer, Kafka, NATS, MQTT, SQL Server, Cassandra, memcached, MongoDB,
-// ZooKeeper, SSH, SMTP, DNS, LDAP.
+// These are the usual ports of MySQL, PostgreSQL, AMQP, Redis, Sentinel, PgBouncer, Kafka, NATS, MQTT,
+// SQL Server, Cassandra, memcached, MongoDB, ZooKeeper, SSH, SMTP, DNS and LDAP.
 constexpr std::uint16_t kPortsWithoutHttp[] = {3306, 5432, 5672,  6379,  26379, 6432, 9092, 4222, 1883,
                                                1433, 9042, 11211, 27017, 2181,  22,   25,   53,   389};
+constexpr std::uint16_t kUsualTlsPorts[] = {443, 8443};
 
 bool is_tcp(const Json& port) {
     const std::string protocol = text_of(at(port, "protocol"));
@@ -28,7 +31,7 @@ bool is_tcp(const Json& port) {
 
 std::uint16_t as_port(const Json& value) {
     const std::int64_t number = number_of(value);
-    return number <= 65535 ? static_cast<std::uint16_t>(number) : 0;
+    return number <= UINT16_MAX ? static_cast<std::uint16_t>(number) : 0;
 }
 
 struct DeclaredPort {
@@ -42,12 +45,14 @@ std::vector<DeclaredPort> declared_ports(const Json& containers) {
     for (std::size_t i = 0; i < items_of(containers).size(); ++i) {
         for (const Json& port : items_of(at(containers[i], "ports"))) {
             const std::uint16_t number = as_port(at(port, "containerPort"));
-            if (number != 0 && is_tcp(port)) all.push_back({number, text_of(at(port, "name")), i});
+            if (number != 0 && is_tcp(port))
+                all.push_back({.number = number, .name = text_of(at(port, "name")), .container = i});
         }
     }
     return all;
 }
 
+// Says whether one of the parts between the dashes of `name` is among `words`.
 bool has_word(const std::string& name, std::initializer_list<const char*> words) {
     return std::any_of(words.begin(), words.end(), [&](const char* word) {
         return ("-" + name + "-").find(fmt::format("-{}-", word)) != std::string::npos;
@@ -143,8 +148,7 @@ struct PortEvidence {
     }
     bool is_database() const {
         return !is_declared_http() && !probed && !serves_operators() &&
-               (std::ranges::count(kPortsWithoutHttp, number) > 0 ||
-                std::ranges::any_of(names, says_database));
+               (contains(kPortsWithoutHttp, number) || std::ranges::any_of(names, says_database));
     }
     bool is_without_http() const {
         if (is_declared_http()) return false;
@@ -154,12 +158,20 @@ struct PortEvidence {
     }
 };
 
+// Judges a port that has no probe by its appProtocol, its names and its number.
+bool looks_like_tls(const PortEvidence& port) {
+    if (!port.protocol.empty()) return says_tls(port.protocol);
+    // A load balancer that ends TLS sends the Service's ports `http` and `https` to one plain port.
+    if (contains(port.names, "http")) return false;
+    return contains(kUsualTlsPorts, port.number) || std::ranges::any_of(port.names, says_tls);
+}
+
 // A container need not declare its port, so a Service or a probe may be the only one to mention it.
 std::vector<PortEvidence> evidence_of_ports(const Workload& workload, const Json& containers) {
     std::vector<PortEvidence> all;
     const auto entry = [&all](std::uint16_t number) -> PortEvidence& {
         const auto found = std::ranges::find(all, number, &PortEvidence::number);
-        return found != all.end() ? *found : all.emplace_back(PortEvidence{number});
+        return found != all.end() ? *found : all.emplace_back(PortEvidence{.number = number});
     };
     for (const DeclaredPort& port : declared_ports(containers)) {
         entry(port.number).container = port.container;
@@ -178,12 +190,7 @@ std::vector<PortEvidence> evidence_of_ports(const Workload& workload, const Json
     for (PortEvidence& one : all) {
         const Json& probe = http_probe_of(one.number, containers);
         one.probed = !probe.is_null();
-        // A load balancer that ends TLS sends the Service's ports `http` and `https` to one plain port.
-        const bool plain = !one.protocol.empty() || std::ranges::count(one.names, "http") > 0;
-        one.tls = one.probed
-                      ? at(probe, "scheme") == "HTTPS"
-                      : says_tls(one.protocol) || (!plain && (one.number == 443 || one.number == 8443 ||
-                                                              std::ranges::any_of(one.names, says_tls)));
+        one.tls = one.probed ? at(probe, "scheme") == "HTTPS" : looks_like_tls(one);
     }
     return all;
 }
@@ -191,14 +198,16 @@ std::vector<PortEvidence> evidence_of_ports(const Workload& workload, const Json
 // Returns the ports on which the application may take requests, the likeliest first.
 std::vector<PortEvidence> candidate_ports(const Workload& workload, const Json& containers) {
     std::vector<PortEvidence> all = evidence_of_ports(workload, containers);
-    // Requests come through the Services. One that leads to the sidecar no longer shows the application's
-    // port.
+
+    // Requests come through the Services, so only their targets count. The exception is a Service that
+    // already leads to the sidecar, and so no longer shows the application's port.
     const auto is_sidecars = [&](const Json* port) {
         return leads_to_sidecar(port) ||
                (target_of(*port).is_string() && target_of(*port) == at(earlier_port(workload), "name"));
     };
     const bool follows_services = std::ranges::any_of(all, &PortEvidence::served) &&
                                   std::ranges::none_of(service_ports(workload), is_sidecars);
+
     // The other ports of a database or broker mostly serve its peers, so they count only by their name.
     std::set<std::optional<std::size_t>> databases;
     for (const PortEvidence& port : all) {
@@ -208,6 +217,8 @@ std::vector<PortEvidence> candidate_ports(const Workload& workload, const Json& 
         return port.is_without_http() || port.serves_operators() || (follows_services && !port.served) ||
                (databases.contains(port.container) && !port.is_declared_http() && !port.served_at_80);
     });
+
+    // Each element of the tuple is a reason against the port, and the first one weighs most.
     std::ranges::stable_sort(all, {}, [](const PortEvidence& port) {
         return std::tuple(!port.served && !port.container,
                           port.is_named({"admin", "health", "healthz", "management", "status"}), port.tls,
@@ -312,8 +323,8 @@ bool speaks_h2c(const Workload& workload, const InjectPlan& plan) {
 }
 
 bool speaks_tls(const Workload& workload, const InjectPlan& plan) {
-    // A user who has named the port knows better than its name does. An earlier injection has moved that
-    // name.
+    // Only a probe counts once the user or an earlier injection has chosen the port. A name or number is a
+    // weaker hint than that choice.
     const bool settled =
         !workload.annotation(kUpstreamAnnotation).empty() || !workload.earlier_sidecar().is_null();
     return std::ranges::any_of(evidence_of_ports(workload, plan.containers), [&](const PortEvidence& port) {
@@ -340,12 +351,12 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
     const std::vector<PortEvidence> candidates = candidate_ports(workload, plan.containers);
     // The first injection changes the Services and names from which it chose, so its choice stays.
     if (const auto earlier = earlier_upstream(workload, plan)) {
-        const bool declared =
-            std::ranges::count(declared_ports(plan.containers), earlier->port, &DeclaredPort::number) > 0;
+        const bool declared = contains(declared_ports(plan.containers), earlier->port, &DeclaredPort::number);
         const bool from_file = plan.own_file && *earlier != on_loopback(earlier->port);
         const auto is_declared = [](const PortEvidence& port) { return port.container.has_value(); };
         if (declared || std::ranges::none_of(candidates, is_declared) || from_file) return earlier;
     }
+
     const std::string advice =
         fmt::format("set the pod annotation {}: \"localhost:PORT\"", kUpstreamAnnotation);
     if (candidates.size() > 1) {
@@ -410,9 +421,11 @@ std::set<std::uint16_t> ports_in_use(const Workload& workload, const InjectPlan&
 }
 
 std::uint16_t take_port(std::set<std::uint16_t>& used, std::uint16_t port) {
-    for (; port == 0 || !used.insert(port).second; ++port) {
-        if (used.size() >= 65535) throw InjectRefusal{"the pod uses all ports"};
+    while (port == 0 || used.contains(port)) {
+        if (used.size() >= UINT16_MAX) throw InjectRefusal{"the pod uses all ports"};
+        ++port;
     }
+    used.insert(port);
     return port;
 }
 
@@ -422,16 +435,17 @@ void choose_sidecar_ports(const Workload& workload, InjectPlan& plan) {
         const std::uint16_t number = as_port(at(port, "containerPort"));
         return number != 0 ? number : otherwise;
     };
-    plan.port = take_port(used, earlier_or(earlier_port(workload), 8080));
+    plan.port = take_port(used, earlier_or(earlier_port(workload), kSidecarInboundPort));
     while (const std::uint16_t last = opened_up_to(workload, plan)) {
         if (last >= kSidecarPortMax) break;
         used.erase(plan.port);
         plan.port = take_port(used, last + 1);
     }
-    plan.status_port =
-        take_port(used, earlier_or(named(at(workload.earlier_sidecar(), "ports"), kStatusPortName), 9902));
-    plan.admin_port = take_port(used, 9901);
-    plan.probe_port = take_port(used, 19902);
+    plan.status_port = take_port(
+        used,
+        earlier_or(named(at(workload.earlier_sidecar(), "ports"), kStatusPortName), kSidecarStatusPort));
+    plan.admin_port = take_port(used, kSidecarAdminPort);
+    plan.probe_port = take_port(used, kSidecarProbePort);
     plan.gossip_port = take_port(used, kDefaultGossipPort);
 }
 

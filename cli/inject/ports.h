@@ -1,4 +1,5 @@
 // Finds the port on which the application listens, and ports for the sidecar that the pod does not use.
+// Manifests do not state a port's protocol, so the choice follows hints: Services, probes, names and numbers.
 #pragma once
 
 #include <cstdint>
@@ -9,43 +10,68 @@
 
 namespace outrider::cli {
 
-// Returns the number for which a probe's or Service's port stands in these containers, or 0.
+// The sidecar has these ports, unless the pod uses them already.
+inline constexpr std::uint16_t kSidecarInboundPort = 8080;
+inline constexpr std::uint16_t kSidecarAdminPort = 9901;
+inline constexpr std::uint16_t kSidecarStatusPort = 9902;
+inline constexpr std::uint16_t kSidecarProbePort = 19902;
+
+// Takes a port of a probe or Service, which is a number or a name that one of `containers` declares.
+// Returns the number, or 0 for an unknown name or an invalid value.
 std::uint16_t port_number(const Json& port, const Json& containers);
+
 // Returns the name under which a container declares this TCP port, or "".
 std::string port_name(std::uint16_t number, const Json& containers);
-// Returns a Service port's targetPort, or its default. Returns null unless the protocol is TCP.
+
+// Returns the `targetPort` of a Service's port, or else its `port`. Returns null unless the protocol is TCP.
 const Json& target_of(const Json& service_port);
-// Returns the action of a probe that has a port (httpGet, tcpSocket, grpc), or null.
+
+// Returns a probe's httpGet, grpc or tcpSocket action. Returns null for a probe that runs a command.
 const Json& network_action(const Json& probe);
 
-// Returns the container's entry for this TCP port. Adds it first, if the container lacks it.
+// Returns the container's entry for this TCP port, and adds the entry if the container lacks it.
 Json& declared_port(Json& container, std::uint16_t number);
-// Returns the name for an application's port that has none.
+
+// Returns a name for the application's port: "http", or "http-NUMBER" if another port is named "http".
 std::string unused_port_name(const Workload& workload, const InjectPlan& plan);
-// Returns a probe's httpGet or grpc action for this port, or null.
+
+// Returns the httpGet or grpc action of the first probe for this port, or null.
 const Json& http_probe_of(std::uint16_t number, const Json& containers);
-// Says whether a Service's target is the application's port, or the sidecar's port in front of it.
+
+// Says whether `target`, a name or number, is the application's port or the sidecar's port in front of it.
 bool takes_requests(const Workload& workload, const InjectPlan& plan, const Json& target);
 
+// Says whether the pod has a port that may take HTTP requests, or a Service that leads to a sidecar.
 bool has_port_for_requests(const Workload& workload);
-// Says whether the manifests declare a port as another protocol, such as a database's or a broker's.
+
+// Says whether a port of the pod seems to speak another protocol, such as a database's or a broker's.
 bool has_port_without_http(const Workload& workload);
-// Says whether the Service or the port's name asks for HTTP/2 without TLS.
+
+// Says whether a Service or the name of the application's port asks for HTTP/2 without TLS.
 bool speaks_h2c(const Workload& workload, const InjectPlan& plan);
+
+// Says whether the application's port seems to speak TLS.
 bool speaks_tls(const Workload& workload, const InjectPlan& plan);
 
-// Returns the port of the earlier sidecar that takes requests, or null.
+// Returns the earlier sidecar's entry for the port that takes requests, or null.
 const Json& earlier_port(const Workload& workload);
-// Returns where the application listens. Warns where the manifests leave a doubt.
+
+// Returns where the application listens, or nothing for a program without a port under --exec. Warns where
+// the manifests leave a doubt. Throws InjectRefusal if the annotation outrider/upstream is malformed.
 std::optional<config::HostPort> find_upstream(const Workload& workload, const InjectPlan& plan);
-// Returns the index of the container that listens at `plan.upstream`, or else of the pod's main container.
+
+// Returns the index of the application's container. That is the container with an earlier wrapper, or else
+// the one that listens at `plan.upstream`, or else the pod's main container.
 std::size_t find_application(const Workload& workload, const InjectPlan& plan);
 
-// Returns each port that a manifest mentions for the pod, apart from the sidecar's.
+// Returns each port that a manifest mentions for the pod, apart from the sidecar's ports.
 std::set<std::uint16_t> ports_in_use(const Workload& workload, const InjectPlan& plan);
-// Returns `port` or the next one that is not in `used`, and adds it.
+
+// Returns the first port from `port` on that is not in `used`, and adds that port to `used`.
+// Throws InjectRefusal if no port is free.
 std::uint16_t take_port(std::set<std::uint16_t>& used, std::uint16_t port);
-// Sets the plan's ports to their defaults, or to the next free ones.
+
+// Gives each port of the plan its earlier or default number, or the next free one.
 void choose_sidecar_ports(const Workload& workload, InjectPlan& plan);
 
 }  // namespace outrider::cli

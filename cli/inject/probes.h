@@ -11,15 +11,21 @@
 
 namespace outrider::cli {
 
+// Describes a probe as a health check, with the two fields that a health check lacks.
 struct ProbeSpec : config::HealthSettings {
-    std::vector<std::string> command;  // empty: `port` is checked
-    Duration delay{};
+    // An exec probe runs this command. If the command is empty, the probe connects to `port`.
+    std::vector<std::string> command;
+    Duration delay{};  // initialDelaySeconds
 };
-using ProbeSpecs = std::map<std::string, ProbeSpec>;  // by key, such as livenessProbe
 
-// The port is 0 if the probe has a port's name.
+// Maps the container's key of a probe, such as livenessProbe, to that probe.
+using ProbeSpecs = std::map<std::string, ProbeSpec>;
+
+// Reads a probe of any shape, with Kubernetes' defaults for absent fields. A port's name gives the port 0.
 ProbeSpec read_probe(const nlohmann::ordered_json& probe);
-// Fails unless the wrapper can run each probe of this JSON object.
+
+// Reads a JSON object that has probes under a container's keys. Fails for any other key, and for a probe that
+// `outrider exec` cannot run: one with HTTPS, with another host, or with a port's name.
 Result<ProbeSpecs> parse_probes(const std::string& json);
 
 }  // namespace outrider::cli

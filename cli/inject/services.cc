@@ -83,14 +83,15 @@ void check_services(Workload& workload) {
         const Json& before = items_of(at(*service->given, "spec", "ports"));
         for (std::size_t i = 0; i < before.size(); ++i) {
             const Json& target = target_of(at(service->wanted, "spec", "ports")[i]);
+            if (target == target_of(before[i])) continue;
+
             // A workload without a sidecar stays reachable if its port has the same name.
-            const Json& containers = at(pod, "containers");
-            if (port_number(target, containers) ==
-                    port_number(target_of(before[i]), at(workload.pod(), "containers")) &&
-                port_number(target, containers) != 0)
-                continue;
-            if (target == target_of(before[i]) || port_number(target, at(pod, "initContainers")) != 0)
-                continue;
+            const std::uint16_t old_port =
+                port_number(target_of(before[i]), at(workload.pod(), "containers"));
+            const bool reaches_old_port =
+                old_port != 0 && port_number(target, at(pod, "containers")) == old_port;
+            const bool reaches_sidecar = port_number(target, at(pod, "initContainers")) != 0;
+            if (reaches_old_port || reaches_sidecar) continue;
             throw InjectRefusal{fmt::format(
                 "{} also selects another workload, and with targetPort {} it would no longer reach this one; "
                 "give the port one name in both workloads, and use that name in the Service",

@@ -1,17 +1,19 @@
-// Points the Services of the input at the sidecar, and warns of each way that still leads past it.
+// Makes the Services of the input lead to the sidecar instead of the application.
 #pragma once
 
 #include "cli/inject/plan.h"
 
 namespace outrider::cli {
 
+// Gives the name of the sidecar's port to each targetPort that leads to the application. Warns of each way
+// by which requests still bypass the sidecar.
 void point_services(const Workload& workload, const InjectPlan& plan);
 
-// Says whether nothing in the input lets clients outside the cluster connect to the workload's pods.
+// Returns false if the input lets clients outside the cluster connect to the workload's pods directly.
 bool is_internal(const Workload& workload);
 
-// Throws InjectRefusal if a changed Service no longer reaches this workload. That happens when the Service
-// also selects another one. Call it when all workloads have changed.
+// Throws InjectRefusal if a changed Service no longer reaches this workload. That can happen when the Service
+// also selects another workload. Call this function after all workloads have changed.
 void check_services(Workload& workload);
 
 }  // namespace outrider::cli

@@ -21,14 +21,19 @@
 namespace outrider::cli {
 namespace {
 
-// Gives the requests in a hand-over the pod's original grace period, and then a program its time to stop.
+// Returns drain.timeout for a pod that may lead. In a hand-over, the requests in flight get the pod's
+// original grace period. With --exec, the program then gets its time to stop.
 Duration hand_over_timeout(const Workload& workload, const InjectPlan& plan) {
     using namespace std::chrono_literals;
-    Duration grace = 1s * number_of(at(workload.pod(), "terminationGracePeriodSeconds"), 30);
+    constexpr Duration kDelayAndMargin = 10s;
+    constexpr Duration kGraceMin = 20s;
+    constexpr Duration kGraceMax = 1h;
+
+    Duration grace = 1s * grace_seconds_of(workload.pod());
     // An earlier injection has added drain.delay, its margin and the stop timeout.
-    if (!workload.earlier_sidecar().is_null()) grace -= 10s;
+    if (!workload.earlier_sidecar().is_null()) grace -= kDelayAndMargin;
     if (is_wrapped(plan.container())) grace -= plan.stop_timeout;
-    return std::clamp<Duration>(plan.inbound ? grace : 0s, 20s, 1h) + plan.stop_timeout;
+    return std::clamp<Duration>(plan.inbound ? grace : 0s, kGraceMin, kGraceMax) + plan.stop_timeout;
 }
 
 constexpr const char* kProxiesAnnotation = "outrider/pass-forwarded";
@@ -52,7 +57,7 @@ std::string http_check(const config::HealthSettings& check) {
     return headers.empty() ? lines : lines + "headers         = " + config::inline_table(headers) + "\n";
 }
 
-// Returns "" if the sidecar can make the same check as the probe.
+// Returns why the sidecar cannot make the same check as the probe, or "" if it can.
 const char* why_only_tcp(const InjectPlan& plan, const Json& probe, std::uint16_t port) {
     const Json& action = network_action(probe);
     const std::string host = text_of(at(action, "host"));
@@ -63,6 +68,7 @@ const char* why_only_tcp(const InjectPlan& plan, const Json& probe, std::uint16_
     return at(action, "scheme") == "HTTPS" ? "uses HTTPS without checking the certificate" : "";
 }
 
+// Returns the keys of [cluster.health], which follow the application's readiness probe.
 std::string health_check(const Workload& workload, const InjectPlan& plan) {
     const Json& probe = at(plan.container(), "readinessProbe");
     const std::string tcp = "kind            = \"tcp\"\n";
@@ -98,12 +104,13 @@ std::string leadership_table(const InjectPlan& plan) {
         plan.lease_time.empty() ? "" : "lease   = " + config::string_literal(plan.lease_time) + "\n");
 }
 
-// A namespace's name has no dot, so two pairs never give the same text.
+// Returns node.service as NAMESPACE.SERVICE. That text is unambiguous, because a namespace's name has no dot.
 std::string service_line(const std::string& service) {
     return "service = " + config::toml_string("${POD_NAMESPACE:-default}." + service) + "\n";
 }
 
-// Behind a NodePort or a load balancer, a stranger may have a node's private address.
+// Returns the listener's pass_forwarded, or "". Private networks are trusted only for an internal workload.
+// Behind a NodePort or a load balancer, an outside client may appear with a node's private address.
 std::string forwarding_line(const Workload& workload) {
     if (const std::string given = workload.annotation(kProxiesAnnotation); !given.empty()) {
         std::vector<std::string> networks;
@@ -177,6 +184,7 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     text += "observe_duplicates = true\n";
     if (keys) text += "idempotency  = { store = \"keys\" }\n";
+
     text += "\n[[cluster]]\nname      = \"app\"\n";
     const std::string upstream = config::to_string(*plan.upstream);
     text += "endpoints = [" + config::toml_string("${UPSTREAM:-" + upstream + "}") + "]\n";
@@ -238,8 +246,9 @@ Result<config::Settings> load_sidecar_file(const Workload& workload, const Injec
                                              {"OUTRIDER_PORT", std::to_string(plan.port)}};
     if (plan.upstream) known["UPSTREAM"] = config::to_string(*plan.upstream);
     if (!plan.control.empty()) known.merge(control_placeholders());
+
     std::string error;
-    // Each of these is long enough for a group's secret.
+    // A Secret may hold the URL of either store. Each stand-in is also long enough for a group's secret.
     for (const char* secret :
          {"redis://a-value-that-only-the-cluster-knows", "postgres://a-value-that-only-the-cluster-knows"}) {
         const auto lookup = [&](const std::string& name) -> std::optional<std::string> {

@@ -8,16 +8,21 @@
 
 namespace outrider::cli {
 
-// The first line has a checksum, by which a later injection notices edits.
+// Returns the text of sidecar.toml, and warns of what the file cannot do. The first line has a checksum of
+// the rest. envsubst leaves the file's own variables alone.
 std::string write_sidecar_file(const Workload& workload, const InjectPlan& plan);
+
+// Says whether `file` still matches the checksum that write_sidecar_file() gave it.
 bool is_unedited(const std::string& file);
-// Returns eight hexadecimal digits that depend on the text.
+
+// Returns the first eight hexadecimal digits of the text's SHA-256.
 std::string short_digest(std::string_view text);
 
-// Returns what --leader, --exec and --keys-secret need in a user's own file.
+// Returns the lines of TOML that the plan's options need in a user's own file, for a message.
 std::string lines_for_options(const InjectPlan& plan);
 
-// Loads `plan.file` with the environment that the sidecar will have. Values of Secrets are made up.
+// Loads `plan.file` with the environment that the sidecar will have. The values of Secrets are made up.
+// Fails with the first error in the file.
 Result<config::Settings> load_sidecar_file(const Workload& workload, const InjectPlan& plan);
 
 }  // namespace outrider::cli

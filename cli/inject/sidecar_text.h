@@ -1,4 +1,4 @@
-// Holds deploy/kubernetes/sidecar/sidecar.yaml as of build time; CMakeLists.txt embeds it.
+// Declares the sidecar's template. The build embeds its text from deploy/kubernetes/sidecar/sidecar.yaml.
 #pragma once
 
 namespace outrider::cli {

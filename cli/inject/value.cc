@@ -9,9 +9,13 @@ bool same_value(const Json& a, const Json& b) {
     if (a.is_array() && b.is_array()) return std::equal(a.begin(), a.end(), b.begin(), b.end(), same_value);
     if (!a.is_object() || !b.is_object()) return a == b;
     if (a.size() != b.size()) return false;
-    for (auto one = a.begin(), beside = b.begin(); one != a.end(); ++one, ++beside) {
-        const auto other = one.key() == beside.key() ? beside : b.find(one.key());
+
+    // A look-up is linear, and most keys have the same position in both maps.
+    auto same_position = b.begin();
+    for (auto one = a.begin(); one != a.end(); ++one) {
+        const auto other = one.key() == same_position.key() ? same_position : b.find(one.key());
         if (other == b.end() || !same_value(*one, *other)) return false;
+        ++same_position;
     }
     return true;
 }

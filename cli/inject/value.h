@@ -1,4 +1,4 @@
-// The value of a manifest, and readers that accept any shape: a part that is absent reads as empty.
+// Defines the type of a parsed manifest. Its readers accept any shape: an absent part reads as empty.
 #pragma once
 
 #include <cstdint>
@@ -24,9 +24,11 @@ using json::text_of;
 // Returns an integer, clamped to Kubernetes' range from 0 to 2^31 - 1. Other types give `otherwise`.
 std::int64_t number_of(const Json& value, std::int64_t otherwise = 0);
 
-// Most lists of Kubernetes identify their items by the key `name`.
+// Returns the first item whose key `name` has this value, or null. Most lists of Kubernetes have that key.
 const Json& named(const Json& list, std::string_view name);
-// Returns the item to change. Appends it first, if the list lacks it.
+
+// Returns the item with this name for a change, and appends the item if the list lacks it. A null `list`
+// becomes an array. Appending to any other type throws Json::exception.
 Json& named_entry(Json& list, std::string_view name);
 
 }  // namespace outrider::cli

@@ -45,10 +45,11 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
 void warn_about_lease(const Workload& workload, const InjectPlan& plan) {
     const bool known = plan.settings && !plan.settings->leadership.empty();
     const Duration lease = known ? plan.settings->leadership.front().lease : config::kKubernetesLease;
+    const Duration survived = plan.cold() ? lease / 4 : lease / 2;
     workload.warn(fmt::format(
         "with a lease of {0}, the service survives {1} s without the API server; a longer outage may stop "
         "it. A longer --lease survives more, but a crashed leader then stops the service for that whole time",
-        to_string(lease), millis_of(lease / (plan.cold() ? 4 : 2)) / 1000));
+        to_string(lease), std::chrono::floor<std::chrono::seconds>(survived).count()));
 }
 
 // Says whether an update stops the last pod before the next one runs.

@@ -5,6 +5,7 @@
 
 namespace outrider::cli {
 
+// Records the warnings in `workload`, and changes no object.
 void warn_about_plan(const Workload& workload, const InjectPlan& plan);
 
 }  // namespace outrider::cli

@@ -8,6 +8,7 @@
 namespace outrider::cli {
 namespace {
 
+// Returns the keys that lead to the pod template. The list is empty unless the object is a workload.
 std::vector<const char*> template_path(const Json& object) {
     const std::string version = text_of(at(object, "apiVersion"));
     const std::string type = version.substr(0, version.find('/') + 1) + text_of(at(object, "kind"));
@@ -154,7 +155,7 @@ Json& Workload::add(const char* api_version, const char* kind, const std::string
     }
     Json created = {{"apiVersion", api_version}, {"kind", kind}, {"metadata", {{"name", name}}}};
     if (!own.empty()) created["metadata"]["namespace"] = own;
-    all_.push_back({nullptr, std::move(created)});
+    all_.push_back({.given = nullptr, .wanted = std::move(created)});
     return all_.back().wanted;
 }
 

@@ -17,11 +17,12 @@ using std::chrono::seconds;
 constexpr const char* kWrapperVolume = "outrider-bin";
 constexpr const char* kWrapperDirectory = "/outrider-bin";
 constexpr const char* kWrapperPath = "/outrider-bin/outrider";
-// These are the wrapper's defaults, and its bound.
+// A timeout is at least the wrapper's default, and at most what the wrapper accepts.
 constexpr std::int64_t kStartSecondsMin = 60;
 constexpr std::int64_t kStopSecondsMin = 10;
 constexpr std::int64_t kWrapperSecondsMax = 3600;
 
+// Returns the `--` that stands between the wrapper's options and the program, or the command's end.
 Json::const_iterator end_of_wrapper(const Json& command) {
     return std::find(command.begin(), command.end(), "--");
 }
@@ -34,6 +35,7 @@ std::string wrapper_option(const Json& container, const char* name) {
     return option == end_of_wrapper(command) ? "" : text_of(*std::next(option));
 }
 
+// Returns the earlier wrapper's value of `option`, or else `wanted` seconds within the bounds.
 Duration wrapper_timeout(const Json& container, const char* option, std::int64_t wanted, std::int64_t least) {
     const Result<Duration> earlier = parse_duration(wrapper_option(container, option));
     if (earlier) return std::min<Duration>(*earlier, seconds(kWrapperSecondsMax));
@@ -44,7 +46,8 @@ Duration wrapper_timeout(const Json& container, const char* option, std::int64_t
 std::int64_t seconds_allowed_by(const Json& probe) {
     if (!probe.is_object()) return 0;
     return number_of(at(probe, "initialDelaySeconds")) +
-           number_of(at(probe, "periodSeconds"), 10) * number_of(at(probe, "failureThreshold"), 3);
+           number_of(at(probe, "periodSeconds"), /*otherwise=*/10) *
+               number_of(at(probe, "failureThreshold"), /*otherwise=*/3);
 }
 
 Json wrapped_command(const InjectPlan& plan, const std::string& socket, Json probes) {
@@ -60,6 +63,7 @@ Json wrapped_command(const InjectPlan& plan, const std::string& socket, Json pro
         if (!wrapper_checks_readiness(plan)) probes.erase("readinessProbe");
         wrapped.insert(wrapped.end(), {"--probes", probes.dump()});
     }
+
     wrapped.push_back("--");
     const Json& command = at(plan.container(), "command");
     wrapped.insert(wrapped.end(),
@@ -111,11 +115,17 @@ std::int64_t pause_of(const Json& container) {
     return number_of(at(container, "lifecycle", "preStop", "sleep", "seconds"));
 }
 
+std::int64_t grace_seconds_of(const Json& pod) {
+    constexpr std::int64_t kDefaultSeconds = 30;
+    return number_of(at(pod, "terminationGracePeriodSeconds"), kDefaultSeconds);
+}
+
 Json containers_with_probes(const Workload& workload) {
     Json containers = at(workload.pod(), "containers");
     const auto saved = read_yaml(workload.annotation(kProbesAnnotation));
     if (!saved) throw InjectRefusal{fmt::format("{}: {}", kProbesAnnotation, saved.error())};
-    // A user who changes the command may overwrite the wrapper.
+
+    // A user who changes the command may overwrite the wrapper. The mount then still shows the container.
     const auto wrapped = std::find_if(containers.begin(), containers.end(), [](const Json& container) {
         return is_wrapped(container) || !named(at(container, "volumeMounts"), kWrapperVolume).is_null();
     });
@@ -145,11 +155,12 @@ void plan_wrapper(const Workload& workload, InjectPlan& plan) {
             "CMD into `args`. This shows both: docker inspect -f '{{{{json .Config}}}}' {}",
             text_of(at(container, "name")), text_of(at(container, "image")))};
     }
+
     std::int64_t start = 0;
     for (const char* key : kProbeKeys)
         start += seconds_allowed_by(at(container, key));
     // A user's own file has a drain.timeout that fits the wrapper's default.
-    const std::int64_t grace = number_of(at(workload.pod(), "terminationGracePeriodSeconds"), 30);
+    const std::int64_t grace = grace_seconds_of(workload.pod());
     const std::int64_t stop = plan.own_file ? 0 : grace - pause_of(container);
     plan.start_timeout = wrapper_timeout(container, "--start-timeout", start, kStartSecondsMin);
     plan.stop_timeout = wrapper_timeout(container, "--stop-timeout", stop, kStopSecondsMin);

@@ -11,7 +11,7 @@ namespace {
 
 // A change below an anchor also changes the anchor's aliases. The next pass gives those their own text.
 constexpr int kPassesMax = 4;
-// Bounds the search for an item that has moved. Beyond it, items are changed in place.
+// Bounds the search for an item that has moved. An item that has moved farther is changed in place.
 constexpr std::size_t kLookAheadMax = 16;
 constexpr std::size_t kNone = std::string::npos;
 
@@ -40,12 +40,15 @@ std::vector<EditStep> list_steps(const Json& before, const Json& after) {
     for (std::size_t i = 0, j = 0; i < before.size() || j < after.size();) {
         const bool differ = i < before.size() && j < after.size() && !same_item(before[i], after[j]);
         if (i == before.size() || (differ && occurs_from(before[i], after, j))) {
-            steps.push_back({.after = &after[j++]});
+            steps.push_back({.after = &after[j]});
+            ++j;
         } else if (j == after.size() || (differ && occurs_from(after[j], before, i))) {
-            steps.push_back({.child = i++});
-        } else {
-            steps.push_back({i, &before[i], &after[j++]});
+            steps.push_back({.child = i});
             ++i;
+        } else {
+            steps.push_back({.child = i, .before = &before[i], .after = &after[j]});
+            ++i;
+            ++j;
         }
     }
     return steps;
@@ -62,9 +65,10 @@ std::vector<EditStep> map_steps(const YamlNode& map, const Json& before, const J
         if (key != "<<" && !after.contains(key)) {
             steps.push_back({.child = i});
         } else if (key == "<<" || is_written(key, i + 1)) {
+            // A merge key keeps its text, and so does a key that a later equal key overrides.
             steps.push_back({.child = i, .after = &after});
         } else {
-            steps.push_back({i, &before.at(key), &after.at(key), key});
+            steps.push_back({.child = i, .before = &before.at(key), .after = &after.at(key), .key = key});
         }
     }
     for (auto entry = after.begin(); entry != after.end(); ++entry) {
@@ -100,6 +104,7 @@ class YamlEditor {
     std::string finish() && { return std::move(out_) + text_.substr(copied_); }
 
   private:
+    // Copies the text up to `begin`, and then writes `text` in place of the bytes up to `end`.
     void replace(std::size_t begin, std::size_t end, const std::string& text) {
         if (begin > copied_) out_ += std::string_view(text_).substr(copied_, begin - copied_);
         out_ += text;
@@ -119,7 +124,7 @@ class YamlEditor {
     // Returns the text that begins another line in the column of `offset`.
     std::string line_start(std::size_t offset) const {
         const std::size_t start = start_of_line(offset);
-        const std::size_t mark = start == 0 && text_.starts_with("\xEF\xBB\xBF") ? 3 : 0;
+        const std::size_t mark = start == 0 ? byte_order_mark_size(text_) : 0;
         return line_end_ + std::string(offset - start - std::min(mark, offset), ' ');
     }
 
@@ -132,15 +137,20 @@ class YamlEditor {
         std::size_t offset = index == 0 ? parent.begin : parent.children[index - 1].end;
         while (offset < child.begin && text_[offset] != '-') {
             const char c = text_[offset];
-            offset = c == '#'               ? end_of_line(offset)
-                     : c == '&' || c == '!' ? text_.find_first_of(" \t\r\n", offset)
-                                            : offset + 1;
+            if (c == '#') {
+                offset = end_of_line(offset);
+            } else if (c == '&' || c == '!') {
+                offset = text_.find_first_of(" \t\r\n", offset);
+            } else {
+                ++offset;
+            }
         }
         return std::min(offset, child.begin);
     }
 
     std::string one_line(const Json& value) const {
-        return json_ ? value.dump(-1, ' ', false, Json::error_handler_t::replace) : flow_yaml(value);
+        return json_ ? value.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace)
+                     : flow_yaml(value);
     }
 
     // Returns the text of a whole child, for the column of its sibling at `sibling`.
@@ -152,7 +162,8 @@ class YamlEditor {
         const std::string key = is_map ? one_line(step.key) + ": " : "";
         if (!json_ || !begins_line(sibling)) return key + one_line(*step.after);
         return key +
-               indented(step.after->dump(2, ' ', false, Json::error_handler_t::replace), line_start(sibling));
+               indented(step.after->dump(2, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace),
+                        line_start(sibling));
     }
 
     // Returns false, and changes nothing, unless the collection keeps at least one of its children.
@@ -164,9 +175,9 @@ class YamlEditor {
         if (first_kept == steps.end()) return false;
 
         const std::size_t first = head(node, 0);
-        const std::string separator = !node.flow           ? line_start(first)
-                                      : begins_line(first) ? "," + line_start(first)
-                                                           : ", ";
+        std::string separator = line_start(first);
+        if (node.flow) separator = begins_line(first) ? "," + separator : ", ";
+
         // Comments above the first child stay with that child.
         const bool whole_lines = !node.flow && begins_line(first);
         std::size_t cursor = whole_lines ? above_comments(first) : first;
@@ -192,9 +203,12 @@ class YamlEditor {
 
     std::size_t end_of_line_before(std::size_t offset) const {
         const std::size_t start = start_of_line(offset);
-        return start - (start >= 2 && text_[start - 2] == '\r' ? 2 : std::min<std::size_t>(start, 1));
+        if (start == 0) return 0;
+        const bool has_carriage_return = start >= 2 && text_[start - 2] == '\r';
+        return start - (has_carriage_return ? 2 : 1);
     }
 
+    // Returns the end of the last line before `offset` that is not a comment.
     std::size_t above_comments(std::size_t offset) const {
         for (offset = end_of_line_before(offset); start_of_line(offset) > 0;) {
             const std::size_t first = text_.find_first_not_of(' ', start_of_line(offset));
@@ -219,18 +233,21 @@ class YamlEditor {
 
     const std::string& text_;
     const std::string line_end_ = text_.compare(end_of_line(0), 2, "\r\n") == 0 ? "\r\n" : "\n";
+    // A document in flow style gets its new text as JSON.
     bool json_ = false;
     std::string out_;
+    // The input before this offset was copied or replaced.
     std::size_t copied_ = 0;
 };
 
 }  // namespace
 
-Result<std::string> rewrite_yaml(const std::string& text, const std::vector<Json>& documents) {
+Result<std::string> rewrite_yaml(const std::string& text, const std::vector<Json>& documents,
+                                 const Locator& locate) {
     std::string current = text;
     std::size_t first_change = 0;
     for (int pass = 0; pass < kPassesMax; ++pass) {
-        const Result<std::vector<YamlDocument>> read = read_yaml(current);
+        const Result<std::vector<YamlDocument>> read = read_yaml(current, pass == 0 ? locate : Locator());
         if (!read && pass == 0) return read.error();
         if (!read || read->size() > documents.size()) break;
         const auto differs =
@@ -239,6 +256,7 @@ Result<std::string> rewrite_yaml(const std::string& text, const std::vector<Json
             }).first;
         if (differs == read->end() && read->size() == documents.size()) return current;
         if (pass == 0 && differs != read->end()) first_change = differs->root.begin;
+
         YamlEditor editor(current);
         for (std::size_t i = 0; i < read->size(); ++i)
             editor.change_document((*read)[i], documents[i]);
@@ -246,7 +264,9 @@ Result<std::string> rewrite_yaml(const std::string& text, const std::vector<Json
             editor.append_document(documents[i]);
         current = std::move(editor).finish();
     }
-    return Error{position_in(text, first_change) +
+
+    const std::string place = locate ? locate(first_change) : position_in(text, first_change);
+    return Error{place +
                  ": the changes do not fit this layout; write out its anchors, merge keys and `?` keys"};
 }
 

@@ -10,12 +10,13 @@
 #include <vector>
 
 #include "base/result.h"
-#include "cli/inject/value.h"
+#include "cli/inject/yaml_reader.h"
 
 namespace outrider::cli {
 
 // `documents` has one value for each document of `text`. Further values become new documents at the end.
-// An error is "LINE:COLUMN: reason".
-Result<std::string> rewrite_yaml(const std::string& text, const std::vector<Json>& documents);
+// Fails like read_yaml(), and also if anchors or unusual keys leave no way to write a change.
+Result<std::string> rewrite_yaml(const std::string& text, const std::vector<Json>& documents,
+                                 const Locator& locate = {});
 
 }  // namespace outrider::cli

@@ -8,6 +8,8 @@
 
 #include <yaml.h>
 
+#include "base/contains.h"
+
 namespace outrider::cli {
 namespace {
 
@@ -31,12 +33,13 @@ class YamlReader {
   public:
     explicit YamlReader(std::string_view text) : text_(text) {
         if (yaml_parser_initialize(&parser_) == 0) throw std::bad_alloc();
-        const std::string_view rest = text.substr(mark_);
+        const std::string_view rest = text.substr(first_byte_);
         yaml_parser_set_encoding(&parser_, YAML_UTF8_ENCODING);
         yaml_parser_set_input_string(&parser_, reinterpret_cast<const unsigned char*>(rest.data()),
                                      rest.size());
-        for (std::size_t i = mark_; i < text.size(); ++i) {
-            if ((static_cast<unsigned char>(text[i]) & 0xC0) != 0x80) offsets_.push_back(i);
+        for (std::size_t i = first_byte_; i < text.size(); ++i) {
+            const bool continues_character = (static_cast<unsigned char>(text[i]) & 0xC0) == 0x80;
+            if (!continues_character) offsets_.push_back(i);
         }
     }
     YamlReader(const YamlReader&) = delete;
@@ -58,7 +61,7 @@ class YamlReader {
     }
 
   private:
-    // libyaml counts characters.
+    // Returns the byte offset of a mark. libyaml counts characters instead.
     std::size_t offset(const yaml_mark_t& mark) const {
         return mark.index < offsets_.size() ? offsets_[mark.index] : text_.size();
     }
@@ -71,11 +74,12 @@ class YamlReader {
         yaml_event_delete(&event_);
         if (yaml_parser_parse(&parser_, &event_) != 0) return event_.type;
         if (parser_.error == YAML_READER_ERROR)
-            throw YamlFailure{mark_ + parser_.problem_offset, "the file is not UTF-8 text"};
+            throw YamlFailure{first_byte_ + parser_.problem_offset, "the file is not UTF-8 text"};
         throw YamlFailure{offset(parser_.problem_mark),
                           parser_.problem != nullptr ? parser_.problem : "out of memory"};
     }
 
+    // Counts one node with a text of `bytes` against the bounds.
     void charge(std::size_t bytes, std::size_t depth) {
         if (depth > kDepthMax) fail("values are nested more than 100 levels deep");
         bytes_ += kNodeBytes + bytes;
@@ -94,7 +98,8 @@ class YamlReader {
     // Reads the node that begins with the current event.
     YamlDocument node(std::size_t depth) {
         charge(0, depth);
-        YamlDocument out{{}, {.begin = offset(event_.start_mark), .end = offset(event_.end_mark)}};
+        YamlDocument out{.value = {},
+                         .root = {.begin = offset(event_.start_mark), .end = offset(event_.end_mark)}};
         std::string anchor;
         if (event_.type == YAML_ALIAS_EVENT) {
             const auto found = anchors_.find(from_yaml(event_.data.alias.anchor));
@@ -166,6 +171,7 @@ class YamlReader {
         close(out.root);
     }
 
+    // Resolves a merge key (`<<`), whose value is a map or a list of maps. Existing keys win.
     static void merge(Json& into, const Json& from) {
         for (const Json& one : items_of(from))
             merge(into, one);
@@ -181,7 +187,8 @@ class YamlReader {
     }
 
     const std::string_view text_;
-    const std::size_t mark_ = text_.starts_with("\xEF\xBB\xBF") ? 3 : 0;  // byte order mark
+    const std::size_t first_byte_ = byte_order_mark_size(text_);
+    // Holds the byte offset of each character.
     std::vector<std::size_t> offsets_;
     yaml_parser_t parser_{};
     yaml_event_t event_{};
@@ -192,13 +199,12 @@ class YamlReader {
 }  // namespace
 
 Json plain_scalar(const std::string& text) {
-    const auto among = [&](std::initializer_list<std::string_view> words) {
-        return std::find(words.begin(), words.end(), text) != words.end();
-    };
+    const auto among = [&](std::initializer_list<std::string_view> words) { return contains(words, text); };
     if (among({"", "~", "null", "Null", "NULL"})) return nullptr;
     if (among({"true", "True", "TRUE", "yes", "Yes", "YES", "y", "Y", "on", "On", "ON"})) return true;
     if (among({"false", "False", "FALSE", "no", "No", "NO", "n", "N", "off", "Off", "OFF"})) return false;
     if (text.find_first_of("+-.0123456789") != 0) return text;
+
     char* end = nullptr;
     errno = 0;
     const std::int64_t integer = std::strtoll(text.c_str(), &end, 0);
@@ -215,12 +221,13 @@ std::string position_in(std::string_view text, std::size_t offset) {
            std::to_string(before.size() - (before.rfind('\n') + 1) + 1);
 }
 
-Result<std::vector<YamlDocument>> read_yaml(std::string_view text) {
+Result<std::vector<YamlDocument>> read_yaml(std::string_view text, const Locator& locate) {
     if (text.empty()) return std::vector<YamlDocument>();
     try {
         return YamlReader(text).documents();
     } catch (const YamlFailure& failure) {
-        return Error{position_in(text, failure.offset) + ": " + failure.reason};
+        const std::string place = locate ? locate(failure.offset) : position_in(text, failure.offset);
+        return Error{place + ": " + failure.reason};
     }
 }
 

@@ -3,16 +3,20 @@
 #include <algorithm>
 #include <cctype>
 
+#include "base/contains.h"
 #include "cli/inject/yaml_reader.h"
 
 namespace outrider::cli {
 namespace {
 
 constexpr std::size_t kFlowColumnsMax = 80;
+// In UTF-8, a byte from this value on begins a character above U+FFFF.
+constexpr unsigned char kFourByteLead = 0xF0;
 
+// `marks` lists the punctuation that is safe at the place of the text.
 bool needs_no_quotes(const std::string& text, std::string_view marks = "/.-_") {
     const auto is_safe = [marks](char c) {
-        return std::isalnum(static_cast<unsigned char>(c)) != 0 || marks.find(c) != std::string_view::npos;
+        return std::isalnum(static_cast<unsigned char>(c)) != 0 || contains(marks, c);
     };
     return !text.empty() && (std::isalpha(static_cast<unsigned char>(text[0])) != 0 || text[0] == '/') &&
            std::all_of(text.begin(), text.end(), is_safe) && plain_scalar(text).is_string();
@@ -23,11 +27,12 @@ std::string scalar_yaml(const Json& value) {
     if (value.is_string() && needs_no_quotes(text_of(value))) return text_of(value);
     const std::string text = text_of(value);
     const bool beyond_16_bits =
-        std::any_of(text.begin(), text.end(), [](unsigned char c) { return c >= 0xF0; });
+        std::any_of(text.begin(), text.end(), [](unsigned char c) { return c >= kFourByteLead; });
     // YAML has no surrogate pairs, so such a text keeps its characters.
-    return value.dump(-1, ' ', !beyond_16_bits, Json::error_handler_t::replace);
+    return value.dump(-1, ' ', /*ensure_ascii=*/!beyond_16_bits, Json::error_handler_t::replace);
 }
 
+// Says whether the text reads back unchanged from the lines after a plain `|`.
 bool fits_literal_style(const std::string& text) {
     const auto is_safe = [](char c) { return c == '\n' || (c >= ' ' && c <= '~'); };
     return text.ends_with('\n') && !text.ends_with("\n\n") && text[0] != ' ' && text[0] != '\n' &&

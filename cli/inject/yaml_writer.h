@@ -9,14 +9,15 @@ namespace outrider::cli {
 
 // Returns one line, such as `{ name: app, ports: [80] }`.
 std::string flow_yaml(const Json& value);
-// Returns the same line, with fewer quotes, for a place outside of brackets and braces.
+
+// Works like flow_yaml(), for a place outside of brackets and braces, where fewer texts need quotes.
 std::string block_scalar(const Json& value);
 
 // These return one entry of a map, or one item of a list, in block style and without indentation.
 std::string block_entry(const std::string& key, const Json& value);
 std::string block_item(const Json& value);
 
-// Returns all entries or items.
+// Returns a whole map or list in block style, without indentation.
 std::string block_yaml(const Json& value);
 
 // Puts `line_start`, a line end with indentation, in place of each \n. Empty lines get no indentation.

@@ -92,7 +92,9 @@ struct Output {
     const Json& object(const std::string& kind, std::size_t index = 0) const {
         static const Json null;
         for (const Json& one : objects) {
-            if (at(one, "kind") == kind && index-- == 0) return one;
+            if (at(one, "kind") != kind) continue;
+            if (index == 0) return one;
+            --index;
         }
         return null;
     }
