@@ -17,7 +17,7 @@ from harness.tiers import PATH
 
 MANIFESTS = REPOSITORY / "deploy/kubernetes"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
-SOURCES = [".", "example", "rollouts",
+SOURCES = [".", "example",
            *sorted(path.name for path in MANIFESTS.glob("*.yaml")
                    if path.name not in ("kustomization.yaml", "control.yaml"))]
 PAUSE = {"preStop": {"sleep": {"seconds": 10}}}

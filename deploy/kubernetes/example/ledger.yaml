@@ -1,0 +1,125 @@
+# `outrider ledger`, an example application: accounts and transfers over HTTP. It knows nothing of its sidecar.
+# Each replica keeps accounts of its own in memory, where a real application has a database.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: ledger
+  labels: { app: ledger }
+spec:
+  replicas: 3
+  selector:
+    matchLabels: { app: ledger }
+  template:
+    metadata:
+      labels: { app: ledger, outrider/sidecar: "true" }
+      annotations:
+        # Where the sidecar finds the application. Use "127.0.0.1:3000" if it cannot listen on a Unix socket.
+        outrider/upstream: "unix:/run/outrider/app.sock"
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "9902"
+        outrider/config: |
+          # `outrider inject` updates this file until you edit it. Checksum: 2a8dad45
+          [node]
+          name    = "${POD_NAME}"
+          address = "${POD_IP}"
+          service = "${POD_NAMESPACE:-default}.ledger"
+
+          [admin]
+          listen        = "127.0.0.1:9901"
+          status_listen = "[::]:9902"
+
+          [[listener]]
+          name   = "inbound"
+          listen = "[::]:8080"
+          pass_forwarded = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "127.0.0.0/8", "fc00::/7", "::1/128"]
+
+          [[route]]
+          name         = "app"
+          listener     = "inbound"
+          cluster      = "app"
+          observe_duplicates = true
+          idempotency  = { store = "keys" }
+
+          [[cluster]]
+          name      = "app"
+          endpoints = ["${UPSTREAM:-unix:/run/outrider/app.sock}"]
+
+          [store.keys]
+          url = "${KEYS_URL}"
+    spec:
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: app
+          image: outrider:0.3.0
+          args: ["ledger", "--listen", "unix:/run/outrider/app.sock"]   # only the sidecar can reach it
+          volumeMounts:
+            - { name: outrider-run, mountPath: /run/outrider }    # the sidecar brings this volume
+          resources:
+            requests: { cpu: 100m, memory: 64Mi }
+            limits: { memory: 128Mi }
+          securityContext:
+            runAsUser: 65532                      # the sidecar's user, who may therefore write to the socket
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: ["ALL"] }
+          lifecycle: { preStop: { sleep: { seconds: 10 } } }
+      initContainers:
+        - name: outrider
+          image: outrider:0.3.0
+          restartPolicy: Always
+          args: [run, "-c", /etc/outrider/sidecar.toml]
+          env:
+            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - name: POD_NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
+            - name: UPSTREAM
+              valueFrom: { fieldRef: { fieldPath: "metadata.annotations['outrider/upstream']" } }
+            - { name: OUTRIDER_PORT, value: "8080" }
+            - { name: OUTRIDER_SOCKET, value: /run/outrider/admin.sock }
+            - { name: OUTRIDER_PROBE_PORT, value: "19902" }
+            - { name: SERVICE_NAME, value: ledger }
+            - { name: KEYS_URL, valueFrom: { secretKeyRef: { name: ledger-keys, key: url } } }
+          ports:
+            - { name: outrider, containerPort: 8080 }
+            - { name: outrider-status, containerPort: 9902 }
+          startupProbe:
+            httpGet: { path: /live, port: 19902 }
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 60
+          readinessProbe: { httpGet: { path: /ready, port: 19902 }, periodSeconds: 2, timeoutSeconds: 3 }
+          livenessProbe: { httpGet: { path: /live, port: 19902 }, periodSeconds: 10, timeoutSeconds: 3 }
+          lifecycle: { preStop: { exec: { command: [outrider, drain, "--inbound"] } } }
+          resources:
+            requests: { cpu: "100m", memory: "64Mi" }
+            limits: { cpu: "1", memory: "256Mi" }
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+            seccompProfile: { type: RuntimeDefault }
+          volumeMounts:
+            - { name: outrider, mountPath: /etc/outrider, readOnly: true }
+            - { name: outrider-run, mountPath: /run/outrider }
+      volumes:
+        - name: outrider
+          downwardAPI:
+            items:
+              - path: sidecar.toml
+                fieldRef: { fieldPath: "metadata.annotations['outrider/config']" }
+        - { name: outrider-run, emptyDir: { medium: Memory, sizeLimit: "1Mi" } }
+      terminationGracePeriodSeconds: 40
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: ledger
+spec:
+  selector: { app: ledger }
+  ports:
+    - { name: http, port: 80, targetPort: outrider }        # the sidecar's port, by name
