@@ -17,7 +17,8 @@ set(CMAKE_CXX_FLAGS_DEBUG "-Og -g1 -D_GLIBCXX_ASSERTIONS")
 option(OUTRIDER_WERROR "Warnings are errors; on by default in CI" $ENV{CI})
 option(OUTRIDER_TESTS "Build the tests" ON)
 option(OUTRIDER_FUZZ "Build the libFuzzer targets (needs clang)" OFF)
-option(OUTRIDER_STATIC "Link everything in: one file that runs anywhere (needs Debian 13's archives)" OFF)
+option(OUTRIDER_STATIC "Link everything in: one file that runs anywhere (see scripts/lib/build-program)" OFF)
+option(OUTRIDER_PACKAGE "Compile as for a release: all code with -O2, which takes longer" ${OUTRIDER_STATIC})
 option(OUTRIDER_POOLS "Use the memory of requests again (base/pool.h); off, AddressSanitizer sees each end" ON)
 set(OUTRIDER_SANITIZE "" CACHE STRING "Sanitizers, comma separated, as for -fsanitize=")
 
@@ -32,6 +33,14 @@ add_compile_options(-ffile-prefix-map=${CMAKE_SOURCE_DIR}/=)
 
 add_compile_options(-Wall -Wextra -Wpedantic -Wshadow -Wnon-virtual-dtor -Wold-style-cast
                     -fno-omit-frame-pointer -fstack-protector-strong)
+# A plain char is unsigned on arm64. Parsers must behave there as they do where they are fuzzed.
+if(NOT CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+  add_compile_options(-fsigned-char)
+endif()
+if(OUTRIDER_PACKAGE)
+  add_compile_options(-ffunction-sections -fdata-sections)
+  add_link_options(-Wl,--gc-sections)
+endif()
 # All symbols are bound at the start, so that their table can be read-only.
 add_link_options(-Wl,-z,relro,-z,now)
 if(OUTRIDER_WERROR)
@@ -55,56 +64,7 @@ if(OUTRIDER_SANITIZE)
 endif()
 include_directories(${CMAKE_SOURCE_DIR})
 
-find_package(PkgConfig REQUIRED)
-find_package(Threads REQUIRED)
-find_package(spdlog REQUIRED)
-set(OUTRIDER_SPDLOG spdlog::spdlog)
-if(OUTRIDER_STATIC)
-  set(CMAKE_FIND_LIBRARY_SUFFIXES .a)
-  set(Protobuf_USE_STATIC_LIBS ON)
-  # Debian has no static libraries of spdlog and fmt, so both are used header-only.
-  add_library(spdlog_headers INTERFACE)
-  target_compile_definitions(spdlog_headers INTERFACE SPDLOG_FMT_EXTERNAL FMT_HEADER_ONLY)
-  set(OUTRIDER_SPDLOG spdlog_headers)
-  # This archive's name is not the library's.
-  find_library(simdjson_archive simdjson_static REQUIRED)
-  file(MAKE_DIRECTORY ${CMAKE_BINARY_DIR}/archives)
-  file(CREATE_LINK ${simdjson_archive} ${CMAKE_BINARY_DIR}/archives/libsimdjson.a SYMBOLIC)
-  link_directories(${CMAKE_BINARY_DIR}/archives)
-  add_link_options(-static -Wl,--gc-sections)
-  # CMake does not know that libssl needs libcrypto, and Debian 13's libcrypto needs the other two. So they come last.
-  string(APPEND CMAKE_CXX_STANDARD_LIBRARIES " -lcrypto -lzstd -lz")
-  add_compile_options(-ffunction-sections -fdata-sections)
-  # Debian's libpq does not link statically, so this binary lacks the PostgreSQL store.
-  add_compile_definitions(OUTRIDER_NO_POSTGRES)
-else()
-  pkg_check_modules(PQ REQUIRED IMPORTED_TARGET libpq>=14)  # 14 has the pipeline mode
-  set(OUTRIDER_PQ PkgConfig::PQ)
-endif()
-pkg_check_modules(UV REQUIRED IMPORTED_TARGET libuv>=1.44)
-pkg_check_modules(CARES REQUIRED IMPORTED_TARGET libcares)
-pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)
-find_package(ZLIB REQUIRED)
-find_package(nlohmann_json 3.9 REQUIRED)
-# Since version 22, only protobuf's own CMake package names the libraries that it needs. Debian's 3.21 has none.
-find_package(Protobuf CONFIG QUIET)
-if(NOT Protobuf_FOUND)
-  find_package(Protobuf 3.21 REQUIRED)
-endif()
-find_package(tomlplusplus 3.3 REQUIRED)
-
-# Older versions of llhttp allow request smuggling. On Debian 12, scripts/setup unpacks a newer one below build/.
-unset(LLHTTP_FOUND CACHE)
-unset(pkgcfg_lib_LLHTTP_llhttp CACHE)
-pkg_check_modules(LLHTTP QUIET IMPORTED_TARGET libllhttp>=9.2)
-if(NOT LLHTTP_FOUND)
-  list(APPEND CMAKE_PREFIX_PATH ${CMAKE_SOURCE_DIR}/build/llhttp)
-  pkg_check_modules(LLHTTP QUIET IMPORTED_TARGET libllhttp>=9.2)
-endif()
-if(NOT LLHTTP_FOUND)
-  message(FATAL_ERROR "llhttp 9.2 or newer is missing: install it, or run scripts/setup")
-endif()
-
+include(cmake/libraries.cmake)
 include(cmake/layers.cmake)
 
 # One library per layer; tests/layering/layering.py checks their dependencies (see ARCHITECTURE.md).

@@ -1,4 +1,3 @@
-pkg_check_modules(CRYPTO REQUIRED IMPORTED_TARGET GLOBAL libcrypto)
 outrider_layer(outrider_base ${OUTRIDER_SPDLOG} Threads::Threads PkgConfig::CRYPTO)
 add_subdirectory(json)
 add_subdirectory(tls)

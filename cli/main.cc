@@ -12,6 +12,7 @@
 #include "base/uv/rotation_signal.h"
 #include "cli/common/admin_client.h"
 #include "cli/common/commands.h"
+#include "cli/common/name_service.h"
 #include "cli/ctl/ctl.h"
 #include "cli/demo/demo.h"
 #include "cli/demo/ledger/ledger_command.h"
@@ -462,5 +463,6 @@ int CommandLine::run(int argc, char** argv) {
 int main(int argc, char** argv) {
     outrider::uv::block_rotation_signal();  // musl has no .preinit_array
     outrider::set_expect_aborts(outrider::is_sanitized_build());
+    cli::use_built_in_name_services();
     return CommandLine().run(argc, argv);
 }

@@ -1,10 +1,14 @@
 # Most compile time goes into headers and their templates, again in each translation unit. So the units are few and
 # large, library headers are precompiled, and only the code that serves traffic is fully optimised.
+# A package is built once and run often, so all its code is optimised.
 
 # The C library checks buffer sizes. This needs optimisation, and would hide faults from the sanitizers.
 set(fortify -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
 set(OUTRIDER_OPTIONS_hot -O2 ${fortify})
 set(OUTRIDER_OPTIONS_cold -Og ${fortify})
+if(OUTRIDER_PACKAGE)
+  set(OUTRIDER_OPTIONS_cold ${OUTRIDER_OPTIONS_hot})
+endif()
 set(OUTRIDER_OPTIONS_test -O0 -g0)
 set(OUTRIDER_HEADERS <algorithm> <array> <atomic> <charconv> <chrono> <cmath> <deque> <filesystem> <functional> <map>
                      <memory> <mutex> <optional> <set> <span> <sstream> <string> <thread> <unordered_map> <variant>

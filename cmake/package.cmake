@@ -24,7 +24,8 @@ install(FILES deploy/outrider.bash DESTINATION share/bash-completion/completions
 install(DIRECTORY deploy/grafana DESTINATION share/outrider)
 # The manual page comes from the program's --help, so it is made at install time.
 install(CODE "
-  execute_process(COMMAND \"${CMAKE_SOURCE_DIR}/scripts/lib/manual-page\" \"$<TARGET_FILE:outrider>\" COMMAND gzip -9n
+  execute_process(COMMAND \"${CMAKE_SOURCE_DIR}/scripts/lib/manual-page\" ${CMAKE_CROSSCOMPILING_EMULATOR} \"$<TARGET_FILE:outrider>\"
+                  COMMAND gzip -9n
                   OUTPUT_FILE \"${CMAKE_BINARY_DIR}/outrider.1.gz\" COMMAND_ERROR_IS_FATAL ANY)
   execute_process(COMMAND gzip -9nc \"${CMAKE_BINARY_DIR}/changelog\"
                   OUTPUT_FILE \"${CMAKE_BINARY_DIR}/changelog.gz\" COMMAND_ERROR_IS_FATAL ANY)")
@@ -42,7 +43,7 @@ string(REGEX MATCH "^[0-9]+" compiler "${CMAKE_CXX_COMPILER_VERSION}")
 set(notices "outrider contains the following libraries.\n")
 foreach(package libuv1-dev libllhttp-dev libnghttp2-dev libc-ares-dev libhiredis-dev libprotobuf-dev zlib1g-dev libxxhash-dev libssl-dev
                 libsimdjson-dev libspdlog-dev libfmt-dev libtomlplusplus-dev libcli11-dev nlohmann-json3-dev libyaml-dev libzstd-dev
-                libstdc++-${compiler}-dev libc6-dev)
+                libpq-dev libstdc++-${compiler}-dev libc6-dev)
   set(copyright /usr/share/doc/${package}/copyright)
   if(package STREQUAL "libllhttp-dev")
     set(copyright ${LLHTTP_PREFIX}/share/doc/${package}/copyright)

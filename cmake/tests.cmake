@@ -7,10 +7,11 @@
 #
 # A test of the first tier needs no privilege and no etcd, and passes although the machine stalls for a second.
 # The label `release` keeps a test from the sanitizers. ThreadSanitizer runs the label `threads` (target `threaded`).
-find_package(GTest REQUIRED)
 include(GoogleTest)
 add_custom_target(all_tests)
 add_custom_target(threaded)
+add_custom_target(unit_tests)
+add_dependencies(all_tests unit_tests)
 
 # outrider_add_test(NAME [LABEL…] COMMAND …): a test with neither the label `second` nor `nightly` is in the first tier.
 # Tests run in the top folder, and name their input files relative to it. The time limit only detects a hang.
@@ -37,7 +38,7 @@ function(outrider_test name)
   cmake_parse_arguments(PARSE_ARGV 1 TEST "THREADS" "" "SECOND;LONG")
   outrider_sources(sources *_test.cc)
   add_executable(${name} ${sources})
-  add_dependencies(all_tests ${name})
+  add_dependencies(unit_tests ${name})
   # The code under test is optimised, but the tests are not. That nearly halves their compile time.
   target_compile_options(${name} PRIVATE -O0)
   outrider_compile_as(${name} test)
@@ -52,12 +53,12 @@ function(outrider_test name)
   if(second)
     outrider_add_test(${name}.second second ${labels} COMMAND ${name} --gtest_filter=${second})
   endif()
-  if(NOT OUTRIDER_SANITIZE)
+  if(NOT OUTRIDER_SANITIZE AND NOT CMAKE_CROSSCOMPILING)
     gtest_discover_tests(${name} TEST_FILTER "-${second}" DISCOVERY_TIMEOUT 60 WORKING_DIRECTORY ${CMAKE_SOURCE_DIR}
                          PROPERTIES TIMEOUT 600)
     return()
   endif()
-  # A sanitizer starts slowly, so one process runs all tests.
+  # A sanitizer or an emulator starts slowly, so one process runs all tests.
   outrider_add_test(${name} ${labels} COMMAND ${name} --gtest_filter=-${second}:${long})
   if(long)
     outrider_add_test(${name}.long nightly ${labels} COMMAND ${name} --gtest_filter=${long}-${second})

@@ -1,4 +1,3 @@
-pkg_check_modules(NGHTTP2 REQUIRED IMPORTED_TARGET GLOBAL libnghttp2>=1.52)
 # Distributions patch old versions, so the number does not tell whether CVE-2024-28182 is fixed.
 file(STRINGS ${NGHTTP2_INCLUDEDIR}/nghttp2/nghttp2.h mended REGEX "nghttp2_option_set_max_continuations")
 if(NOT mended)

@@ -1,4 +1,3 @@
-pkg_check_modules(YAML REQUIRED IMPORTED_TARGET GLOBAL yaml-0.1)
 outrider_layer(outrider_inject outrider_config PkgConfig::YAML COLD)
 
 # Embeds the template of the container that `outrider inject` adds.

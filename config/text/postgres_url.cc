@@ -4,13 +4,10 @@
 #include <memory>
 #include <string>
 
-#ifndef OUTRIDER_NO_POSTGRES
 #include <libpq-fe.h>
 
-#include "base/secret.h"
-#endif
-
 #include "base/bytes.h"
+#include "base/secret.h"
 
 namespace outrider::config {
 namespace {
@@ -38,16 +35,6 @@ bool has_postgres_scheme(std::string_view text) {
 std::string to_string(const PostgresUrl& url, Secrets secrets) {
     return secrets == Secrets::kHide ? url.without_secrets : url.text;
 }
-
-#ifdef OUTRIDER_NO_POSTGRES
-
-Result<PostgresUrl> parse_postgres_url(std::string_view) {
-    return Error{
-        "this static binary lacks the PostgreSQL store; use the outrider of the Debian package, or the entry "
-        "point of the container image"};
-}
-
-#else
 
 namespace {
 
@@ -182,7 +169,5 @@ Result<PostgresUrl> parse_postgres_url(std::string_view text) {
     }
     return url;
 }
-
-#endif
 
 }  // namespace outrider::config

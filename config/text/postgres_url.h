@@ -6,7 +6,6 @@
 //
 // libpq itself parses the string, so whatever `validate` accepts means the same when the store connects.
 // A URL may be the application's own: a driver in its scheme and a framework's parameters are dropped.
-// The static binary has no libpq. It refuses every string, with an error that names the binaries that work.
 //
 // Invariant: no error quotes a part of the string that may be the password. In a malformed one, most parts
 // may.

@@ -1,8 +1,9 @@
-"""The two programs of the container image, which `.ci/nightly image` builds. podman needs root here."""
+"""The container image, which `.ci/nightly image` builds. podman needs root here."""
 import os
 import pathlib
 import shutil
 import subprocess
+import tarfile
 
 import pytest
 
@@ -10,7 +11,7 @@ from harness import Process, accepts, free_port, pki
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.keyed import assert_replay, fresh_key, post_bytes
-from harness.postgres import SCHEMA, Postgres
+from harness.postgres import Postgres
 from harness.resilience import echo, endpoints
 
 pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime]
@@ -74,15 +75,10 @@ def test_the_entry_point_keeps_keys_in_postgres_by_name_and_over_tls(image):
         assert server.sql("SELECT state FROM outrider.keys") == [("done",)]
 
 
-def test_the_static_program_says_that_it_lacks_the_store(image):
-    static = [*RUN, "--entrypoint", "outrider-static", image]
-    refused = output_of(*static, "run", "--to", "3000", "--keys", "postgres://db/shop", "--service", "shop")
-    assert refused.returncode != 0 and "this static binary lacks the PostgreSQL store" in refused.stderr
-    assert output_of(*static, "schema", "postgres").stdout == SCHEMA.read_text()
-
-
-def test_the_static_program_runs_without_libraries_and_the_image_has_no_shell(image):
-    hidden = [*RUN, "--tmpfs", "/lib:notmpcopyup"]
-    assert output_of(*hidden, "--entrypoint", "outrider-static", image, "--version").returncode == 0
-    assert output_of(*hidden, image, "--version").returncode != 0
-    assert output_of(*RUN, "--entrypoint", "/bin/sh", image, "-c", "true").returncode == 127
+def test_the_image_has_one_program_and_a_link_to_it(image, tmp_path):
+    container = output_of("podman", "create", image).stdout.strip()
+    output_of("podman", "export", "--output", tmp_path / "files.tar", container)
+    output_of("podman", "rm", container)
+    with tarfile.open(tmp_path / "files.tar") as files:
+        assert [file.name for file in files if file.isfile() and file.mode & 0o111] == ["usr/bin/outrider"]
+    assert output_of(*RUN, "--entrypoint", "outrider-static", image, "--version").returncode == 0

@@ -7,10 +7,44 @@
 
 say() { printf '%s: %s\n' "${0##*/}" "$*" >&2; }
 
-# Returns whether to build in a container: because the user chose an engine, or scripts/setup refuses this system.
+# has_programs PROGRAM…: says which one is missing.
+has_programs() {
+    for program; do
+        command -v "$program" >/dev/null && continue
+        say "$program is missing, so this command needs a container"
+        return 1
+    done
+}
+
+# Returns whether this system has the compiler and all libraries. CMake knows the list, so it is asked.
+can_build() {
+    has_programs cmake ninja pkg-config || return 1
+    probe=$(mktemp -d)
+    status=0
+    complaint=$(cmake --preset release -B "$probe" 2>&1 >/dev/null) || status=$?
+    rm -rf "$probe"
+    [ $status -eq 0 ] || say "this system cannot build outrider, so this command needs a container: $complaint"
+    return $status
+}
+
+# Returns whether this system can also run the first tier of the tests. Without PostgreSQL, its tests are skipped.
+can_test() {
+    can_build && has_programs python3 curl openssl redis-server setpriv || return 1
+    modules="cryptography, grpc, h2, jsonschema, psycopg2, pytest_timeout, tomllib, xdist, yaml"
+    PATH=/usr/bin:$PATH python3 -c "import $modules" 2>/dev/null && return 0
+    say "the system's Python lacks one of $modules, so this command needs a container"
+    return 1
+}
+
+# wants_container can_build|can_test: returns whether to work in a container. That is so if the user chose an engine,
+# or if this system lacks something that scripts/setup cannot install on it. Sets OUTRIDER_SKIP_SETUP on such a system.
 wants_container() {
     [ -z "${OUTRIDER_ENGINE:-}" ] || return 0
-    [ -z "${OUTRIDER_SKIP_SETUP:-}" ] && ! scripts/setup supported 2>/dev/null
+    if [ -n "${OUTRIDER_SKIP_SETUP:-}" ] || scripts/setup supported 2>/dev/null; then
+        return 1
+    fi
+    OUTRIDER_SKIP_SETUP=1
+    ! "$1"
 }
 
 # find_engine ALTERNATIVE: sets `engine` to the first one that responds, or exits with advice.
@@ -33,7 +67,7 @@ find_engine() {
 }
 
 # shellcheck disable=SC2034  # its callers use it
-build_by_hand="or install the libraries that scripts/setup lists, and set OUTRIDER_SKIP_SETUP=1 (Linux only)"
+build_by_hand="or install what docs/recipes/install.md lists, and no container is needed (Linux only)"
 
 # build_stage STAGE IMAGE [OPTION…]
 build_stage() {

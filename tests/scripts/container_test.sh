@@ -7,7 +7,7 @@ dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 failed=0
 mkdir "$dir/bin"
-for tool in dirname sed; do ln -s "$(command -v "$tool")" "$dir/bin"; done
+for tool in dirname mktemp rm sed; do ln -s "$(command -v "$tool")" "$dir/bin"; done
 
 expect() { # SENTENCE STATUS PATTERN SCRIPT ARGUMENT…
     sentence=$1 want=$2 pattern=$3 script=$4
@@ -30,7 +30,7 @@ program() { # NAME COMMAND
 
 # macOS has no os-release.
 for script in demo test package; do
-    expect "$script without an engine" 1 "^$script: Docker or Podman is needed" $script
+    expect "$script without an engine" 1 "$script: Docker or Podman is needed" $script
 done
 expect "a tag of another version" 2 "the tag v0.0.1 does not match version [0-9]" package v0.0.1
 expect "the tag of this version" 1 "Docker or Podman is needed" package "v$2"
@@ -50,6 +50,17 @@ expect "a port that is no number" 2 "need a port number" demo --port '1; true'
 expect "a missing port" 2 "need a port number" demo --admin-port
 program bash 'case $2 in */8080) exit 0 ;; *) exit 1 ;; esac'
 expect "a port that is taken" 0 "--publish 127.0.0.1:8081:1 " demo
+
+program ninja true
+program pkg-config true
+program cmake 'echo "libuv 1.44 or newer" >&2; exit 1'
+expect "a missing library is named" 0 "libuv 1.44 or newer.*podman run" demo
+program cmake 'case $1 in --build) echo "a build on this system"; exit 7 ;; esac'
+program nproc 'echo 1'
+program awk 'echo 1'
+expect "all libraries are present" 7 "^a build on this system $" demo
+expect "the tests need more than libraries" 0 "python3 is missing.*podman run" test
+rm "$dir/bin/cmake"
 
 printf 'ID=debian\nVERSION_ID="11"\n' >"$dir/os-release"
 expect "an old Debian" 0 "podman run" demo

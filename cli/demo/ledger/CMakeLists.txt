@@ -1,3 +1,2 @@
 # outrider ledger: the application of the demonstration and of the integration tests. Its core logic uses no sockets.
-find_package(CLI11 REQUIRED)
 outrider_layer(outrider_ledger outrider_http2 nlohmann_json::nlohmann_json CLI11::CLI11 COLD)

@@ -10,10 +10,8 @@ Result<std::shared_ptr<Store>> open_store(const config::StoreSettings& settings,
                                           const StoreMetrics& metrics) {
     if (settings.kind == config::StoreKind::kRedis)
         return std::shared_ptr<Store>(make_redis_store(settings, main_loop, metrics));
-#ifndef OUTRIDER_NO_POSTGRES  // see config/text/postgres_url.h
     if (settings.kind == config::StoreKind::kPostgres)
         return std::shared_ptr<Store>(make_postgres_store(settings, main_loop, metrics));
-#endif
     LocalStore::Options options;
     options.metrics = metrics;
     auto opened = LocalStore::open(settings, main_loop, options);
