@@ -1,4 +1,5 @@
-// outrider: one binary, its subcommands. Exit codes: 0 clean, 1 configuration or start error, 2 usage.
+// Declares the subcommands and their options, and runs the one that the command line names.
+// The exit code is 0 after success, 1 after a failure, and 2 for wrong usage.
 #include <algorithm>
 #include <cstdio>
 #include <cstring>
@@ -11,12 +12,14 @@
 #include "base/uv/rotation_signal.h"
 #include "cli/common/admin_client.h"
 #include "cli/common/commands.h"
+#include "cli/common/name_service.h"
 #include "cli/ctl/ctl.h"
 #include "cli/demo/demo.h"
 #include "cli/demo/ledger/ledger_command.h"
 #include "cli/exec/exec.h"
 #include "cli/inject/inject.h"
 #include "cli/keys.h"
+#include "cli/secrets.h"
 #include "config/text/syntax.h"
 #include "control/leadership/exec/exec_protocol.h"
 
@@ -29,10 +32,11 @@ namespace {
 using outrider::Duration;
 namespace cli = outrider::cli;
 
-// The loader calls this before it initialises the libraries, which takes milliseconds.
+// The libraries take milliseconds to initialise, and SIGUSR1 must not end the process meanwhile. So the
+// loader blocks that signal first.
 [[gnu::used, gnu::section(".preinit_array")]] void (*const kAtStart)() = outrider::uv::block_rotation_signal;
 
-// Checks a duration for CLI11.
+// As CLI11 expects, each check_ function returns an error message, or an empty string for a valid value.
 std::string check_duration(const std::string& text) {
     return outrider::error_message(outrider::parse_duration(text));
 }
@@ -59,7 +63,7 @@ std::string check_name(const std::string& text) {
     return outrider::error_message(outrider::config::parse_name(text));
 }
 
-// The message omits the text, which may be a store's URL with its password.
+// Makes a check from a predicate. Its message omits the value, which may contain a store's password.
 std::function<std::string(const std::string&)> check_with(bool (*is_valid)(std::string_view),
                                                           const char* what) {
     return [=](const std::string& text) { return is_valid(text) ? "" : std::string("expected ") + what; };
@@ -73,13 +77,15 @@ std::string unknown_command(const CLI::App& app) {
     const auto is_named = [](const CLI::App* one) { return !one->get_name().empty(); };
     const auto commands = last->get_subcommands(is_named);
     if (commands.empty() || last->get_require_subcommand_min() == 0) return {};
+
     std::string path;
     for (const CLI::App* at = last; at->get_parent() != nullptr; at = at->get_parent())
         path = " " + at->get_name() + path;
     std::string names;
     for (const CLI::App* command : commands)
         names += (names.empty() ? "" : ", ") + command->get_name();
-    const std::vector<std::string> words = app.remaining(true);
+
+    const std::vector<std::string> words = app.remaining(/*recurse=*/true);
     if (words.empty() || words.front().starts_with('-'))
         return "outrider" + path + " needs a command; there are " + names + "\n";
     return "\"" + words.front() + "\" is not a command of outrider" + path + "; there are " + names + "\n";
@@ -92,10 +98,13 @@ std::vector<std::string> trailing_command(const CLI::App& app, std::span<const s
     // In `pause sh -c true`, outrider would take -c for its own option.
     const auto is_option = [](const CLI::Option* one) { return one->nonpositional(); };
     if (!std::ranges::is_partitioned(app.parse_order(), is_option)) throw CLI::ValidationError(kDashesHint);
+
+    // The command consists of as many last arguments as CLI11 has counted, without the first `--`.
     const auto dashes = std::ranges::find(arguments, "--");
     auto first = arguments.end();
     for (auto words = std::ranges::count_if(app.parse_order(), std::not_fn(is_option)); words > 0;) {
-        if (--first != dashes) --words;
+        --first;
+        if (first != dashes) --words;
     }
     return {first, arguments.end()};
 }
@@ -105,7 +114,7 @@ std::vector<std::string> trailing_command(const CLI::App& app, std::span<const s
 std::vector<std::string> unknown_options(const CLI::App& app, std::span<const std::string> arguments) {
     const auto dashes = std::ranges::find(arguments, "--");
     if (dashes == arguments.end()) return {};
-    std::vector<std::string> words = app.remaining(true);
+    std::vector<std::string> words = app.remaining(/*recurse=*/true);
     std::erase_if(words, [&](const std::string& word) {
         return !word.starts_with('-') || std::find(arguments.begin(), dashes, word) == dashes;
     });
@@ -153,7 +162,7 @@ class CommandLine {
 };
 
 void CommandLine::add_run() {
-    auto* run = app_.add_subcommand("run", "Run the sidecar: run --to 3000, or run -c FILE");
+    auto* run = app_.add_subcommand("run", "Run the sidecar: run --to 3000 [-- CMD ARG…], or run -c FILE");
     auto* file = run->add_option("-c,--config,file", config_path_, "Configuration file (TOML)");
     auto* to = run->add_option("--to", shorthand_.to,
                                "Serve this application without a file: PORT, HOST:PORT, URL or unix:/path")
@@ -162,7 +171,9 @@ void CommandLine::add_run() {
     const auto not_empty = [](const std::string& text) {
         return std::string(text.empty() ? "is empty" : "");
     };
-    run->add_option("--listen", shorthand_.listen, "Where clients connect (default 127.0.0.1:8080)")
+    run->add_option(
+           "--listen", shorthand_.listen,
+           "Where clients connect (default 127.0.0.1:8080; with a command, $PORT or 8080 on all addresses)")
         ->needs(to);
     run->add_option(
            "--keys", shorthand_.keys,
@@ -180,10 +191,18 @@ void CommandLine::add_run() {
         ->check(not_empty);
     run->add_option("--admin", shorthand_.admin, "Admin endpoint (default 127.0.0.1:9901, or any free port)")
         ->needs(to);
+    run->add_flag("--behind-proxy", shorthand_.behind_proxy,
+                  "Pass X-Forwarded-* on; only if all clients come through a platform's proxy")
+        ->needs(to);
     run->add_flag("--print-config", print_config_, "Print these options as a configuration file, and exit")
         ->needs(to);
     run->callback([=, this] {
         if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
+        if (const auto dashes = std::ranges::find(arguments_, "--"); dashes != arguments_.end()) {
+            if (to->empty()) throw CLI::RequiresError("a command", "--to");
+            shorthand_.command.assign(dashes + 1, arguments_.end());
+            if (shorthand_.command.empty()) throw CLI::RequiredError("a command after `--`");
+        }
         code_ = to->empty() ? cli::run_sidecar(config_path_) : cli::run_shorthand(shorthand_, print_config_);
     });
 }
@@ -236,6 +255,10 @@ void CommandLine::add_inject() {
         ->add_option("--lease", inject_options_.lease,
                      "A dead leader is replaced after this time (default 15s, at most 5m)")
         ->check(check_duration);
+    inject
+        ->add_option("--control", inject_options_.control,
+                     "Join the quorum in this namespace, for rollouts and gossip")
+        ->check(check_with(cli::is_namespace_name, "the name of a namespace"));
     inject->add_option("--config", inject_options_.config, "Use sidecar.toml of this ConfigMap")
         ->check(check_with(cli::is_object_name, "the name of a ConfigMap"));
     inject->callback([this] { code_ = cli::inject_manifests(manifests_, inject_options_); });
@@ -386,14 +409,15 @@ void CommandLine::add_demo() {
 
 int CommandLine::run(int argc, char** argv) {
     arguments_.assign(argv, argv + argc);
-    // We use none of CLI11's configuration files. There, `ctl --key` and the argument `key` would share a
-    // name, which CLI11 2.7 refuses.
+    // Outrider uses none of CLI11's configuration files. In those files, `ctl --key` and the argument `key`
+    // would share a name, which CLI11 2.7 refuses.
     app_.option_defaults()->configurable(false);
     app_.set_version_flag("--version", OUTRIDER_VERSION);
     app_.require_subcommand(1);
     add_run();
     add_file_commands();
     add_inject();
+    cli::add_secrets(app_, code_);
     add_admin_commands();
     add_wait_and_pause();
     add_exec();
@@ -403,8 +427,11 @@ int CommandLine::run(int argc, char** argv) {
     outrider::demo::add_ledger(app_, code_);
     cli::add_ctl(app_, code_);
 
+    // CLI11 must not see the command of `run`, because it would take the first word for the file.
+    const bool is_run = argc > 1 && arguments_[1] == "run";
+    const auto parsed_end = is_run ? std::ranges::find(arguments_, "--") : arguments_.end();
     try {
-        app_.parse(argc, argv);
+        app_.parse(static_cast<int>(parsed_end - arguments_.begin()), argv);
     } catch (const CLI::RequiredError& e) {
         const std::string unknown = unknown_command(app_);
         if (unknown.empty()) return app_.exit(e) == 0 ? 0 : 2;
@@ -412,11 +439,13 @@ int CommandLine::run(int argc, char** argv) {
         return 2;
     } catch (const CLI::ExcludesError& e) {
         // The value of an unknown option is taken for the file, which hides the real mistake.
-        if (app_.remaining_size(true) == 0) {
+        if (app_.remaining_size(/*recurse=*/true) == 0) {
             app_.exit(e);
         } else {
-            app_.exit(CLI::ExtrasError(app_.remaining(true)));
+            app_.exit(CLI::ExtrasError(app_.remaining(/*recurse=*/true)));
         }
+        if (is_run && parsed_end == arguments_.end())
+            cli::failed("to start the application too, put `--` before its command");
         return 2;
     } catch (const CLI::ExtrasError& e) {
         const std::vector<std::string> unknown = unknown_options(app_, arguments_);
@@ -434,5 +463,6 @@ int CommandLine::run(int argc, char** argv) {
 int main(int argc, char** argv) {
     outrider::uv::block_rotation_signal();  // musl has no .preinit_array
     outrider::set_expect_aborts(outrider::is_sanitized_build());
+    cli::use_built_in_name_services();
     return CommandLine().run(argc, argv);
 }

@@ -7,6 +7,7 @@
 #pragma once
 
 #include <string>
+#include <vector>
 
 #include "base/result.h"
 #include "config/load.h"
@@ -27,6 +28,10 @@ struct Shorthand {
     std::string admin{};    // like `listen`
     std::string service{};  // node.service
     std::string hold{};     // a duration, or 0
+    // With this flag, the forwarding fields of every peer reach the application.
+    bool behind_proxy = false;
+    // This command starts the application. With a command, `listen` defaults to $PORT on all addresses.
+    std::vector<std::string> command{};
 };
 
 // Returns the text of the file, or an error that begins with the name of the wrong option. Relative paths are

@@ -1,12 +1,13 @@
 #include "cli/inject/pod.h"
 
 #include <algorithm>
-#include <cmath>
-#include <cstdlib>
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "cli/inject/ports.h"
+#include "cli/inject/resources.h"
+#include "cli/inject/scraping.h"
 #include "cli/inject/sidecar_text.h"
 #include "cli/inject/wrapping.h"
 #include "cli/inject/yaml_reader.h"
@@ -14,10 +15,11 @@
 namespace outrider::cli {
 namespace {
 
-// Added to drain.delay for the application's pause, and to the whole drain for the grace period.
+// The application's pause exceeds drain.delay by this margin, and the grace period exceeds the whole drain.
 constexpr std::int64_t kMarginSeconds = 5;
 constexpr const char* kRbacVersion = "rbac.authorization.k8s.io/v1";
 
+// Returns the pod's spec of the embedded template.
 const Json& shipped_pod() {
     static const Json pod = at(read_yaml(kSidecarText)->front().value, "spec", "template", "spec");
     return pod;
@@ -51,36 +53,6 @@ Json sidecar_ports(const Workload& workload, const InjectPlan& plan) {
     return ports;
 }
 
-// Returns a quantity such as 0.5, "500m" or "1Gi" in thousandths, or 0.
-double thousandths(const Json& quantity) {
-    const std::string text = quantity.is_string() ? text_of(quantity) : quantity.dump();
-    char* unit = nullptr;
-    const double number = std::strtod(text.c_str(), &unit);
-    const std::size_t power = std::string_view("m kMGTPE").find(*unit == 'K' ? 'k' : *unit);
-    if (power == std::string_view::npos) return std::round(number * 1000);
-    return std::round(number * 1000 * std::pow(unit[1] == 'i' ? 1024 : 1000, static_cast<double>(power) - 1));
-}
-
-bool is_guaranteed(const Json& container) {
-    const auto is_fixed = [&](const char* resource) {
-        const double limit = thousandths(at(container, "resources", "limits", resource));
-        const Json& request = at(container, "resources", "requests", resource);
-        return limit > 0 && (request.is_null() || thousandths(request) == limit);
-    };
-    return is_fixed("cpu") && is_fixed("memory");
-}
-
-// One container whose requests are below its limits costs the whole pod its QoS class Guaranteed.
-void fit_resources(const Json& pod, Json& resources) {
-    if (!at(pod, "resources").empty()) {
-        // The containers share the pod's own resources, and must not ask for more.
-        resources = Json::object();
-    } else if (std::ranges::all_of(at(pod, "containers"), is_guaranteed)) {
-        resources["limits"]["cpu"] = "500m";
-        resources["requests"] = resources["limits"];
-    }
-}
-
 // Returns how many parts the controllers append to the workload's name, in the name of a pod.
 int pod_suffixes(const Workload& workload) {
     const bool cron = workload.kind() == "CronJob";
@@ -89,6 +61,7 @@ int pod_suffixes(const Workload& workload) {
     return owners + (at(job, "spec", "completionMode") == "Indexed" ? 1 : 0);
 }
 
+// Returns the template's container, merged with what the user may have changed in an earlier sidecar.
 Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
     const Json& shipped = named(at(shipped_pod(), "initContainers"), "outrider");
     Json sidecar = workload.earlier_sidecar();
@@ -100,23 +73,26 @@ Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
                 put_named(value, item);
         } else if (key == "ports") {
             value = sidecar_ports(workload, plan);
-        } else if (value.is_null() || (key != "image" && key != "resources" && key != "securityContext")) {
+        } else if (value.is_null() || (key != "image" && key != "securityContext")) {
             value = *entry;
         }
     }
     if (!plan.image.empty()) sidecar["image"] = plan.image;
-    if (same_value(sidecar["resources"], at(shipped, "resources")))
-        fit_resources(workload.pod(), sidecar["resources"]);
+    sidecar["resources"] = sidecar_resources(workload, at(shipped, "resources"));
     for (const char* key : kProbeKeys)
         sidecar[key]["httpGet"]["port"] = plan.probe_port;
-    Json& env = sidecar["env"];
+    return sidecar;
+}
+
+void set_sidecar_variables(const Workload& workload, const InjectPlan& plan, Json& env) {
     const auto set = [&env](const char* name, const std::string& value) {
         put_named(env, {{"name", name}, {"value", value}});
     };
     set("OUTRIDER_PORT", std::to_string(plan.port));
     set("OUTRIDER_PROBE_PORT", std::to_string(plan.probe_port));
-    // The application may drop a request that lacks its probe's fields. That probe already proves the
-    // protocol.
+
+    // The sidecar checks the application's protocol with a GET. The application may drop a request that lacks
+    // its probe's headers. The check is then off, because the probe already proves the protocol.
     if (const Json& probe = http_probe_of(plan.application_port(), plan.containers); !probe.is_null())
         set("OUTRIDER_CHECK_PATH",
             probe.contains("path") && at(probe, "httpHeaders").empty() ? text_of(probe["path"]) : "off");
@@ -130,9 +106,9 @@ Json sidecar_container(const Workload& workload, const InjectPlan& plan) {
         const Json reference = {{"name", plan.keys_secret}, {"key", plan.keys_key}};
         put_named(env, {{"name", kKeysVariable}, {"valueFrom", {{"secretKeyRef", reference}}}});
     }
-    return sidecar;
 }
 
+// Returns a downwardAPI source that shows a field of the pod as the file `path`.
 Json file_of_field(const char* path, const std::string& field) {
     return {{"items", Json::array({{{"path", path}, {"fieldRef", {{"fieldPath", field}}}}})}};
 }
@@ -158,17 +134,21 @@ void annotate(const InjectPlan& plan, Json& pod_template) {
         pod_template["metadata"]["annotations"][kStandbyAnnotation] = plan.cold() ? "cold" : "hot";
     if (!plan.lease_time.empty())
         pod_template["metadata"]["annotations"][kLeaseTimeAnnotation] = plan.lease_time;
+    if (!plan.scrape_paths.empty())
+        pod_template["metadata"]["annotations"][kScrapePathsAnnotation] =
+            fmt::to_string(fmt::join(plan.scrape_paths, " "));
     if (!plan.own_file) pod_template["metadata"]["annotations"][kFileAnnotation] = plan.file;
     if (plan.config_map.empty() || at(pod_template, "metadata", "annotations", kFileAnnotation).is_null())
         return;
     pod_template["metadata"]["annotations"].erase(kFileAnnotation);
 }
 
-// Probes and hooks look a name up in their own container, so they get the number.
-void take_port_name(const std::string& name, Json& container) {
+// Renames the container's port `name`, because that name moves to the sidecar. Probes and hooks look a name
+// up in their own container, so they get the port's number instead.
+void release_port_name(const std::string& name, Json& container) {
     const Json number = at(named(at(container, "ports"), name), "containerPort");
     if (number.is_null()) return;
-    // `kubectl apply` would not remove a name that it has not written, and the Service would find that one.
+    // The port needs another name, because `kubectl apply` would not remove a name that it has not written.
     for (Json& port : container["ports"]) {
         if (at(port, "name") == name) port["name"] = fmt::format("app-{}", number_of(number));
     }
@@ -204,7 +184,8 @@ void fit_shutdown(const Workload& workload, const InjectPlan& plan, Json& pod) {
                             text_of(at(container, "name")), pause));
         }
     }
-    const std::int64_t given = number_of(at(pod, "terminationGracePeriodSeconds"), 30);
+
+    const std::int64_t given = grace_seconds_of(pod);
     const std::int64_t needed =
         whole_seconds(drain.delay + std::max(drain.timeout, plan.stop_timeout)) + kMarginSeconds;
     if (added > 0 || given < needed) pod["terminationGracePeriodSeconds"] = std::max(given + added, needed);
@@ -225,20 +206,14 @@ void mount_token(Json& pod) {
                      {{"downwardAPI", file_of_field("namespace", "metadata.namespace")}}});
 }
 
-// `helm rollback` would delete the object at once, while the pods that still serve need their Lease.
-Json& add_lasting(Workload& workload, const char* api_version, const char* kind, const std::string& name) {
-    Json& object = workload.add(api_version, kind, name);
-    object["metadata"]["annotations"]["helm.sh/resource-policy"] = "keep";
-    return object;
-}
-
 // Returns the pod's service account. All other pods of the namespace share `default`, so it gets no rights.
 std::string choose_account(Workload& workload, const std::string& own) {
     Json& pod = workload.wanted_template()["spec"];
     std::string account = text_of(at(pod, "serviceAccountName"));
     if (account.empty()) account = text_of(at(pod, "serviceAccount"));
     if (account.empty() || account == "default") {
-        pod["serviceAccountName"] = account = own;
+        account = own;
+        pod["serviceAccountName"] = own;
         workload.note(
             "the pods get the service account " + own +
             "; give it the imagePullSecrets and permissions of `default`, if they need any. An application "
@@ -250,7 +225,7 @@ std::string choose_account(Workload& workload, const std::string& own) {
     pod["serviceAccount"] = own;
     const Manifest* const shared = workload.beside("ServiceAccount", "default");
     const Json pull_secrets = shared != nullptr ? at(*shared->given, "imagePullSecrets") : Json();
-    Json& object = add_lasting(workload, "v1", "ServiceAccount", own);
+    Json& object = workload.add_lasting("v1", "ServiceAccount", own);
     object.emplace("automountServiceAccountToken", false);
     if (!pull_secrets.is_null()) object.emplace("imagePullSecrets", Json(pull_secrets));
     return account;
@@ -265,11 +240,11 @@ void grant_lease(Workload& workload, const InjectPlan& plan) {
                        {"resources", Json::array({"leases"})},
                        {"resourceNames", Json::array({plan.lease})},
                        {"verbs", Json::array({"get", "watch", "create", "update"})}};
-    Json& rules = add_lasting(workload, kRbacVersion, "Role", name)["rules"];
+    Json& rules = workload.add_lasting(kRbacVersion, "Role", name)["rules"];
     if (std::ranges::none_of(items_of(rules), [&](const Json& one) { return same_value(one, rule); }))
         rules.push_back(rule);
 
-    Json& binding = add_lasting(workload, kRbacVersion, "RoleBinding", name);
+    Json& binding = workload.add_lasting(kRbacVersion, "RoleBinding", name);
     binding["roleRef"] = {{"apiGroup", "rbac.authorization.k8s.io"}, {"kind", "Role"}, {"name", name}};
     if (!named(at(binding, "subjects"), account).is_null()) return;
     // A subject without a namespace is in the binding's.
@@ -279,28 +254,35 @@ void grant_lease(Workload& workload, const InjectPlan& plan) {
     binding["subjects"].push_back(std::move(subject));
 }
 
+void add_sidecar(const Workload& workload, const InjectPlan& plan, Json& init_containers) {
+    Json sidecar = sidecar_container(workload, plan);
+    set_sidecar_variables(workload, plan, sidecar["env"]);
+
+    // The sidecar starts first, so that other init containers can make calls through it.
+    if (init_containers.is_null()) init_containers = Json::array();
+    if (workload.earlier_sidecar().is_null())
+        init_containers.insert(init_containers.begin(), Json{{"name", "outrider"}});
+    put_named(init_containers, sidecar);
+}
+
 }  // namespace
 
 void change_pod(Workload& workload, const InjectPlan& plan) {
     Json& pod_template = workload.wanted_template();
     annotate(plan, pod_template);
-    {
-        Json& containers = pod_template["spec"]["initContainers"];
-        // The sidecar starts first, so that other init containers can make calls through it.
-        if (containers.is_null()) containers = Json::array();
-        if (workload.earlier_sidecar().is_null())
-            containers.insert(containers.begin(), Json{{"name", "outrider"}});
-        put_named(containers, sidecar_container(workload, plan));
-    }
+    add_sidecar(workload, plan, pod_template["spec"]["initContainers"]);
     add_volumes(plan, pod_template);
     if (plan.cold()) wrap_application(workload, plan);
-    // With --new, the port may have this name in the cluster alone. Only another name replaces it there.
+
+    // With --new, a patch may have given the port this name in the cluster, but not in the manifest. The port
+    // gets the name here too, so that the loop below replaces it.
     if (workload.earlier_sidecar().is_null() && plan.port_name != "outrider" &&
         port_name(plan.application_port(), plan.containers).empty())
         declared_port(pod_template["spec"]["containers"][plan.application], plan.application_port())["name"] =
             plan.port_name;
     for (Json& container : pod_template["spec"]["containers"])
-        take_port_name(plan.port_name, container);
+        release_port_name(plan.port_name, container);
+
     fit_shutdown(workload, plan, pod_template["spec"]);
     if (plan.standby) grant_lease(workload, plan);
 }

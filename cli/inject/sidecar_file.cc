@@ -9,6 +9,7 @@
 
 #include "base/sha256.h"
 #include "base/units.h"
+#include "cli/inject/control.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/probes.h"
 #include "cli/inject/services.h"
@@ -20,14 +21,19 @@
 namespace outrider::cli {
 namespace {
 
-// Gives the requests in a hand-over the pod's original grace period, and then a program its time to stop.
+// Returns drain.timeout for a pod that may lead. In a hand-over, the requests in flight get the pod's
+// original grace period. With --exec, the program then gets its time to stop.
 Duration hand_over_timeout(const Workload& workload, const InjectPlan& plan) {
     using namespace std::chrono_literals;
-    Duration grace = 1s * number_of(at(workload.pod(), "terminationGracePeriodSeconds"), 30);
+    constexpr Duration kDelayAndMargin = 10s;
+    constexpr Duration kGraceMin = 20s;
+    constexpr Duration kGraceMax = 1h;
+
+    Duration grace = 1s * grace_seconds_of(workload.pod());
     // An earlier injection has added drain.delay, its margin and the stop timeout.
-    if (!workload.earlier_sidecar().is_null()) grace -= 10s;
+    if (!workload.earlier_sidecar().is_null()) grace -= kDelayAndMargin;
     if (is_wrapped(plan.container())) grace -= plan.stop_timeout;
-    return std::clamp<Duration>(plan.inbound ? grace : 0s, 20s, 1h) + plan.stop_timeout;
+    return std::clamp<Duration>(plan.inbound ? grace : 0s, kGraceMin, kGraceMax) + plan.stop_timeout;
 }
 
 constexpr const char* kProxiesAnnotation = "outrider/pass-forwarded";
@@ -51,7 +57,7 @@ std::string http_check(const config::HealthSettings& check) {
     return headers.empty() ? lines : lines + "headers         = " + config::inline_table(headers) + "\n";
 }
 
-// Returns "" if the sidecar can make the same check as the probe.
+// Returns why the sidecar cannot make the same check as the probe, or "" if it can.
 const char* why_only_tcp(const InjectPlan& plan, const Json& probe, std::uint16_t port) {
     const Json& action = network_action(probe);
     const std::string host = text_of(at(action, "host"));
@@ -62,6 +68,7 @@ const char* why_only_tcp(const InjectPlan& plan, const Json& probe, std::uint16_
     return at(action, "scheme") == "HTTPS" ? "uses HTTPS without checking the certificate" : "";
 }
 
+// Returns the keys of [cluster.health], which follow the application's readiness probe.
 std::string health_check(const Workload& workload, const InjectPlan& plan) {
     const Json& probe = at(plan.container(), "readinessProbe");
     const std::string tcp = "kind            = \"tcp\"\n";
@@ -97,12 +104,13 @@ std::string leadership_table(const InjectPlan& plan) {
         plan.lease_time.empty() ? "" : "lease   = " + config::string_literal(plan.lease_time) + "\n");
 }
 
-// A namespace's name has no dot, so two pairs never give the same text.
+// Returns node.service as NAMESPACE.SERVICE. That text is unambiguous, because a namespace's name has no dot.
 std::string service_line(const std::string& service) {
     return "service = " + config::toml_string("${POD_NAMESPACE:-default}." + service) + "\n";
 }
 
-// Behind a NodePort or a load balancer, a stranger may have a node's private address.
+// Returns the listener's pass_forwarded, or "". Private networks are trusted only for an internal workload.
+// Behind a NodePort or a load balancer, an outside client may appear with a node's private address.
 std::string forwarding_line(const Workload& workload) {
     if (const std::string given = workload.annotation(kProxiesAnnotation); !given.empty()) {
         std::vector<std::string> networks;
@@ -125,16 +133,58 @@ std::string shared_store_table() {
     return fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\n", kKeysVariable);
 }
 
+// These routes have no leader_guard, and stand before the route that has one.
+std::string scrape_routes(const InjectPlan& plan) {
+    std::string text;
+    std::size_t number = 0;
+    for (const std::string& path : plan.scrape_paths) {
+        ++number;
+        text += fmt::format(
+            "\n[[route]]\nname     = \"metrics-{}\"\nlistener = \"inbound\"\ncluster  = \"app\"\n"
+            "match    = {{ path = {}, methods = [\"GET\"] }}\n",
+            number, config::string_literal(path));
+    }
+    return text;
+}
+
+// Prepares the file for envsubst and Flux, which may replace each ${NAME} in the manifests.
+//
+// The sidecar's own variables must survive, so their dollar sign becomes an escape sequence of TOML.
+//
+// A ${NAME} that was copied from the user's probe arrives here as the literal $${NAME}. It must be replaced
+// exactly if the probe's text is. So it becomes the default of a variable that is never set, where the
+// sidecar reads both ${NAME} and its replacement as plain text.
+std::string protect_variables(std::string_view text) {
+    std::string out = "# \\u0024 is a dollar sign that envsubst and Flux leave alone.\n";
+    while (!text.empty()) {
+        std::size_t length = 1;
+        if (text.starts_with("$${")) {
+            const std::size_t end = text.find_first_of("}\"\\");
+            const bool is_closed = end != std::string_view::npos && text[end] == '}';
+            length = is_closed ? end + 1 : std::string_view("$${").size();
+            out += fmt::format("\\u0024{{OUTRIDER_UNSET:-{}}}", text.substr(1, length - 1));
+        } else if (text.starts_with("${")) {
+            out += "\\u0024";
+        } else {
+            out += text.front();
+        }
+        text.remove_prefix(length);
+    }
+    return out;
+}
+
 std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     // The next leader would not know the keys in a sidecar's memory, so a guarded route refuses that store.
     const bool shared = !plan.keys_secret.empty();
     const bool keys = shared || !plan.standby;
     std::string text = fmt::format("\n[[listener]]\nname   = \"inbound\"\nlisten = \"[::]:{}\"\n", plan.port);
     text += forwarding_line(workload);
+    text += scrape_routes(plan);
     text += "\n[[route]]\nname         = \"app\"\nlistener     = \"inbound\"\ncluster      = \"app\"\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     text += "observe_duplicates = true\n";
     if (keys) text += "idempotency  = { store = \"keys\" }\n";
+
     text += "\n[[cluster]]\nname      = \"app\"\n";
     const std::string upstream = config::to_string(*plan.upstream);
     text += "endpoints = [" + config::toml_string("${UPSTREAM:-" + upstream + "}") + "]\n";
@@ -156,12 +206,15 @@ std::string short_digest(std::string_view text) {
 std::string write_sidecar_file(const Workload& workload, const InjectPlan& plan) {
     std::string text = "[node]\nname    = \"${POD_NAME}\"\naddress = \"${POD_IP}\"\n";
     text += service_line(plan.service.empty() ? name_of(workload.object()) : plan.service);
+    if (!plan.control.empty()) text += control_settings(plan);
     text += fmt::format("\n[admin]\nlisten        = \"127.0.0.1:{}\"\nstatus_listen = \"[::]:{}\"\n",
                         plan.admin_port, plan.status_port);
     if (plan.standby)
         text += "\n[drain]\ntimeout = \"" + to_string(hand_over_timeout(workload, plan)) + "\"\n";
     if (plan.standby) text += leadership_table(plan);
     if (plan.upstream) text += routing_tables(workload, plan);
+
+    text = protect_variables(text);
     return first_line_for(text) + text;
 }
 
@@ -171,10 +224,14 @@ bool is_unedited(const std::string& file) {
 
 std::string lines_for_options(const InjectPlan& plan) {
     std::string text = "\n[node]\n";
-    if (!plan.keys_secret.empty()) text += service_line(plan.service.empty() ? "YOUR-SERVICE" : plan.service);
-    if (plan.standby) text += "address = \"${POD_IP}\"\n" + leadership_table(plan);
+    const bool joins_quorum = !plan.control.empty();
+    if (!plan.keys_secret.empty() || joins_quorum)
+        text += service_line(plan.service.empty() ? "YOUR-SERVICE" : plan.service);
+    if (plan.standby || joins_quorum) text += "address = \"${POD_IP}\"\n";
+    if (joins_quorum) text += control_settings(plan);
+    if (plan.standby) text += leadership_table(plan);
     if (!plan.keys_secret.empty()) text += shared_store_table();
-    text += "\n# In the application's [[route]]:\n";
+    if (plan.standby || !plan.keys_secret.empty()) text += "\n# In the application's [[route]]:\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     if (!plan.keys_secret.empty()) text += "idempotency = { store = \"keys\" }\n";
     if (plan.standby) text += "\n# In its [[cluster]]:\nhealth = { kind = \"tcp\" }\n";
@@ -188,8 +245,10 @@ Result<config::Settings> load_sidecar_file(const Workload& workload, const Injec
                                              {"POD_IP", "192.0.2.1"},
                                              {"OUTRIDER_PORT", std::to_string(plan.port)}};
     if (plan.upstream) known["UPSTREAM"] = config::to_string(*plan.upstream);
+    if (!plan.control.empty()) known.merge(control_placeholders());
+
     std::string error;
-    // Each of these is long enough for a group's secret.
+    // A Secret may hold the URL of either store. Each stand-in is also long enough for a group's secret.
     for (const char* secret :
          {"redis://a-value-that-only-the-cluster-knows", "postgres://a-value-that-only-the-cluster-knows"}) {
         const auto lookup = [&](const std::string& name) -> std::optional<std::string> {

@@ -6,7 +6,6 @@
 //
 // libpq itself parses the string, so whatever `validate` accepts means the same when the store connects.
 // The user may reuse the application's URL: a driver in the scheme and a framework's parameters are dropped.
-// The static binary has no libpq. It refuses every string, with an error that names the binaries that work.
 //
 // Invariant: no error quotes a part of the string that could be the password. In a malformed string, that is
 // true of almost every part.

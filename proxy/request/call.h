@@ -84,6 +84,9 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     // Ends a call whose stream_kind() is not kNone, in the way that makes its client reconnect.
     void end_stream();
 
+    // Fails a call that waits in its cluster's queue, as if the cluster's `hold` were over.
+    void fail_if_queued();
+
     // Stops the call, and reports `failure` to the sink. An empty `detail` selects the default text. If the
     // response has ended early and only the upload fails, the sink may get on_end() instead.
     void fail(Failure failure, std::string_view detail = {}, std::optional<Duration> retry_after = {});
