@@ -26,7 +26,7 @@
 namespace outrider::cli {
 
 namespace {
-using policy::PauseState;
+using proxy::PauseState;
 
 constexpr Duration kStatePollInterval = std::chrono::milliseconds(20);
 constexpr Duration kRenewInterval = std::chrono::milliseconds(250);
@@ -78,14 +78,14 @@ class RemotePause {
     Result<void> renew() { return post("/pause/" + id_ + "/renew"); }
     Result<void> release() { return post("/pause/" + id_ + "/release"); }
 
-    bool is(PauseState state) const { return state_ == policy::to_string(state); }
+    bool is(PauseState state) const { return state_ == proxy::to_string(state); }
     const std::string& clusters() const { return clusters_; }
     bool has_health_check() const { return has_health_check_; }
     unsigned downloads() const { return downloads_; }
 
   private:
     Result<void> post(const std::string& path) {
-        const auto response = admin_call(admin_, "POST", path, policy::Pause::kLease);
+        const auto response = admin_call(admin_, "POST", path, proxy::Pause::kLease);
         if (!response)
             return Error{unreachable_message(admin_, response.error().message), response.error().code};
         const auto json = nlohmann::json::parse(response->body, nullptr, /*allow_exceptions=*/false);

@@ -1,12 +1,14 @@
 // Says whether a request on a route with [route.batch] shared an upstream call with other requests, or why it
 // was sent alone.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
 #include <iterator>
 #include <string_view>
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // kBatchOutcomes explains each value.
 enum class BatchOutcome : std::uint8_t {
@@ -53,4 +55,4 @@ inline constexpr BatchOutcomeText kBatchOutcomes[] = {
     {"full", "too many requests or bytes were waiting already"}};
 static_assert(std::size(kBatchOutcomes) == static_cast<std::size_t>(BatchOutcome::kFull) + 1);
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

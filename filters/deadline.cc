@@ -24,7 +24,7 @@ std::optional<Duration> take_grpc_timeout(const Context& context) {
     while (http::FieldRef* const field = context.request->find("grpc-timeout")) {
         field->dropped = true;
         const auto parsed = grpc::parse_timeout(context.request->value(*field));
-        if (parsed) shortest = std::min(*parsed, shortest.value_or(policy::kDeadlineMax));
+        if (parsed) shortest = std::min(*parsed, shortest.value_or(kDeadlineMax));
     }
     return shortest;
 }
@@ -43,11 +43,11 @@ std::optional<Duration> time_allowed(const Context& context) {
     if (context.trusted()) {
         for (const http::FieldRef& field : context.request->all()) {
             if (!is_deadline_field(context, field)) continue;
-            const auto parsed = policy::parse_deadline_ms(context.request->value(field));
+            const auto parsed = parse_deadline_ms(context.request->value(field));
             if (parsed) incoming = std::min(*parsed, incoming.value_or(*parsed));
         }
     }
-    return timeout_is_total(context) ? policy::exchange_time(context.route->timeout, incoming) : incoming;
+    return timeout_is_total(context) ? exchange_time(context.route->timeout, incoming) : incoming;
 }
 
 class Deadline final : public Filter {

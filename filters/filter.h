@@ -169,7 +169,7 @@ struct Context : SharedContext {
     bool dropped_forwarding = false;
 
     KeyOutcome key_outcome = KeyOutcome::kNone;
-    policy::BatchOutcome why_unbatched = policy::BatchOutcome::kRequest;  // if batch_group is empty
+    BatchOutcome why_unbatched = BatchOutcome::kRequest;  // if batch_group is empty
 
     // Says why the request has no key, if that suggests a mistake in the route's `key`. The text lives
     // in the arena.

@@ -24,7 +24,7 @@ class Ranges final : public Filter {
 
         if (ranges.key.kind == config::Selector::Kind::kHeader)
             context.ranges_field = context.arena->copy(key);
-        context.range = static_cast<std::uint32_t>(policy::range_of(ranges.starts, key));
+        context.range = static_cast<std::uint32_t>(range_of(ranges.starts, key));
         context.choice = ranges.clusters[*context.range];
         return Continue{};
     }

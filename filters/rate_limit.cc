@@ -24,7 +24,7 @@ class RateLimit final : public Filter {
         if (context.rate_limiter == nullptr) return Continue{};
         const config::RateLimitSettings& settings = context.rate_limiter->settings();
         const std::string_view key = settings.key ? select_key(*settings.key, context) : std::string_view();
-        const policy::RateDecision decision = context.rate_limiter->take(key, context.now);
+        const RateDecision decision = context.rate_limiter->take(key, context.now);
         if (decision.allowed) return Continue{};
 
         const std::uint32_t burst =

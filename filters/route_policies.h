@@ -40,7 +40,7 @@ class RetryFloor {
 
   private:
     std::mutex mutex_;
-    policy::RetryBudget budget_;
+    RetryBudget budget_;
 
     // The workers' loop times differ, so the budget gets the latest time that was seen.
     Instant latest_{};
@@ -48,16 +48,15 @@ class RetryFloor {
 
 // One worker's retry budget for a route. The configurations before and after a reload share this object.
 struct SharedRetryBudget final : RefCounted {
-    policy::RetryBudget budget{/*ratio=*/0, /*min_per_second=*/0};
+    RetryBudget budget{/*ratio=*/0, /*min_per_second=*/0};
 };
 
 // One worker's adaptive concurrency limit for a route. The two gauges must outlive this object.
 struct AdaptiveLimit final : RefCounted {
-    AdaptiveLimit(policy::ConcurrencyLimits limits, std::uint64_t seed, Gauge& limit_metric,
-                  Gauge& in_flight_metric)
+    AdaptiveLimit(ConcurrencyLimits limits, std::uint64_t seed, Gauge& limit_metric, Gauge& in_flight_metric)
         : limit(limits, seed), limit_gauge(limit_metric), in_flight(in_flight_metric) {}
 
-    policy::ConcurrencyLimit limit;
+    ConcurrencyLimit limit;
     Gauge& limit_gauge;
     Gauge& in_flight;
 };

@@ -12,7 +12,7 @@ constexpr std::size_t kCrowdClients = 50;
 constexpr std::size_t kCrowdRequests = 500;
 // The ledger serves 16 requests of a connection at once.
 constexpr std::size_t kReadClients = 32;
-// After more reads, a busy machine could make the sidecar try pooled connections (policy::PipelineSpeed).
+// After more reads, a busy machine could make the sidecar try pooled connections (proxy::PipelineSpeed).
 constexpr std::size_t kReadRequests = 64;
 
 LoadPlan crowd(const Sidecar& sidecar, std::function<http::FetchRequest(std::size_t)> request) {

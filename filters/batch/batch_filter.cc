@@ -18,8 +18,6 @@
 namespace outrider::filters {
 namespace {
 
-using policy::BatchOutcome;
-
 constexpr std::size_t kGroupBytesMax = 8 * 1024;
 
 bool is_json(std::string_view content_type) {
@@ -88,7 +86,7 @@ bool fits_query(std::string_view target, const config::BatchSettings& batch) {
     take_until(target, '?');
     if (batch.queries.empty()) return batch.keeps_format() || target.empty();
     return std::ranges::any_of(batch.queries,
-                               [&](const std::string& one) { return policy::same_query(one, target); });
+                               [&](const std::string& one) { return same_query(one, target); });
 }
 
 // Sets context.batch_group and returns kShared, or returns why the request cannot be batched.
@@ -99,7 +97,7 @@ BatchOutcome set_batch_group(Context& context) {
     if (context.pin_id != 0 || context.grpc || request.method != http::Method::kPost || request.upgrade ||
         request.framing == http::Framing::kNone || !fits_format(request, batch))
         return BatchOutcome::kRequest;
-    const std::string target = policy::without_parameters(request.path_and_query(), batch.ignore_query);
+    const std::string target = without_parameters(request.path_and_query(), batch.ignore_query);
     if (!fits_query(target, batch)) return BatchOutcome::kQuery;
 
     std::string group = identity_of(context).text();
@@ -116,7 +114,7 @@ BatchOutcome set_batch_group(Context& context) {
         if (describes_body_bytes(name)) return BatchOutcome::kEncoding;
         if (iequals(name, "Content-Encoding")) {
             ++codings;
-            if (codings > 1 || !policy::can_inflate(request.value(field))) return BatchOutcome::kEncoding;
+            if (codings > 1 || !can_inflate(request.value(field))) return BatchOutcome::kEncoding;
         }
 
         if (field.dropped || is_per_request_field(context, field)) continue;

@@ -8,7 +8,7 @@
 #include "base/json/slices.h"
 #include "filters/batch/batch_lines.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 namespace {
 
@@ -341,4 +341,4 @@ Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
     return parts;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

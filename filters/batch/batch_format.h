@@ -51,6 +51,8 @@
 //
 // BatchAdmission and BatchSplitter reuse their buffers, which at worst take about 15 times
 // response_bytes_max. Neither class is thread-safe.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <array>
@@ -73,7 +75,7 @@ namespace outrider {
 class JsonReader;
 }
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Copies the keys of [route.batch] that describe the format (config/settings/route_policies.h).
 struct BatchShape {
@@ -208,4 +210,4 @@ class BatchSplitter {
     std::ptrdiff_t surplus_ = 0;
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -1,11 +1,13 @@
 // Implements the format json-field, whose items and results are arrays inside larger objects.
+//
+// This code is pure: it reads no clock and touches no socket.
 #include <algorithm>
 #include <charconv>
 
 #include "base/json/reader.h"
 #include "filters/batch/batch_format.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 std::size_t offset_in(std::string_view whole, std::string_view piece) {
@@ -240,4 +242,4 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     return parts;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

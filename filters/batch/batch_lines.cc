@@ -5,7 +5,7 @@
 #include "base/bytes.h"
 #include "base/json/body_values.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 bool is_binary_byte(char c) {
@@ -115,4 +115,4 @@ std::string influx_timestamp(std::string_view target, std::int64_t unix_nanos) {
     return unit == micros ? std::to_string(unix_nanos / 1000) : "";
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -2,6 +2,8 @@
 //
 // Validating the lines is left to the server. These functions only check whether joining could change the
 // meaning of a line. A doubtful body is forwarded alone, which is always correct.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
@@ -9,7 +11,7 @@
 #include <string>
 #include <string_view>
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Returns the number of lines that are not blank. Returns 0 if the body must be sent alone, because it
 //   * is binary, or begins with a byte order mark, which servers skip only at the start of a body;
@@ -36,4 +38,4 @@ JoinablePoints joinable_points(std::string_view body, std::string_view timestamp
 // precision is unknown, or coarser than microseconds and so cannot tell requests apart.
 std::string influx_timestamp(std::string_view target, std::int64_t unix_nanos);
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

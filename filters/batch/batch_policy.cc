@@ -5,7 +5,7 @@
 
 #include "base/check.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 // No call waits for a smaller crowd.
@@ -154,4 +154,4 @@ void BatchQueue::finished(std::size_t members, Instant began, Instant now) {
     if (now - began < kQuickMember * static_cast<int>(members)) quick_until_ = now + std::chrono::seconds(1);
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -23,6 +23,8 @@
 //     counts include the format's overhead.
 //   * No member arrives while waiting_max members wait.
 //   * No call begins while the usable endpoints have in_flight_max calls each.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
@@ -35,7 +37,7 @@
 #include "base/time.h"
 #include "base/units.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Identifies a member. The caller chooses the ids, and never reuses one.
 enum class MemberId : std::uint64_t {};
@@ -151,4 +153,4 @@ class BatchQueue {
     Instant quick_until_{};
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -11,7 +11,7 @@
 #include "base/contains.h"
 #include "base/json/body_values.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 // Equal names keep their order, because servers take the first, the last or all.
@@ -72,4 +72,4 @@ std::optional<std::string> inflated(std::string_view coding, std::string_view by
     return out;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

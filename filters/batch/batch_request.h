@@ -1,5 +1,7 @@
 // Normalizes requests, so that harmless differences do not keep them from sharing a batch. These differences
 // are parameters that only name a request, the spelling of a query, and compression.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <optional>
@@ -7,7 +9,7 @@
 #include <string>
 #include <string_view>
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Returns `target`, a path with its query, without the parameters in `names`. Names are compared undecoded.
 std::string without_parameters(std::string_view target, std::span<const std::string> names);
@@ -23,4 +25,4 @@ bool can_inflate(std::string_view coding);
 // that coding, with at most `size_max` bytes of content.
 std::optional<std::string> inflated(std::string_view coding, std::string_view bytes, std::size_t size_max);
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -6,7 +6,7 @@
 #include "base/bytes.h"
 #include "base/contains.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 // Older versions of ClickHouse, such as Debian's, respond 500 to a row that they cannot parse. The body
@@ -39,4 +39,4 @@ AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_t
     return bad_item ? AfterRefusal::kSendHalves : AfterRefusal::kShareStatus;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

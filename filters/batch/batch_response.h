@@ -1,10 +1,12 @@
 // Decides what happens to the requests of a batch when the upstream refuses their shared call.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
 #include <string_view>
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Says what could happen if the items of a refused call were sent again. The route's settings `safe` and
 // batch.atomic decide.
@@ -32,4 +34,4 @@ enum class AfterRefusal : std::uint8_t {
 // after a status such as 401, 429 or 503, where more calls would only add load.
 AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_try);
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

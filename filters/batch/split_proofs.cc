@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 BatchOutcome SplitProofs::outcome(std::uint64_t target, Instant now) const {
     const auto found = proofs_.find(target);
@@ -40,4 +40,4 @@ void SplitProofs::make_room(Instant now) {
     if (proofs_.size() > kTargetsMax / 2) proofs_.clear();
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -8,6 +8,8 @@
 //     one call these errors could cancel out, and clients would get each other's results.
 //   * On a route that is not safe, the pause never ends, because such a response fails requests that may have
 //     taken effect.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
@@ -17,7 +19,7 @@
 #include "base/time.h"
 #include "filters/batch_outcome.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 class SplitProofs {
   public:
@@ -60,4 +62,4 @@ class SplitProofs {
     Instant last_pause_ends_{};
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

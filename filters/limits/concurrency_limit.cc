@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "base/random.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 // A worker that notices a slot later than this skips it, because the other workers would finish earlier.
@@ -211,4 +211,4 @@ Instant ConcurrencyLimit::slot_after(Instant now) const {
     }
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

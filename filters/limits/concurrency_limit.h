@@ -53,13 +53,15 @@
 //     during a measurement.
 //   * baseline() rises only by a measurement in a slot, to at most twice its value. It is provisional during
 //     its first epoch, and may also rise once at the end of that epoch.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Bounds one worker's share of the route's limit, so fractions are allowed. 0 < min <= max must hold.
 struct ConcurrencyLimits {
@@ -188,4 +190,4 @@ class ConcurrencyLimit {
     Instant last_event_{};
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

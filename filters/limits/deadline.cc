@@ -4,7 +4,7 @@
 
 #include "base/bytes.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 std::optional<Duration> parse_deadline_ms(std::string_view value) {
     constexpr std::size_t kDigitsMax = 10;
@@ -22,4 +22,4 @@ std::uint64_t deadline_header_ms(Duration left) {
     return static_cast<std::uint64_t>(std::max<std::int64_t>(0, millis_of(left)));
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

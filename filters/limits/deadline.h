@@ -1,6 +1,8 @@
 // Computes the deadline that is passed from hop to hop. The field Outrider-Deadline-Ms carries the remaining
 // milliseconds, so the hops' clocks need not agree. Each hop takes the smaller of that value and its own
 // timeout, and passes on what remains.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
@@ -9,7 +11,7 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 inline constexpr Duration kDeadlineMax = std::chrono::hours(30 * 24);
 
@@ -25,4 +27,4 @@ std::optional<Duration> exchange_time(Duration route_timeout, std::optional<Dura
 // than this one, and is 0 if less than a millisecond is left.
 std::uint64_t deadline_header_ms(Duration left);
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "base/random.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 __extension__ using Wide = unsigned __int128;
@@ -121,4 +121,4 @@ void RateTable::erase(std::size_t slot) {
     slots_[hole] = Slot{};
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -14,6 +14,8 @@
 //     ns earlier the request is refused.
 //   * A refused request takes no token.
 //   * A clock that goes back at most empties a bucket: no wait is longer than burst / rate.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
@@ -22,7 +24,7 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 struct RateDecision {
     bool allowed = false;
@@ -127,4 +129,4 @@ class RateTable {
     std::uint64_t overflowed_ = 0;
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -16,12 +16,12 @@ RateLimiter::RateLimiter(const config::RateLimitSettings& settings, std::uint64_
     const std::uint32_t burst =
         settings.burst != 0 ? settings.burst : static_cast<std::uint32_t>(std::ceil(settings.rate));
     for (std::size_t i = 0; i < shard_count_; ++i) {
-        shards_[i].table = std::make_unique<policy::RateTable>(
-            settings.rate, burst, (settings.max_keys + shard_count_ - 1) / shard_count_);
+        shards_[i].table = std::make_unique<RateTable>(settings.rate, burst,
+                                                       (settings.max_keys + shard_count_ - 1) / shard_count_);
     }
 }
 
-policy::RateDecision RateLimiter::take(std::string_view key, Instant now) {
+RateDecision RateLimiter::take(std::string_view key, Instant now) {
     const std::uint64_t hash = key.empty() ? 0 : XXH3_64bits_withSeed(key.data(), key.size(), seed_);
     Shard& shard = shards_[hash % shard_count_];
     const std::lock_guard lock(shard.mutex);

@@ -1,4 +1,4 @@
-// Enforces a route's rate limit for the whole process. The class puts policy::RateTable behind locks, so any
+// Enforces a route's rate limit for the whole process. The class puts RateTable behind locks, so any
 // thread may call it.
 //
 // All workers use the same buckets; per-worker shares would limit a client to one worker's share. The lock is
@@ -23,7 +23,7 @@ class RateLimiter {
 
     // Takes one token from the bucket of `key`. The key is empty if the route has only one bucket. Requests
     // that lack the route's key also share the bucket of the empty key.
-    policy::RateDecision take(std::string_view key, Instant now);
+    RateDecision take(std::string_view key, Instant now);
 
     struct Count {
         std::size_t keys = 0;          // buckets in the table
@@ -38,7 +38,7 @@ class RateLimiter {
   private:
     struct Shard {
         std::mutex mutex;
-        std::unique_ptr<policy::RateTable> table;
+        std::unique_ptr<RateTable> table;
         // Workers' loop times differ, and a bucket's time must not go back.
         Instant latest{};
     };

@@ -1,6 +1,6 @@
 #include "filters/retry/attempt_result.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 std::string_view to_string(ResendReason reason) {
     switch (reason) {
@@ -58,4 +58,4 @@ std::string_view to_string(ResendReason reason) {
     return "unknown";
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -1,6 +1,8 @@
 // Describes how an attempt ended, in terms that do not depend on the protocol. An attempt sends a request
 // once, to one endpoint. This header also names the reasons for and against sending the request again.
 // retry.h and next_step.h make that decision.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <chrono>
@@ -10,7 +12,7 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 enum class AttemptEnd : std::uint8_t {
     kConnectFailed,     // refused, or timed out
@@ -108,4 +110,4 @@ enum class ResendReason : std::uint8_t {
 // Returns a constant clause for the debug log, such as "the response has begun".
 std::string_view to_string(ResendReason reason);
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

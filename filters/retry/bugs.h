@@ -1,10 +1,12 @@
 // Lists deliberate bugs in next_step(), by which tests prove that the simulator finds such bugs. Only a build
 // with OUTRIDER_BUGS can switch one on. In every other build, bug() is the constant false.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include "base/deliberate_bug.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 enum class Bug : int {
     kNone = 0,
@@ -22,4 +24,4 @@ enum class Bug : int {
     kRefusalHidesEarlierAttempt = 604,
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -4,7 +4,7 @@
 
 #include "filters/retry/bugs.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 // Separates connection attempts to the same endpoint. They happen when panic_percent keeps a refusing
@@ -251,4 +251,4 @@ void CallHistory::record(const AttemptResult& result, const Step& step) {
     }
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -23,6 +23,8 @@
 //   * a late request is never resent
 //   * a request that may have been executed is resent at most twice without cost to the budget
 //   * only a resend for ResendReason::kRouteRetry is charged to the budget
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
@@ -35,7 +37,7 @@
 #include "filters/retry/retry.h"
 #include "filters/retry/retry_budget.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Bounds how often one call moves on from an HTTP/2 server that is too busy to send its SETTINGS.
 inline constexpr std::uint8_t kBusyServersMax = 16;
@@ -157,4 +159,4 @@ struct RouteRetry {
 Step next_step(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                const std::optional<RouteRetry>& route);
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -10,7 +10,7 @@
 #include "base/bytes.h"
 #include "base/contains.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 bool listed(const RetryLimits& limits, const AttemptResult& result) {
@@ -132,4 +132,4 @@ std::optional<Duration> parse_retry_after(std::string_view value, WallTime now) 
     return std::chrono::microseconds(std::clamp<std::int64_t>(micros, 0, kRetryAfterMaxSeconds * 1'000'000));
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

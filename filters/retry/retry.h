@@ -22,6 +22,8 @@
 //
 // Attempts that got no connection are neither evaluated nor counted. No byte was sent, so next_step() resends
 // them by a rule of its own.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
@@ -34,7 +36,7 @@
 #include "filters/retry/attempt_result.h"
 #include "filters/retry/retry_budget.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Copies the settings of [route.retry]. `reset`, `timeout`, `any_5xx` and `statuses` are its list `on`.
 struct RetryLimits {
@@ -74,4 +76,4 @@ bool status_listed(const RetryLimits& limits, int status);
 // is the latest one that is at most 50 years ahead.
 std::optional<Duration> parse_retry_after(std::string_view value, WallTime now);
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

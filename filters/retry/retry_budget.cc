@@ -4,7 +4,7 @@
 #include <cmath>
 #include <limits>
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 using Slots = std::chrono::duration<std::int64_t, std::ratio<1, 50>>;  // 20 ms each
@@ -103,4 +103,4 @@ bool RetryBudget::try_own(Instant now) {
     return true;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -24,6 +24,8 @@
 //
 // Each call takes amortised constant time and allocates nothing. If `now` goes back, the latest time is used.
 // The class is not thread-safe. Each worker has its own budget, and all share a floor through set_floor().
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <array>
@@ -32,7 +34,7 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 class RetryBudget {
   public:
@@ -89,4 +91,4 @@ class RetryBudget {
     std::array<Bucket, kRing> ring_{};
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -8,7 +8,7 @@
 
 #include "base/check.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 // Draws one of the usable endpoints other than `except`, each with the same probability.
@@ -192,4 +192,4 @@ double ewma_update(double old_us, double sample_us, Duration elapsed) {
     return std::max(kMinUs, old_us * kept + sample * (1 - kept));
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

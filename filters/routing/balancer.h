@@ -20,6 +20,8 @@
 //                kMaglevSmallEndpoints and kMaglevLargeEndpoints; a set that crosses such a step is
 //                reshuffled once. The table does not depend on the order of the endpoints, so every worker
 //                and every sidecar maps keys alike.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
@@ -35,7 +37,7 @@
 #include "base/time.h"
 #include "filters/routing/usable.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // One worker's view of an endpoint's load. The caller maintains it.
 struct EndpointLoad {
@@ -103,4 +105,4 @@ inline constexpr std::size_t kMaglevTableSmall = 4093;
 inline constexpr std::size_t kMaglevTable = 65537;
 inline constexpr std::size_t kMaglevTableLarge = 655373;
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

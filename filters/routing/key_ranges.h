@@ -1,5 +1,7 @@
 // Finds the range of [route.ranges] to which a request's key belongs. A range includes its own start, and
 // ends before the next start, in byte order.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <algorithm>
@@ -10,7 +12,7 @@
 
 #include "base/check.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Returns the index of the last start not above the key. `starts` must be in byte order and begin with "".
 inline std::size_t range_of(std::span<const std::string> starts, std::string_view key) {
@@ -18,4 +20,4 @@ inline std::size_t range_of(std::span<const std::string> starts, std::string_vie
     return static_cast<std::size_t>(std::upper_bound(starts.begin(), starts.end(), key) - starts.begin()) - 1;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

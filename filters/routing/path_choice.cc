@@ -11,7 +11,7 @@
 #include "filters/routing/balancer.h"
 #include "filters/routing/key_ranges.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 // Returns how many readings a path may have after each decoding. A long path may have fewer, which bounds the
@@ -178,4 +178,4 @@ Result<std::string> choose_path(std::string_view path, const RouteOfReading& rou
     return Error{"The path is ambiguous: an application could read it as a path of another route or shard."};
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

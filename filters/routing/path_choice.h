@@ -15,6 +15,8 @@
 //   * The chosen path is unambiguous. So no server reads it as a path that another route protects.
 //   * Choosing is idempotent, so a second sidecar with the same routes does not change the path again.
 //   * The work is bounded: a path with too many readings counts as ambiguous.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
@@ -27,7 +29,7 @@
 #include "base/path_pattern.h"
 #include "base/result.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Holds the settings of one route that depend on the path. The views point into the route's settings.
 struct PathRoute {
@@ -66,4 +68,4 @@ using RouteOfReading = std::function<const PathRoute*(std::string_view reading, 
 // `matches_escapes` must be true if the pattern of any route has a '%'.
 Result<std::string> choose_path(std::string_view path, const RouteOfReading& route_of, bool matches_escapes);
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -4,7 +4,7 @@
 
 #include "base/path_pattern.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 // This is one step of FNV-1a. Setting the bit 0x20 makes both cases of a letter equal.
@@ -62,4 +62,4 @@ void RouteIndex::add(std::uint32_t route, std::string_view host, std::string_vie
     if (routes.empty() || routes.back() != route) routes.push_back(route);
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -10,6 +10,8 @@
 //   * Every route whose host and path match is a candidate, also if letter case or a last slash differs. The
 //     caller decides whether a candidate matches.
 //   * A search stops where the tree ends, however many labels and segments a request has.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +20,7 @@
 #include <unordered_map>
 #include <vector>
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 class RouteIndex {
   public:
@@ -85,4 +87,4 @@ class RouteIndex {
     bool has_hosts_ = false;
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -3,6 +3,8 @@
 // A Usable is a view of a bitmap or a predicate, and never allocates. The bitmap or predicate must outlive
 // the view, so pass a Usable as an argument and do not store it. The common case, in which all endpoints are
 // usable, costs one comparison and no indirect call.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
@@ -10,7 +12,7 @@
 #include <memory>
 #include <type_traits>
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 class Usable {
   public:
@@ -48,4 +50,4 @@ class Usable {
     const void* context_;
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

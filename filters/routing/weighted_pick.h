@@ -1,6 +1,8 @@
 // Draws an index in proportion to integer weights, for a route that splits its traffic among clusters.
 //
 // Invariant: draw() never returns an index whose weight is 0.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <algorithm>
@@ -11,7 +13,7 @@
 
 #include "base/random.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 class WeightedPick {
   public:
@@ -30,4 +32,4 @@ class WeightedPick {
     std::vector<std::uint64_t> sums_;
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -26,7 +26,7 @@ namespace outrider::proxy {
 using namespace std::chrono_literals;
 
 AdminReply Admin::ready(const AdminRequest& request) {
-    using Scope = policy::Readiness::Scope;
+    using Scope = Readiness::Scope;
     const Scope scope = query_parameter(request.query, "sidecar").empty() ? Scope::kAll : Scope::kSidecar;
     if (scope == Scope::kAll && !server_.draining()) {
         server_.watch_application();
@@ -146,7 +146,7 @@ Json batch_json(const RouteEntry& route) {
     std::uint64_t requests = 0;
     std::uint64_t calls = 0;
     std::int64_t waiting = 0;
-    std::array<std::uint64_t, std::size(policy::kBatchOutcomes)> outcomes{};
+    std::array<std::uint64_t, std::size(filters::kBatchOutcomes)> outcomes{};
     for (const BatchMetrics& cell : route.batch) {
         requests += cell.size->sum();
         calls += cell.size->count();
@@ -157,12 +157,12 @@ Json batch_json(const RouteEntry& route) {
     Json out = {{"calls", calls}, {"requests", requests}, {"waiting", waiting}, {"sizes", sizes_json(route)}};
 
     // All outcomes but kShared are reasons why a request was sent alone.
-    std::uint64_t& shared = outcomes[static_cast<std::size_t>(policy::BatchOutcome::kShared)];
+    std::uint64_t& shared = outcomes[static_cast<std::size_t>(filters::BatchOutcome::kShared)];
     out["shared"] = shared;
     shared = 0;
     out["alone"] = std::accumulate(outcomes.begin(), outcomes.end(), std::uint64_t{0});
     const auto commonest = std::ranges::max_element(outcomes) - outcomes.begin();
-    if (out["alone"] != 0) out["alone_reason"] = policy::kBatchOutcomes[commonest].reason;
+    if (out["alone"] != 0) out["alone_reason"] = filters::kBatchOutcomes[commonest].reason;
     if (!route.settings->batch->path.empty()) out["path"] = route.settings->batch->path;
     if (calls != 0) out["mean_size"] = static_cast<double>(requests) / static_cast<double>(calls);
     return out;

@@ -23,7 +23,7 @@ AdminReply pause_reply(const Snapshot& snapshot, const Pauses::Pause* pause) {
                contains(pause->clusters, cluster.name);
     };
     return json_reply({{"id", pause->id},
-                       {"state", std::string(policy::to_string(pause->progress.state()))},
+                       {"state", std::string(proxy::to_string(pause->progress.state()))},
                        {"clusters", pause->clusters},
                        {"downloads", pause->downloads},
                        {"health_check", std::ranges::any_of(snapshot.settings.clusters, awaits_check)}});
@@ -63,12 +63,12 @@ AdminReply Admin::begin_pause(const AdminRequest& request) {
 
 AdminReply Admin::renew_pause(const AdminRequest& request) {
     return pause_reply(server_.snapshot(),
-                       server_.pauses().on_client_event(request.parameters[0], policy::PauseEvent::kRenewed));
+                       server_.pauses().on_client_event(request.parameters[0], PauseEvent::kRenewed));
 }
 
 AdminReply Admin::release_pause(const AdminRequest& request) {
-    return pause_reply(server_.snapshot(), server_.pauses().on_client_event(request.parameters[0],
-                                                                            policy::PauseEvent::kReleased));
+    return pause_reply(server_.snapshot(),
+                       server_.pauses().on_client_event(request.parameters[0], PauseEvent::kReleased));
 }
 
 }  // namespace outrider::proxy

@@ -22,10 +22,9 @@ constexpr std::uint64_t kUnusableRequestsMin = 3;
 // A request that waits for a moment is normal.
 constexpr Duration kWaitingGrace = 1s;
 
-std::string pause_detail(policy::PauseState state) {
-    if (state == policy::PauseState::kWaiting) return "The pause waits for the requests in flight.";
-    return state == policy::PauseState::kPaused ? "The command runs."
-                                                : "The application does not respond yet.";
+std::string pause_detail(PauseState state) {
+    if (state == PauseState::kWaiting) return "The pause waits for the requests in flight.";
+    return state == PauseState::kPaused ? "The command runs." : "The application does not respond yet.";
 }
 
 void check_endpoints(std::vector<Alert>& out, const Snapshot& snapshot, const std::string& name,

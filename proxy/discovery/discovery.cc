@@ -309,7 +309,7 @@ class Discovery::Cluster final : private Timer {
     config::ClusterSettings settings_;
     std::vector<EndpointAddress> literals_;
     std::list<DnsSource> sources_;
-    policy::Roster roster_;
+    InstanceRoster roster_;
     std::unique_ptr<uv::IdentityFiles> roots_;  // null without `ca`
     EndpointSet set_;
     EndpointSet inherited_;
@@ -439,7 +439,7 @@ void Discovery::watch_kubernetes(const std::set<std::string>& services) {
         const auto on_change = [this, service](const std::set<std::string>* addresses,
                                                const std::string& why) {
             if (addresses != nullptr) {
-                policy::Instances instances;
+                Instances instances;
                 for (const std::string& address : *addresses)
                     instances[address] = true;  // ready
                 set_instances(config::DiscoverKind::kKubernetes, service, instances);
@@ -459,7 +459,7 @@ Discovery::Service* Discovery::find_service(config::DiscoverKind kind, const std
 }
 
 void Discovery::set_instances(config::DiscoverKind kind, const std::string& service,
-                              const policy::Instances& instances) {
+                              const Instances& instances) {
     Service* const known = find_service(kind, service);
     if (known == nullptr) return;
     known->failure.clear();
@@ -502,10 +502,9 @@ bool Discovery::settled(const std::set<std::string>& clusters) const {
     });
 }
 
-std::vector<policy::Readiness::Dependency> Discovery::dependencies(
-    const std::set<std::string>& clusters) const {
-    using State = policy::Readiness::Dependency::State;
-    std::vector<policy::Readiness::Dependency> out;
+std::vector<Readiness::Dependency> Discovery::dependencies(const std::set<std::string>& clusters) const {
+    using State = Readiness::Dependency::State;
+    std::vector<Readiness::Dependency> out;
     for (const config::ClusterSettings& cluster : configured_) {
         if (!clusters.contains(cluster.name)) continue;
         const auto running = clusters_.find(cluster.name);

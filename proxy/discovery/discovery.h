@@ -80,7 +80,7 @@ class Discovery {
     // Returns a failed dependency for each of these clusters whose registry, gossip or API server has failed
     // before its first result. A new sidecar must then stay unready: it would fail requests that older
     // sidecars still deliver.
-    std::vector<policy::Readiness::Dependency> dependencies(const std::set<std::string>& clusters) const;
+    std::vector<proxy::Readiness::Dependency> dependencies(const std::set<std::string>& clusters) const;
 
     // Returns the current error of one of the cluster's sources, or an empty string if all work.
     std::string failure(const std::string& cluster) const;
@@ -102,7 +102,7 @@ class Discovery {
     // Replaces all instances of a service. It ignores a service that no cluster wants, and addresses that
     // are not "ip:port".
     void set_instances(config::DiscoverKind kind, const std::string& service,
-                       const policy::Instances& instances);
+                       const proxy::Instances& instances);
 
     // Reports that the source failed. The endpoints stay, and settled() waits no longer. set_instances()
     // clears the failure.
@@ -138,7 +138,7 @@ class Discovery {
   private:
     class Cluster;
     struct Service {
-        std::optional<policy::Instances> instances;  // unset before the first result
+        std::optional<proxy::Instances> instances;  // unset before the first result
         std::string failure;
     };
 

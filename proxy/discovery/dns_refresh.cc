@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-namespace outrider::policy {
+namespace outrider::proxy {
 namespace {
 
 constexpr Duration kLookupIntervalMin = std::chrono::seconds(1);
@@ -59,4 +59,4 @@ Instant DnsRefresh::next() const {
     return last_lookup_ + (none_healthy ? kLookupIntervalMin : interval_);
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

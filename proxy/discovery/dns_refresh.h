@@ -11,6 +11,8 @@
 //     because another service may get their addresses. It loses recently unhealthy endpoints at once.
 //   * endpoints() holds "ip:port", sorted and without duplicates. So a server that rotates its records
 //     changes nothing.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <optional>
@@ -20,7 +22,7 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 class DnsRefresh {
   public:
@@ -52,4 +54,4 @@ class DnsRefresh {
     std::optional<Instant> missing_since_;
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

@@ -1,5 +1,5 @@
 // Keeps the endpoints of one DNS name up to date, from its A and AAAA records.
-// policy::DnsRefresh decides when to resolve. Runs on the main thread.
+// DnsRefresh decides when to resolve. Runs on the main thread.
 //
 // At most one lookup is in flight. Destroying the object ends the lookups, and no callback follows.
 #pragma once
@@ -50,7 +50,7 @@ class DnsSource final : private Timer {
     const std::string name_;
     const std::uint16_t port_;
     const std::function<void(bool)> on_result_;
-    policy::DnsRefresh refresh_;
+    DnsRefresh refresh_;
     CallbackScope lookups_;
     bool in_flight_ = false;
     bool attempted_ = false;

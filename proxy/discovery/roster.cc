@@ -2,9 +2,9 @@
 
 #include <algorithm>
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
-void Roster::update(Instant now, const Instances& listed, const std::set<std::string>& failing) {
+void InstanceRoster::update(Instant now, const Instances& listed, const std::set<std::string>& failing) {
     std::erase_if(removed_, [&](const auto& loss) {
         return now - loss.second >= std::chrono::minutes(1) || listed.contains(loss.first);
     });
@@ -35,16 +35,16 @@ void Roster::update(Instant now, const Instances& listed, const std::set<std::st
     }
 }
 
-std::vector<std::string> Roster::endpoints() const {
+std::vector<std::string> InstanceRoster::endpoints() const {
     std::vector<std::string> out;
     for (const auto& [address, is_retained] : endpoints_)
         out.push_back(address);
     return out;
 }
 
-std::size_t Roster::retained() const {
+std::size_t InstanceRoster::retained() const {
     return static_cast<std::size_t>(
         std::count_if(endpoints_.begin(), endpoints_.end(), [](const auto& one) { return one.second; }));
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

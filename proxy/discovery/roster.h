@@ -1,5 +1,5 @@
 // Decides which instances of a service stay in a cluster, given the list from the registry or gossip.
-// Discovery keeps one Roster for each cluster. The class does no I/O.
+// Discovery keeps one InstanceRoster for each cluster. The class does no I/O.
 //
 // An instance that reports "not ready" is removed at once. An instance that vanishes while ready is *lost*:
 // its registration expired, or gossip declared it dead. When many are lost together, the discovery source is
@@ -9,6 +9,8 @@
 //   * Within a minute, losses alone remove at most half of the endpoints.
 //   * The other lost endpoints stay until they fail, or until as many ready instances have replaced them.
 //   * A lost endpoint that fails is removed even if it is the last one: another service may get its address.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <map>
@@ -18,12 +20,12 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 // Maps "ip:port" to whether the instance at that address is ready.
 using Instances = std::map<std::string, bool>;
 
-class Roster {
+class InstanceRoster {
   public:
     // Adds and removes endpoints. `listed` holds all instances that the source knows now. `failing` holds the
     // endpoints that this sidecar has found unhealthy.
@@ -43,4 +45,4 @@ class Roster {
     std::map<std::string, Instant> removed_;
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

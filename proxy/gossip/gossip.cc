@@ -325,7 +325,7 @@ void Gossip::note_endpoint(const swim::Member& member) {
         for (const std::string& service : wanted_)
             changed_[service][member.endpoint] = false;
     } else if (wanted_.contains(member.service)) {
-        policy::Instances& withdrawn = changed_[member.service];
+        Instances& withdrawn = changed_[member.service];
         bool taken = false;
         swim_->living().for_each(
             [&](const swim::Member& other) { taken |= other.endpoint == member.endpoint; });

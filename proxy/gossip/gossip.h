@@ -127,7 +127,7 @@ class Gossip final : private Timer {
 
     // Holds the services whose members have changed. Each lists the endpoints to withdraw unless a ready
     // member of the service has them.
-    std::map<std::string, policy::Instances> changed_;
+    std::map<std::string, Instances> changed_;
 
     std::vector<std::string> avoided_;
     std::map<std::string, Instant> warned_;  // the last minute's warnings

@@ -156,7 +156,7 @@ void HealthChecker::Cluster::probe_closing(const EndpointAddress& endpoint) {
     // The target has no TLS options, because a handshake would send bytes.
     closing_probes_[endpoint.health.get()] = http::fetch(
         checker_.loop_, {.server = endpoint.address},
-        {.connect_timeout = connect_timeout_, .connect_only = true, .stay_open = policy::kProbeTime},
+        {.connect_timeout = connect_timeout_, .connect_only = true, .stay_open = filters::kProbeTime},
         {.on_done = done});
 }
 

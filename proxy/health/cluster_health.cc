@@ -11,13 +11,13 @@
 namespace outrider::proxy {
 
 ClusterHealth::ClusterHealth(std::string name, std::function<void(const std::string&)> on_changed)
-    : name_(std::move(name)), on_changed_(std::move(on_changed)), outlier_(policy::OutlierLimits{}) {}
+    : name_(std::move(name)), on_changed_(std::move(on_changed)), outlier_(OutlierLimits{}) {}
 
 void ClusterHealth::configure(const config::ClusterSettings& settings) {
     const std::lock_guard lock(mutex_);
     threshold_.store(settings.outlier ? settings.outlier->consecutive_failures : 0,
                      std::memory_order_relaxed);
-    policy::OutlierLimits limits;
+    OutlierLimits limits;
     // Without [cluster.outlier], every ejected endpoint returns.
     limits.max_ejected_percent = 0;
     if (settings.outlier) {
@@ -207,7 +207,7 @@ std::optional<Instant> ClusterHealth::end_ejections(Instant now) {
     std::optional<Instant> next;
     {
         const std::lock_guard lock(mutex_);
-        for (const policy::OutlierHandle handle : outlier_.return_due(now)) {
+        for (const OutlierHandle handle : outlier_.return_due(now)) {
             const auto member = std::find_if(members_.begin(), members_.end(),
                                              [&](const auto& m) { return m->outlier_ == handle; });
             if (member == members_.end()) continue;

@@ -97,7 +97,7 @@ class EndpointHealth {
     // These members are guarded by ClusterHealth::mutex_.
     bool probe_requested_ = false;
     std::string id_;
-    policy::OutlierHandle outlier_{};
+    OutlierHandle outlier_{};
     std::string unhealthy_reason_;
     std::string ejected_reason_;
     WallTime checked_since_{};  // last change by a check
@@ -257,7 +257,7 @@ class ClusterHealth {
     std::atomic<Instant> overflows_until_{Instant::min()};
 
     mutable std::mutex mutex_;
-    policy::OutlierPolicy outlier_;
+    OutlierPolicy outlier_;
     bool checked_ = false;  // the cluster has [cluster.health]
 
     // This is true if requests can wait until a new endpoint has passed a check.

@@ -16,7 +16,7 @@ constexpr int kRecheckIntervals = 10;
 // A cold standby's starting program is checked this often, because all requests of its group wait for it.
 constexpr Duration kStartProbeWaitMax = std::chrono::milliseconds(100);
 
-policy::HealthLimits detector_limits(const config::HealthSettings& s) {
+HealthLimits detector_limits(const config::HealthSettings& s) {
     return {.unhealthy_after = s.unhealthy_after, .healthy_after = s.healthy_after};
 }
 }  // namespace
@@ -38,7 +38,7 @@ HealthChecker::Check::Check(HealthChecker& checker, Cluster& cluster, const Endp
       detector_(detector_limits(cluster.settings())) {
     update_subject();
     down_since_ = checker_.loop_.now();
-    next_probe_ = down_since_ + policy::first_probe_wait(cluster_.settings().interval, checker_.random_);
+    next_probe_ = down_since_ + first_probe_wait(cluster_.settings().interval, checker_.random_);
     if (checker_.cold_.contains(cluster_.name())) cluster_.health()->mark_cold(*health_);
     arm();
 }
@@ -58,7 +58,7 @@ void HealthChecker::Check::notice_refusal() {
     detector_.on_refused();
     if (!was_healthy) return;
     down_since_ = now;
-    next_probe_ = std::min(next_probe_, now + policy::kRecoveryProbeWaitMin);
+    next_probe_ = std::min(next_probe_, now + kRecoveryProbeWaitMin);
     arm();
 }
 
@@ -73,7 +73,7 @@ void HealthChecker::Check::on_pause_changed() {
 
 void HealthChecker::Check::on_cold_changed() {
     probe_.cancel();
-    detector_ = policy::HealthDetector(detector_limits(cluster_.settings()));
+    detector_ = HealthDetector(detector_limits(cluster_.settings()));
     cluster_.health()->mark_cold(*health_);
     next_probe_ = checker_.loop_.now();
     down_since_ = next_probe_;
@@ -109,10 +109,10 @@ void HealthChecker::Check::on_prober_results(const std::map<std::uint64_t, bool>
 Duration HealthChecker::Check::wait() const {
     const Duration interval = cluster_.settings().interval;
     if (health_->cold())
-        return policy::recovery_probe_wait(checker_.loop_.now() - down_since_,
-                                           std::min(interval, kStartProbeWaitMax));
-    if (detector_.healthy() || detector_.has_passed()) return policy::probe_wait(interval, checker_.random_);
-    return policy::recovery_probe_wait(checker_.loop_.now() - down_since_, interval);
+        return recovery_probe_wait(checker_.loop_.now() - down_since_,
+                                   std::min(interval, kStartProbeWaitMax));
+    if (detector_.healthy() || detector_.has_passed()) return probe_wait(interval, checker_.random_);
+    return recovery_probe_wait(checker_.loop_.now() - down_since_, interval);
 }
 
 // Arms the timer for the next probe. While a probe is in flight, on_result() will call this again.

@@ -55,7 +55,7 @@ class HealthChecker::Check final : private Timer {
     Cluster& cluster_;
     EndpointAddress endpoint_;
     std::shared_ptr<EndpointHealth> health_;
-    policy::HealthDetector detector_;
+    HealthDetector detector_;
     http::Fetch probe_;
     Instant next_probe_{};
     Instant down_since_{};

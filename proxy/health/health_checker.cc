@@ -68,9 +68,8 @@ bool HealthChecker::ports_closed(const std::string& cluster) const {
     return it != clusters_.end() && it->second->listens == false;
 }
 
-policy::Readiness::Dependency HealthChecker::dependency(const config::ClusterSettings& settings,
-                                                        bool watched) const {
-    using State = policy::Readiness::Dependency::State;
+Readiness::Dependency HealthChecker::dependency(const config::ClusterSettings& settings, bool watched) const {
+    using State = Readiness::Dependency::State;
     const auto it = clusters_.find(settings.name);
     if (it == clusters_.end()) return {.id = "cluster " + settings.name, .state = State::kUnwatched};
 

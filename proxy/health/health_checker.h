@@ -1,11 +1,12 @@
 // Runs the active health checks of clusters with [cluster.health], and owns every cluster's health.
 //
 // There is one checker, on the main thread, so the number of probes does not grow with the workers. It also
-// ends expired ejections. policy::HealthDetector decides whether an endpoint is healthy.
+// ends expired ejections. HealthDetector decides whether an endpoint is healthy.
 //
 // In any cluster, an endpoint that refused a request's connection is probed until it is back, so no request
 // is spent on finding out. The probe is the cluster's own check, or else a TCP connection. That connection
-// must stay open for policy::kProbeTime, because a port forwarder accepts even while its application is down.
+// must stay open for filters::kProbeTime, because a port forwarder accepts even while its application is
+// down.
 //
 // If an endpoint closes a new connection without a response, either a port forwarder has lost its
 // application, or the application has failed on that one request. To tell which, the checker opens a
@@ -89,7 +90,7 @@ class HealthChecker {
 
     // Returns the state of one of the application's clusters, as Readiness needs it. `watched` says that the
     // caller runs probe_ports() periodically.
-    policy::Readiness::Dependency dependency(const config::ClusterSettings& cluster, bool watched) const;
+    Readiness::Dependency dependency(const config::ClusterSettings& cluster, bool watched) const;
 
     // Returns true once an endpoint of a paused cluster responds. Call it every few milliseconds after the
     // restart. It uses the cluster's http or grpc check, and a HalfCloseProbe unless that check tests the

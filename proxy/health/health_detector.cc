@@ -5,7 +5,7 @@
 
 #include "base/check.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 namespace {
 
 void count(std::uint32_t& streak) {
@@ -55,4 +55,4 @@ Duration first_probe_wait(Duration interval, Random& random) {
     return uniform(Duration(0), std::min(interval, kFirstProbeWaitMax), random);
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

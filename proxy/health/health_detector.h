@@ -9,6 +9,8 @@
 //   * The first success after a refused connection also decides at once, because it comes from a new process.
 //     Only a process that has passed, and then failed with its port open, needs healthy_after successes.
 //   * After the first result, unhealthy_after consecutive failures make the endpoint unhealthy.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +18,7 @@
 #include "base/random.h"
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 // Both limits count consecutive results and are positive; configuration validates them.
 struct HealthLimits {
@@ -76,4 +78,4 @@ inline constexpr Duration kFirstProbeWaitMax = std::chrono::milliseconds(100);
 // one loop turn.
 Duration first_probe_wait(Duration interval, Random& random);
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

@@ -4,7 +4,7 @@
 
 #include "base/check.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 namespace {
 
 constexpr std::uint32_t kLevelMax = 4;  // 2^4 already exceeds kOutlierEjectionsMax
@@ -150,4 +150,4 @@ bool panic(std::size_t usable, std::size_t total, std::uint32_t panic_percent) {
     return panic_percent > 0 && usable * 100 < total * panic_percent;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

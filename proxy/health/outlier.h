@@ -10,6 +10,8 @@
 //   * A returning endpoint is on probation: threshold() is 1 until a success. So an endpoint that is still
 //     broken does not fail another consecutive_failures requests.
 //   * Responses that arrive while an endpoint is ejected (requests that were in flight) change nothing.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
@@ -19,7 +21,7 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 // An ejection lasts at most this many times OutlierLimits::ejection.
 inline constexpr std::uint32_t kOutlierEjectionsMax = 10;
@@ -105,4 +107,4 @@ class OutlierPolicy {
 // would be overloaded.
 bool panic(std::size_t usable, std::size_t total, std::uint32_t panic_percent);
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

@@ -100,7 +100,7 @@ bool HalfCloseProbe::poll(Instant now) {
 
     if (stage_ == Stage::kConnecting) {
         stage_ = Stage::kSilent;
-        deadline_ = now + policy::kProbeTime;
+        deadline_ = now + filters::kProbeTime;
     } else if (now >= deadline_ && stage_ == Stage::kSilent) {
         ::shutdown(fd_, SHUT_WR);
         stage_ = Stage::kFinSent;

@@ -22,7 +22,7 @@ std::optional<bool> is_listening(const uv::SocketAddress& address);
 //
 // A connection alone proves too little: a port forwarder accepts and closes, and gunicorn listens before a
 // worker has loaded the application. An invented request could have effects. So the probe connects, sends
-// nothing for policy::kProbeTime, and then sends FIN. It passes if the application closes only then.
+// nothing for filters::kProbeTime, and then sends FIN. It passes if the application closes only then.
 class HalfCloseProbe {
   public:
     HalfCloseProbe() = default;

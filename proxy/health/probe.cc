@@ -209,7 +209,7 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
             // A TLS handshake already shows that the application is behind the port.
             if ((endpoint.health->unhealthy() || endpoint.health->cold()) &&
                 endpoint.tls.mode == tls::Mode::kOff && !other_port)
-                request.stay_open = policy::kProbeTime;
+                request.stay_open = filters::kProbeTime;
             break;
         case config::HealthKind::kHttp:
             // The management port of a gRPC server seldom speaks HTTP/2.

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 bool Readiness::update_history(const Dependency& dependency, History& history, Instant now) const {
     switch (dependency.state) {
@@ -54,4 +54,4 @@ void Readiness::observe(const Facts& facts, Instant now) {
     was_ready_ |= all_reasons_.empty() && all_watched;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

@@ -11,6 +11,8 @@
 //   * a reload that adds something never makes the sidecar unready: start-up conditions count only once,
 //     and a new dependency counts only after its first response
 //   * Scope::kSidecar ignores the dependencies, so the application may wait for it without a deadlock
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
@@ -21,7 +23,7 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 class Readiness {
   public:
@@ -101,4 +103,4 @@ class Readiness {
     std::string all_reasons_;
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

@@ -25,7 +25,7 @@ constexpr const char* kAtomicAdvice =
 
 bool can_inflate_all(std::string_view codings) {
     bool all = true;
-    for_each_list_element(codings, [&](std::string_view one) { all &= policy::can_inflate(one); });
+    for_each_list_element(codings, [&](std::string_view one) { all &= filters::can_inflate(one); });
     return all;
 }
 
@@ -41,7 +41,7 @@ Instant deadline_of_part(const Request& request) {
 }  // namespace
 
 BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<Part* const> parts,
-                         policy::BatchOutcome outcome)
+                         filters::BatchOutcome outcome)
     : layer_(layer),
       group_(group),
       began_(layer->worker_.loop().now()),
@@ -112,11 +112,11 @@ void BatchLayer::Batch::write_head() {
         context.target = request_->arena.join({settings.path, head.query().empty() ? "" : "?", head.query()});
     if (!passes_through())
         context.target =
-            request_->arena.copy(policy::without_parameters(context.target, settings.ignore_query));
+            request_->arena.copy(filters::without_parameters(context.target, settings.ignore_query));
 }
 
-std::vector<const policy::BatchItem*> BatchLayer::Batch::items() const {
-    std::vector<const policy::BatchItem*> all;
+std::vector<const filters::BatchItem*> BatchLayer::Batch::items() const {
+    std::vector<const filters::BatchItem*> all;
     all.reserve(slots_.size());
     for (const Slot& slot : slots_)
         all.push_back(&slot.item);
@@ -140,7 +140,7 @@ void BatchLayer::Batch::compose_body() {
     request_->runs_to_completion = has_keyed_part;
 
     const std::string& received = slots_.front().item.received;
-    request_->body.replace(received.empty() ? policy::batch_body(layer_->settings_.format, items())
+    request_->body.replace(received.empty() ? filters::batch_body(layer_->settings_.format, items())
                                             : received);
     http::RequestHead& head = request_->head();
     head.framing = http::Framing::kLength;
@@ -386,22 +386,22 @@ void BatchLayer::Batch::on_refused() {
         return;
     }
 
-    policy::SecondTry second_try = policy::SecondTry::kMayDouble;
+    filters::SecondTry second_try = filters::SecondTry::kMayDouble;
     if (request_->route->settings->safe) {
-        second_try = policy::SecondTry::kSafe;
+        second_try = filters::SecondTry::kSafe;
     } else if (layer_->settings_.atomic) {
-        second_try = policy::SecondTry::kAtomic;
+        second_try = filters::SecondTry::kAtomic;
     }
 
-    switch (policy::after_refusal(status_, response_body_, second_try)) {
-        case policy::AfterRefusal::kShareStatus:
+    switch (filters::after_refusal(status_, response_body_, second_try)) {
+        case filters::AfterRefusal::kShareStatus:
             deliver_to_all("application/problem+json",
                            problem_json({.status = status_, .detail = kRefusedWithOthers}));
             return;
-        case policy::AfterRefusal::kSendHalves:
+        case filters::AfterRefusal::kSendHalves:
             send_halves();
             return;
-        case policy::AfterRefusal::kUnknown:
+        case filters::AfterRefusal::kUnknown:
             fail_all({.failure = Failure::kBatchRefused,
                       .detail = "The server responded " + std::to_string(status_) +
                                 " to a batch of several requests, and may have stored a part of it. This "
@@ -417,7 +417,7 @@ void BatchLayer::Batch::on_refused() {
 void BatchLayer::Batch::send_halves() {
     // InfluxDB has stored the good lines of a refused call.
     not_executed_ = !request_->other_attempt_sent && layer_->settings_.format != BatchFormat::kInflux;
-    std::vector<policy::BatchQueue::Member> members;
+    std::vector<filters::BatchQueue::Member> members;
     for (Slot& slot : slots_) {
         if (slot.awaited()) {
             slot.part->item = std::move(slot.item);
@@ -435,7 +435,7 @@ void BatchLayer::Batch::send_halves() {
 
 // Returns false if the body stays compressed.
 bool BatchLayer::Batch::inflate_response() {
-    std::optional<std::string> plain = policy::inflated(content_encoding_, response_body_, kResponseMax);
+    std::optional<std::string> plain = filters::inflated(content_encoding_, response_body_, kResponseMax);
     if (!plain)
         return content_encoding_.empty() || iequals(content_encoding_, "identity") || response_body_.empty();
     response_body_ = std::move(*plain);
@@ -445,10 +445,10 @@ bool BatchLayer::Batch::inflate_response() {
 // Records for each target whether its response could be split. Call this directly after
 // BatchSplitter::split(), which sets surplus().
 void BatchLayer::Batch::record_proof(bool split) {
-    const policy::SplitProofs::Response response{.split = split,
-                                                 .shared = slots_.size() > 1,
-                                                 .safe = request_->route->settings->safe,
-                                                 .surplus = layer_->splitter_.surplus()};
+    const filters::SplitProofs::Response response{.split = split,
+                                                  .shared = slots_.size() > 1,
+                                                  .safe = request_->route->settings->safe,
+                                                  .surplus = layer_->splitter_.surplus()};
     for (const Slot& slot : slots_)
         layer_->proofs_.record(slot.target, response, layer_->worker_.loop().now());
 }
@@ -490,7 +490,7 @@ void BatchLayer::Batch::split_response() {
     for (std::size_t i = 0; i < slots_.size(); ++i) {
         if (slots_[i].part == nullptr) continue;
         Part& part = *slots_[i].part;
-        const policy::BatchSplitter::Part& result = split->parts[i];
+        const filters::BatchSplitter::Part& result = split->parts[i];
         if (!result.error.empty()) {
             part.fail(
                 {.failure = Failure::kBatchResponse, .detail = result.error, .may_have_executed = true});

@@ -10,7 +10,7 @@
 
 namespace outrider::proxy {
 
-using policy::BatchOutcome;
+using filters::BatchOutcome;
 
 namespace {
 
@@ -32,11 +32,11 @@ std::int64_t distinct_unix_nanos(WorkerContext& worker) {
     return own * 1000 + static_cast<std::int64_t>(worker.random().below(1000));
 }
 
-policy::BatchShape shape_of(const config::BatchSettings& settings) {
+filters::BatchShape shape_of(const config::BatchSettings& settings) {
     return {settings.format, settings.envelope, settings.items, settings.results, settings.renumber};
 }
 
-policy::FormatLimits limits_of(const config::BatchSettings& settings) {
+filters::FormatLimits limits_of(const config::BatchSettings& settings) {
     return {.member_bytes_max = settings.max_bytes, .response_bytes_max = Bytes{BatchLayer::kResponseMax}};
 }
 
@@ -94,7 +94,7 @@ void BatchLayer::Group::set_stalled(bool is_stalled) {
 }
 
 // Each call of a weighted route draws its cluster, so the largest cluster counts.
-policy::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
+filters::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
     const Request& request = *waiting.begin()->second->request;
     if (request.hooks && request.hooks->pinned_endpoint()) return {};
     std::size_t usable = 0;
@@ -150,13 +150,13 @@ void BatchLayer::send_from(const Ref<Group>& group) {
 
     group->changed = false;
     const Instant now = worker_.loop().now();
-    policy::BatchQueue& queue = group->queue;
+    filters::BatchQueue& queue = group->queue;
     if (queue.waiting() != 0) queue.set_endpoints(group->endpoints());
     for (auto ids = queue.next(now); !ids.empty(); ids = queue.next(now)) {
         metrics_.waiting->add(-static_cast<std::int64_t>(ids.size()));
         std::vector<Part*> parts;
         parts.reserve(ids.size());
-        for (const policy::MemberId id : ids)
+        for (const filters::MemberId id : ids)
             parts.push_back(group->waiting.extract(id).mapped());
         const BatchOutcome alone = groups_.size() > 1 ? BatchOutcome::kDiffers : BatchOutcome::kLone;
         const BatchOutcome outcome = ids.size() > 1 ? BatchOutcome::kShared : alone;
@@ -179,9 +179,9 @@ BatchLayer::Part::Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink
       request(from),
       layer_(&layer),
       request_body_(*this, from, sink, layer.settings_.max_bytes.value),
-      id_(policy::MemberId{layer.next_id_++}) {}
+      id_(filters::MemberId{layer.next_id_++}) {}
 
-policy::BatchQueue::Member BatchLayer::Part::member() const {
+filters::BatchQueue::Member BatchLayer::Part::member() const {
     return {id_, item.bytes_in_call(layer_->settings_.format), item.count, request->downstream.get()};
 }
 
@@ -197,7 +197,7 @@ void BatchLayer::Part::on_whole_body() {
     const config::BatchSettings& settings = layer_->settings_;
     const filters::Context& context = request->context;
     const std::string_view body = request->body.text();
-    const auto plain = policy::inflated(content_encoding(), body, settings.max_bytes.value);
+    const auto plain = filters::inflated(content_encoding(), body, settings.max_bytes.value);
     if (!plain && !content_encoding().empty()) {
         send_alone(BatchOutcome::kEncoding);
         return;
@@ -205,9 +205,9 @@ void BatchLayer::Part::on_whole_body() {
 
     std::string timestamp;
     if (settings.format == BatchFormat::kInflux)
-        timestamp = policy::influx_timestamp(context.target, distinct_unix_nanos(layer_->worker_));
+        timestamp = filters::influx_timestamp(context.target, distinct_unix_nanos(layer_->worker_));
     auto decision = layer_->admission_.decide(plain ? std::string_view(*plain) : body, timestamp);
-    using BatchFit = policy::BatchAdmission::BatchFit;
+    using BatchFit = filters::BatchAdmission::BatchFit;
     if (decision.fit == BatchFit::kRefused) {
         fail({Failure::kBatchMember, std::move(decision.reason)});
         return;
@@ -225,9 +225,9 @@ void BatchLayer::Part::on_whole_body() {
     }
 
     // A server that does not number its results may respond to a single text without an array.
-    target = policy::key_hash(fmt::format("{} {} {} {}", decision.single_text && settings.renumber.empty(),
-                                          context.choice, context.authority,
-                                          policy::without_parameters(context.target, settings.ignore_query)));
+    target = filters::key_hash(
+        fmt::format("{} {} {} {}", decision.single_text && settings.renumber.empty(), context.choice,
+                    context.authority, filters::without_parameters(context.target, settings.ignore_query)));
     const BatchOutcome proof = layer_->proof_of(target);
     if (proof == BatchOutcome::kUnsplittable) {
         send_alone(proof);

@@ -71,25 +71,25 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     // Sends the group's calls that are due, and removes the group if it is no longer needed.
     void send_from(const Ref<Group>& group);
 
-    void count(policy::BatchOutcome outcome) const {
+    void count(filters::BatchOutcome outcome) const {
         metrics_.outcomes[static_cast<std::size_t>(outcome)]->add();
     }
 
     // Says whether the responses of `target` can be split: kShared (yes), kUnproven or kUnsplittable.
-    policy::BatchOutcome proof_of(std::uint64_t target) const;
+    filters::BatchOutcome proof_of(std::uint64_t target) const;
 
     WorkerContext& worker_;
     const config::BatchSettings settings_;
     const BatchMetrics metrics_;
     const Ref<Layer> next_;
-    policy::BatchAdmission admission_;
-    policy::BatchSplitter splitter_;
+    filters::BatchAdmission admission_;
+    filters::BatchSplitter splitter_;
 
     // Holds each group that has a waiting part, a call in flight or a deadline in its queue. Each map key
     // points to Group::key.
     std::unordered_map<std::string_view, Ref<Group>> groups_;
 
-    policy::SplitProofs proofs_;
+    filters::SplitProofs proofs_;
     std::uint64_t next_id_ = 1;
 
     // on_turn_end() sends from these groups, and fails these parts.

@@ -14,7 +14,7 @@ namespace outrider::proxy {
 
 // Holds the queue of the parts that may share a call.
 struct BatchLayer::Group final : RefCounted {
-    Group(std::string text, const policy::BatchLimits& limits) : key(std::move(text)), queue(limits) {}
+    Group(std::string text, const filters::BatchLimits& limits) : key(std::move(text)), queue(limits) {}
 
     // Records whether a call of the group waits for an endpoint or a connection. The waiting parts report the
     // same progress to their sinks.
@@ -22,11 +22,11 @@ struct BatchLayer::Group final : RefCounted {
 
     // Counts the endpoints that can take the group's calls, and the calls at endpoints that are no longer
     // usable. `waiting` must not be empty.
-    policy::BatchQueue::Endpoints endpoints() const;
+    filters::BatchQueue::Endpoints endpoints() const;
 
     const std::string key;
-    policy::BatchQueue queue;
-    std::unordered_map<policy::MemberId, Part*> waiting;
+    filters::BatchQueue queue;
+    std::unordered_map<filters::MemberId, Part*> waiting;
 
     // Lists the endpoints of the calls that count against the queue's limit.
     CallEndpoints calls;
@@ -49,13 +49,13 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void expire() override;
 
     // Describes the part to the queue. `item` must be set.
-    policy::BatchQueue::Member member() const;
+    filters::BatchQueue::Member member() const;
 
     // Makes the part a member of `batch`. Only the first `outcome` of a part is counted in the metrics.
-    void enter(Batch& batch, policy::BatchOutcome outcome);
+    void enter(Batch& batch, filters::BatchOutcome outcome);
 
     // Sends the item in a batch of one, outside the queue.
-    void skip_queue(policy::BatchOutcome why);
+    void skip_queue(filters::BatchOutcome why);
 
     // Sets Request::other_attempt_sent. Call this before the sink gets the response head.
     void record_other_attempts();
@@ -81,7 +81,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void fail_now() { fail(failure_); }
 
     const Ref<Request> request;
-    policy::BatchItem item;  // moves into its batch
+    filters::BatchItem item;  // moves into its batch
 
     // This hash identifies the request's target for proof_of().
     std::uint64_t target = 0;
@@ -95,7 +95,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     std::string_view content_encoding() const { return request->head().value_of("Content-Encoding"); }
 
     // Passes the request to the next layer as an ordinary one.
-    void send_alone(policy::BatchOutcome why);
+    void send_alone(filters::BatchOutcome why);
 
     // Joins the queue. `rest` is the body without its items, and must be equal for all parts of a group.
     void queue(std::string_view rest);
@@ -111,7 +111,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     // Limits each wait in the queue to the route's timeout.
     MemberTimer<&Part::on_queue_deadline> queue_deadline_{*this};
 
-    const policy::MemberId id_;
+    const filters::MemberId id_;
     Ref<Group> group_;
     Batch* batch_ = nullptr;
 
@@ -135,7 +135,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     // Takes over the items of `parts`, which must not be empty. `group` is null for a batch of one that skips
     // the queue. `outcome` is counted for each part.
     Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<Part* const> parts,
-          policy::BatchOutcome outcome);
+          filters::BatchOutcome outcome);
 
     // Builds the request, and starts the call. The call may fail before this function returns.
     void begin();
@@ -161,7 +161,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     struct Slot {
         Part* part;  // null: it has left
         Ref<Request> request;
-        policy::BatchItem item;
+        filters::BatchItem item;
         std::uint64_t target;
 
         // True while a client waits for this part's response.
@@ -185,7 +185,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
 
     bool passes_through() const { return slots_.size() == 1 && layer_->settings_.keeps_format(); }
     Part& only_part() const { return *slots_.front().part; }
-    std::vector<const policy::BatchItem*> items() const;
+    std::vector<const filters::BatchItem*> items() const;
     void write_head();
     void compose_body();
     void expire_unless_awaited();

@@ -16,7 +16,7 @@ class ConcurrencyLayer::LimitedRequest final : public Relay {
     void start() override { start_inner(*layer_.calls_); }
 
   private:
-    using Outcome = policy::ConcurrencyLimit::Outcome;
+    using Outcome = filters::ConcurrencyLimit::Outcome;
 
     std::optional<Failed> check_admission() override {
         const bool admitted = adaptive_.limit.try_acquire(now());

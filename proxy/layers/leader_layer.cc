@@ -227,7 +227,7 @@ void LeaderLayer::GuardedRequest::start() {
             return;
         }
         const std::string_view key = filters::select_key(*route.partition_by, context);
-        request_->partition = static_cast<std::uint32_t>(policy::key_hash(key) % route.leader_states.size());
+        request_->partition = static_cast<std::uint32_t>(filters::key_hash(key) % route.leader_states.size());
         if (route.partition_by->kind == config::Selector::Kind::kHeader)
             context.partition_field = request_->arena.copy(key);
     }

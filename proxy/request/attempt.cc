@@ -112,12 +112,12 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     loop.cancel(go_ahead_timer_);
     metric_for(cluster_->metrics(), outcome).counter->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
-    if (pipeline_group_ != policy::PipelineGroup::kNone) {
+    if (pipeline_group_ != PipelineGroup::kNone) {
         cluster_->record_speed(*endpoint_, {.group = pipeline_group_,
                                             .latency = latency_.value_or(loop.now() - began_),
                                             .returned = outcome == AttemptOutcome::kReturned,
                                             .failed = failed || status_ == 429 || status_ >= 500});
-        pipeline_group_ = policy::PipelineGroup::kNone;
+        pipeline_group_ = PipelineGroup::kNone;
     }
 
     // A late response must not clear the timeouts of an endpoint that is always too slow.

@@ -115,7 +115,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     Instant began_{};
     Duration per_try_timeout_{};
     std::optional<Duration> latency_;  // until the response's head
-    policy::PipelineGroup pipeline_group_ = policy::PipelineGroup::kNone;
+    PipelineGroup pipeline_group_ = PipelineGroup::kNone;
     bool head_sent_ = false;
 
     // True if the next 102 response is the go-ahead, which the client must not get.

@@ -65,7 +65,7 @@ void Call::start() {
     cluster_ = request_->worker_cluster();
     if (const auto& key = request_->cluster().hash_key) {
         const std::string_view value = filters::select_key(*key, context);
-        hash_ = value.empty() ? 0 : policy::key_hash(value);
+        hash_ = value.empty() ? 0 : filters::key_hash(value);
     }
 
     protocol_ = request_->protocol(request_->cluster());
@@ -194,14 +194,13 @@ void Call::on_leader_change(const LeaderChange& change) {
     // A response that has begun ends or fails by itself, unless it is a stream.
     const bool waits = !responded() || response_ == Response::kTunnel ||
                        response_ == Response::kEventStream || request_->context.grpc;
-    const policy::StreamKind kind = stream_kind();
-    const bool stream =
-        kind != policy::StreamKind::kNone &&
-        policy::is_lasting(kind, worker_.loop().now() - (responded() ? head_at_ : attempt_.began()));
+    const StreamKind kind = stream_kind();
+    const bool stream = kind != StreamKind::kNone &&
+                        is_lasting(kind, worker_.loop().now() - (responded() ? head_at_ : attempt_.began()));
     const std::optional<Failure> why = hooks_->check_change(
         change, {.sent = request_->sent, .awaited = waits ? endpoint() : nullptr, .stream = stream});
     if (!why) return;
-    if (kind == policy::StreamKind::kSubscription && response_ != Response::kTunnel) {
+    if (kind == StreamKind::kSubscription && response_ != Response::kTunnel) {
         end_stream();
         return;
     }

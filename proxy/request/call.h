@@ -7,7 +7,7 @@
 //
 // Invariants:
 //   * A call has one attempt at a time, and accepts at most one response.
-//   * A request is sent again only if policy::next_step says so, or after `outrider pause`. Each attempt
+//   * A request is sent again only if filters::next_step says so, or after `outrider pause`. Each attempt
 //     sends the body from its first byte.
 //   * A call never forgets that an attempt may have been executed. A response that says "not executed"
 //     applies only to its own attempt.
@@ -63,7 +63,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     const Endpoint* endpoint() const;
 
     // Says whether the response may never end. Returns kNone unless an attempt is in flight.
-    policy::StreamKind stream_kind() const;
+    StreamKind stream_kind() const;
 
     // Returns true while a safe request receives a response that is expected to end by itself.
     bool is_download() const;
@@ -76,7 +76,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     // Applies a stage of `outrider pause`, which may end or recall the attempt (pause_policy.h). Returns true
     // if the pause must still wait for this call.
-    bool on_pause_stage(const policy::PauseStage& stage);
+    bool on_pause_stage(const PauseStage& stage);
 
     // Lets a request that the pause has held go on. Fails the request instead if the pause has timed out.
     void on_pause_ended();
@@ -211,11 +211,11 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     }
 
     void attempt_refused(Failure why);
-    void resend_or_fail(const http::ClientFailure& failure, const policy::AttemptResult& result);
+    void resend_or_fail(const http::ClientFailure& failure, const filters::AttemptResult& result);
     bool discard_response(const http::ResponseHead& head);
-    policy::Step decide(const policy::AttemptResult& result, std::string_view error = {});
-    void log_step(std::string_view event, const policy::Step& step) const;
-    void resend(const policy::Step& step);
+    filters::Step decide(const filters::AttemptResult& result, std::string_view error = {});
+    void log_step(std::string_view event, const filters::Step& step) const;
+    void resend(const filters::Step& step);
     bool end_if_caller_removed(bool response_flows);
 
     template <typename... Args>
@@ -246,7 +246,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     Instant head_at_{};                   // when the accepted head came
     std::optional<Instant> held_until_;   // deadline for getting an endpoint
     std::uint64_t hash_ = 0;              // picks the endpoint
-    policy::CallHistory history_;
+    filters::CallHistory history_;
     config::Protocol protocol_{};
     std::optional<Failure> last_connect_failure_;
     Wait wait_ = Wait::kNone;

@@ -39,7 +39,7 @@ class CallHooks : public RefCounted {
         // response has begun.
         const Endpoint* awaited = nullptr;
 
-        bool stream = false;  // see policy::is_lasting()
+        bool stream = false;  // see is_lasting()
     };
 
     // Checks whether an attempt may start. A call asks before it connects, and again before it writes a head.

@@ -21,23 +21,23 @@ bool Call::obeys_pause() const {
 
 bool Call::is_download() const {
     const bool event_result =
-        response_ == Response::kEventStream && stream_kind() == policy::StreamKind::kStreamedResult;
+        response_ == Response::kEventStream && stream_kind() == StreamKind::kStreamedResult;
     return attempt_.active() && is_safe() && (response_ == Response::kPlain || event_result);
 }
 
-bool Call::on_pause_stage(const policy::PauseStage& stage) {
+bool Call::on_pause_stage(const PauseStage& stage) {
     if (!attempt_.active()) return false;
     if (is_download()) return stage.awaits_downloads;
 
-    const policy::StreamKind kind = stream_kind();
+    const StreamKind kind = stream_kind();
     const bool safe = is_safe();
 
     // A safe gRPC stream may go on as long as a download. Then the stream must end, since a watch would keep
     // its server from exiting.
-    const bool safe_stream = safe && kind == policy::StreamKind::kStreamedResult;
+    const bool safe_stream = safe && kind == StreamKind::kStreamedResult;
     if (safe_stream && stage.awaits_downloads) return true;
     if (safe && !stage.holds_all) return false;
-    if (safe && !stage.recalls && kind != policy::StreamKind::kSubscription) return true;
+    if (safe && !stage.recalls && kind != StreamKind::kSubscription) return true;
     if (safe_stream || kind <= stage.streams_to_end) {
         end_stream();
     } else if (safe && !responded() && request_->body.replayable() && !request_->head().upgrade) {
@@ -101,7 +101,7 @@ void Call::on_pause_ended() {
 bool Call::too_late_after_pause() const {
     const std::optional<Duration> left = request_->time_left(worker_.loop().now());
     return request_->continues_after_timeout && !request_->sent && left &&
-           !policy::has_time_after_pause(*left, *request_->context.time_left);
+           !has_time_after_pause(*left, *request_->context.time_left);
 }
 
 }  // namespace outrider::proxy

@@ -1,5 +1,5 @@
-// Handles a call's failed attempts and error responses. policy::next_step (filters/retry/next_step.h) decides
-// whether the request is sent again, and this file carries the decision out.
+// Handles a call's failed attempts and error responses. filters::next_step (filters/retry/next_step.h)
+// decides whether the request is sent again, and this file carries the decision out.
 #include "filters/retry/next_step.h"
 #include "proxy/request/call.h"
 #include "proxy/request/classify.h"
@@ -19,7 +19,7 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
 // The call waits longer at each further server, because all servers may need more than connect_timeout.
 bool Call::leaves_busy_server() {
     const Duration wait_min = history_.busy_servers * request_->cluster().connect_timeout;
-    return history_.busy_servers < policy::kBusyServersMax &&
+    return history_.busy_servers < filters::kBusyServersMax &&
            worker_.loop().now() - attempt_.began() >= wait_min && !pinned_endpoint() &&
            cluster_->has_other(*attempt_.endpoint());
 }
@@ -27,21 +27,21 @@ bool Call::leaves_busy_server() {
 void Call::on_probe_end(bool refusing) {
     stop_waiting();
     const http::ClientFailure failure = probed_failure_;
-    policy::AttemptResult result = classify_failure(failure);
-    result.probe = refusing ? policy::Probe::kRefusing : policy::Probe::kAccepting;
+    filters::AttemptResult result = classify_failure(failure);
+    result.probe = refusing ? filters::Probe::kRefusing : filters::Probe::kAccepting;
     resend_or_fail(failure, result);
 }
 
-void Call::resend_or_fail(const http::ClientFailure& failure, const policy::AttemptResult& result) {
+void Call::resend_or_fail(const http::ClientFailure& failure, const filters::AttemptResult& result) {
     const Instant now = worker_.loop().now();
     const ErrorClass error = classify_error(failure.error);
-    const policy::Step step = decide(result, error.text);
+    const filters::Step step = decide(result, error.text);
     if (attempt_.active()) {
-        if (step.action == policy::Step::Action::kFail && continue_late(error.failure)) return;
+        if (step.action == filters::Step::Action::kFail && continue_late(error.failure)) return;
         attempt_.cancel(AttemptOutcome::kTimeout, /*failed=*/true);
     }
 
-    if (step.action == policy::Step::Action::kAwaitProbe) {
+    if (step.action == filters::Step::Action::kAwaitProbe) {
         wait_ = Wait::kProbe;
         request_->waits_for = WaitsFor::kRetry;
         probed_failure_ = failure;
@@ -49,10 +49,10 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const policy::Atte
         return;
     }
 
-    if (step.action == policy::Step::Action::kResend) {
-        if (failure.is_connect_error() || result.probe == policy::Probe::kRefusing) {
+    if (step.action == filters::Step::Action::kResend) {
+        if (failure.is_connect_error() || result.probe == filters::Probe::kRefusing) {
             last_connect_failure_ =
-                result.probe == policy::Probe::kRefusing ? Failure::kConnectRefused : error.failure;
+                result.probe == filters::Probe::kRefusing ? Failure::kConnectRefused : error.failure;
             start_hold();
         }
         resend(step);
@@ -71,9 +71,9 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const policy::Atte
 
 void Call::attempt_misdirected(std::string_view reason) {
     mark_not_delivered();
-    const policy::Step step =
-        decide({.end = policy::AttemptEnd::kMisdirected, .delivery = policy::Delivery::kUnprocessed}, reason);
-    if (step.action != policy::Step::Action::kResend) {
+    const filters::Step step = decide(
+        {.end = filters::AttemptEnd::kMisdirected, .delivery = filters::Delivery::kUnprocessed}, reason);
+    if (step.action != filters::Step::Action::kResend) {
         fail(Failure::kOnlyOtherService);
         return;
     }
@@ -84,20 +84,20 @@ void Call::attempt_misdirected(std::string_view reason) {
 
 // Returns true if a retry or a failure replaces this response, and false if the sink must get the response.
 bool Call::discard_response(const http::ResponseHead& head) {
-    const policy::AttemptResult result = classify_response(*request_, head, worker_.loop().wall());
-    const policy::Step step = decide(result);
-    if (step.action == policy::Step::Action::kAccept) return false;
-    if (result.delivery == policy::Delivery::kUnprocessed) mark_not_delivered();
+    const filters::AttemptResult result = classify_response(*request_, head, worker_.loop().wall());
+    const filters::Step step = decide(result);
+    if (step.action == filters::Step::Action::kAccept) return false;
+    if (result.delivery == filters::Delivery::kUnprocessed) mark_not_delivered();
     attempt_.cancel(AttemptOutcome::kDiscarded, /*failed=*/false);
-    if (step.action == policy::Step::Action::kResend) resend(step);
-    if (step.action == policy::Step::Action::kFail) fail(Failure::kRetryRefused);
+    if (step.action == filters::Step::Action::kResend) resend(step);
+    if (step.action == filters::Step::Action::kFail) fail(Failure::kRetryRefused);
     return true;
 }
 
-// Asks policy::next_step, then records, counts and logs its decision. `error` is empty for a response.
-policy::Step Call::decide(const policy::AttemptResult& result, std::string_view error) {
+// Asks filters::next_step, then records, counts and logs its decision. `error` is empty for a response.
+filters::Step Call::decide(const filters::AttemptResult& result, std::string_view error) {
     const Instant now = worker_.loop().now();
-    const policy::CallSituation situation{
+    const filters::CallSituation situation{
         .retryable = request_->retryable(),
         .read_only = request_->is_read_only(),
         .no_implicit_retry = request_->no_implicit_retry,
@@ -111,15 +111,15 @@ policy::Step Call::decide(const policy::AttemptResult& result, std::string_view 
         .endpoints = cluster_->all().size(),
         .other_endpoint = !pinned_endpoint() && cluster_->has_other(*attempt_.endpoint()),
         .panic = cluster_->panic()};
-    std::optional<policy::RouteRetry> retry;
+    std::optional<filters::RouteRetry> retry;
     if (route().retry)
         retry.emplace(
-            policy::RouteRetry{request_->route->retry, policies().retries->budget, worker_.random(), now});
+            filters::RouteRetry{request_->route->retry, policies().retries->budget, worker_.random(), now});
 
-    const policy::Step step = policy::next_step(history_, result, situation, retry);
+    const filters::Step step = filters::next_step(history_, result, situation, retry);
     history_.record(result, step);
 
-    using Reason = policy::ResendReason;
+    using Reason = filters::ResendReason;
     if (step.reason == Reason::kRouteRetry) metrics().retries->add();
     if (step.reason == Reason::kReturned) cluster_->count_replay();
     if (step.reason == Reason::kBudget) metrics().budget_exhausted->add();
@@ -130,15 +130,15 @@ policy::Step Call::decide(const policy::AttemptResult& result, std::string_view 
     return step;
 }
 
-void Call::log_step(std::string_view event, const policy::Step& step) const {
+void Call::log_step(std::string_view event, const filters::Step& step) const {
     const std::string action =
-        step.action == policy::Step::Action::kResend
+        step.action == filters::Step::Action::kResend
             ? fmt::format("resent in {} ms", millis_of(step.backoff.value_or(Duration(0))))
             : "not resent";
     debug("endpoint {}: {}; {}: {}", attempt_.endpoint()->address.id, event, action, to_string(step.reason));
 }
 
-void Call::resend(const policy::Step& step) {
+void Call::resend(const filters::Step& step) {
     if (!step.backoff) {
         begin_attempt({.fresh = step.fresh});
         return;

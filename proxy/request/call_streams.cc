@@ -128,7 +128,7 @@ void Call::write_head(bool asks_go_ahead) {
         const Duration left = *request_->upstream_time_left(worker_.loop().now());
         if (context.grpc) out.field("grpc-timeout", grpc::timeout_text(left));
         out.text("Outrider-Deadline-Ms: ");
-        out.number(policy::deadline_header_ms(left));
+        out.number(filters::deadline_header_ms(left));
         out.text("\r\n");
     };
     const std::size_t fields_bytes_max =
@@ -293,21 +293,21 @@ void Call::attempt_end(std::span<const http::Field> trailers) {
     sink().on_end(trailers);
 }
 
-policy::StreamKind Call::stream_kind() const {
-    if (!attempt_.in_flight()) return policy::StreamKind::kNone;
-    return policy::stream_kind({.tunnel = response_ == Response::kTunnel,
-                                .event_stream = response_ == Response::kEventStream,
-                                .get = request_->head().method == http::Method::kGet,
-                                .grpc = request_->context.grpc,
-                                .request_complete = request_->body.complete(),
-                                .response_begun = responded(),
-                                .runs_to_completion = request_->runs_to_completion});
+StreamKind Call::stream_kind() const {
+    if (!attempt_.in_flight()) return StreamKind::kNone;
+    return proxy::stream_kind({.tunnel = response_ == Response::kTunnel,
+                               .event_stream = response_ == Response::kEventStream,
+                               .get = request_->head().method == http::Method::kGet,
+                               .grpc = request_->context.grpc,
+                               .request_complete = request_->body.complete(),
+                               .response_begun = responded(),
+                               .runs_to_completion = request_->runs_to_completion});
 }
 
 // After a complete response, an EventSource discards a partial event and reconnects (HTML, "Server-sent
 // events"). After a broken response it may stay closed. Every other stream must look truncated.
 void Call::end_stream() {
-    if (response_ == Response::kTunnel || stream_kind() != policy::StreamKind::kSubscription) {
+    if (response_ == Response::kTunnel || stream_kind() != StreamKind::kSubscription) {
         fail(Failure::kStreamEnded);
         return;
     }

@@ -10,7 +10,7 @@
 namespace outrider::proxy {
 
 ErrorClass classify_error(http::ClientError error) {
-    using End = policy::AttemptEnd;
+    using End = filters::AttemptEnd;
     using Outcome = AttemptOutcome;
     switch (error) {
         case http::ClientError::kConnectRefused:
@@ -50,19 +50,19 @@ ErrorClass classify_error(http::ClientError error) {
     return {End::kOther, Failure::kUpstreamReset, Outcome::kReset, "failed"};
 }
 
-policy::AttemptResult classify_failure(const http::ClientFailure& failure) {
+filters::AttemptResult classify_failure(const http::ClientFailure& failure) {
     // A TLS 1.3 server refuses our certificate after we have sent the request, but reads nothing
     // of that request.
     const bool sent = failure.request_sent && !failure.is_connect_error();
-    policy::Delivery delivery = sent ? policy::Delivery::kMaybeExecuted : policy::Delivery::kNotSent;
-    if (failure.unprocessed) delivery = policy::Delivery::kUnprocessed;
+    filters::Delivery delivery = sent ? filters::Delivery::kMaybeExecuted : filters::Delivery::kNotSent;
+    if (failure.unprocessed) delivery = filters::Delivery::kUnprocessed;
 
     return {.end = classify_error(failure.error).end,
             .delivery = delivery,
             .reused = failure.reused,
             .returned = failure.returned,
             .stream_refused = failure.unprocessed && sent,
-            .probe = failure.closed_new_connection ? policy::Probe::kPending : policy::Probe::kNone};
+            .probe = failure.closed_new_connection ? filters::Probe::kPending : filters::Probe::kNone};
 }
 
 int effective_status(const Request& request, const http::ResponseHead& head) {
@@ -70,10 +70,10 @@ int effective_status(const Request& request, const http::ResponseHead& head) {
     return code ? grpc::status_for(*code) : head.status;
 }
 
-policy::AttemptResult classify_response(const Request& request, const http::ResponseHead& head,
-                                        WallTime now) {
-    policy::AttemptResult result{.end = policy::AttemptEnd::kStatus,
-                                 .status = effective_status(request, head)};
+filters::AttemptResult classify_response(const Request& request, const http::ResponseHead& head,
+                                         WallTime now) {
+    filters::AttemptResult result{.end = filters::AttemptEnd::kStatus,
+                                  .status = effective_status(request, head)};
     result.proxy_refusal = (head.status == 503 || head.status == 429) && proxy_asks_for_retry(head);
 
     // RFC 9209 section 2.3 defines these errors.
@@ -85,16 +85,16 @@ policy::AttemptResult classify_response(const Request& request, const http::Resp
     const bool not_executed =
         request.owns_key() ? request.not_executed(head.status, retry_after != nullptr, grpc::code_of(head))
                            : result.proxy_refusal;
-    if (not_executed) result.delivery = policy::Delivery::kUnprocessed;
+    if (not_executed) result.delivery = filters::Delivery::kUnprocessed;
 
     const http::FieldRef* const pushback =
         request.context.grpc ? head.find("grpc-retry-pushback-ms") : nullptr;
     if (pushback != nullptr) {
         // A negative or malformed pushback forbids a retry (gRFC A6).
-        result.retry_after = policy::parse_deadline_ms(head.value(*pushback));
+        result.retry_after = filters::parse_deadline_ms(head.value(*pushback));
         result.forbids_retry = !result.retry_after;
     } else if (retry_after != nullptr) {
-        result.retry_after = policy::parse_retry_after(head.value(*retry_after), now);
+        result.retry_after = filters::parse_retry_after(head.value(*retry_after), now);
     }
 
     return result;

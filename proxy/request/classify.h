@@ -1,4 +1,4 @@
-// Translates the end of an attempt into the terms of the retry policy (policy::next_step), of the client's
+// Translates the end of an attempt into the terms of the retry policy (filters::next_step), of the client's
 // error and of the metrics. The same terms serve HTTP/1.1, HTTP/2 and gRPC.
 #pragma once
 
@@ -32,7 +32,7 @@ enum class AttemptOutcome : std::uint8_t {
 
 // Says what one error of a connection or stream means to the retry policy, the client and the metrics.
 struct ErrorClass {
-    policy::AttemptEnd end;
+    filters::AttemptEnd end;
     Failure failure;  // what the client gets
     AttemptOutcome outcome;
     std::string_view text;  // for logs and health reports
@@ -43,13 +43,14 @@ ErrorClass classify_error(http::ClientError error);
 
 // Describes a failed attempt to the retry policy, including whether the endpoint may have
 // executed the request.
-policy::AttemptResult classify_failure(const http::ClientFailure& failure);
+filters::AttemptResult classify_failure(const http::ClientFailure& failure);
 
 // Returns the status of `head`. If the head of a gRPC response has grpc-status, returns the HTTP status for
 // that code instead.
 int effective_status(const Request& request, const http::ResponseHead& head);
 
 // Describes a final response head to the retry policy. `now` turns a date in Retry-After into a delay.
-policy::AttemptResult classify_response(const Request& request, const http::ResponseHead& head, WallTime now);
+filters::AttemptResult classify_response(const Request& request, const http::ResponseHead& head,
+                                         WallTime now);
 
 }  // namespace outrider::proxy

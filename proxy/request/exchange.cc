@@ -373,7 +373,7 @@ bool Exchange::waits_to_be_sent() const {
 void Exchange::arm_timeout() {
     uv::Loop& loop = worker_.loop();
     std::optional<Duration> left = request_->time_left(loop.now());
-    if (waits_to_be_sent()) left = policy::exchange_time(context().route->timeout, left);
+    if (waits_to_be_sent()) left = filters::exchange_time(context().route->timeout, left);
     if (left) {
         loop.schedule(request_deadline_, *left);
     } else {

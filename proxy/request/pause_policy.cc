@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 namespace {
 constexpr Duration kSafeRequestGrace = std::chrono::seconds(1);
@@ -99,4 +99,4 @@ bool has_time_after_pause(Duration time_left, Duration timeout) {
     return time_left >= std::min(timeout / 2, kTimeAfterPause);
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

@@ -1,5 +1,5 @@
 // Decides the course of one `outrider pause`, in which the sidecar holds requests while a command restarts
-// the application. The class is pure, and proxy/server/pause.h carries its decisions out.
+// the application. proxy/server/pause.h carries its decisions out.
 //
 //     waiting --emptied--> paused --released--> resuming --responded--> resumed
 //       |  |                  |                     |
@@ -17,6 +17,8 @@
 //   * the command may run only in `paused`, which begins in the first half of the timeout
 //   * a pause is over at its timeout, and its state never changes afterwards
 //   * a pause that was not renewed for kLease counts as released
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
@@ -26,7 +28,7 @@
 #include "base/time.h"
 #include "proxy/request/stream_kind.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 // The order matters: over() and refuses_held() compare these values.
 enum class PauseState : std::uint8_t {
@@ -115,4 +117,4 @@ class Pause {
 // leaves its key in flight.
 bool has_time_after_pause(Duration time_left, Duration timeout);
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

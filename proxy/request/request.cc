@@ -151,9 +151,9 @@ void Request::count() {
 // Many people can share one certificate, or a credential that the route adds. So those values change
 // the digest, but leave the request anonymous. The listener counts too, because it may be closed to
 // another listener's clients.
-policy::PipelineUser Request::pipeline_user() const {
+PipelineUser Request::pipeline_user() const {
     const std::uint64_t seed = configuration->shared->seed;
-    policy::PipelineUser user{chained_hash(chained_hash(seed, context.listener->name), context.caller)};
+    PipelineUser user{chained_hash(chained_hash(seed, context.listener->name), context.caller)};
     const auto add = [&](std::string_view name, std::string_view value, bool personal) {
         const filters::FieldKind kind = filters::field_kind(name);
         const bool is_credential =

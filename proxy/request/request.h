@@ -264,7 +264,7 @@ class Request final : public RefCounted, public Linked, public RequestState {
 
     // Identifies the sender by listener, certificate and credentials. Only requests with equal results may
     // share a pipelined connection.
-    policy::PipelineUser pipeline_user() const;
+    PipelineUser pipeline_user() const;
 
     // Charges `bytes` to the budget until they are released or the request ends. Returns false,
     // and charges nothing, if the budget is full.

@@ -1,12 +1,14 @@
 // Recognizes streams, which are responses that may never end. A drain, a pause or a hand-over of leadership
-// waits for ordinary responses, but must end streams. The functions are pure.
+// waits for ordinary responses, but must end streams.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 // The kinds are ordered by the harm that an early end does.
 enum class StreamKind : std::uint8_t {
@@ -49,4 +51,4 @@ constexpr bool is_lasting(StreamKind kind, Duration age) {
     return kind == StreamKind::kSubscription || (kind != StreamKind::kNone && age >= std::chrono::seconds(1));
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

@@ -109,7 +109,7 @@ class WorkerContext {
     }
 
     // Returns the time from which the application counts as down, or Instant::max(). The main thread copies
-    // the value from policy::Readiness.
+    // the value from Readiness.
     Instant application_fails_at() const { return application_fails_at_.load(std::memory_order_relaxed); }
     void set_application_fails_at(Instant time) {
         application_fails_at_.store(time, std::memory_order_relaxed);

@@ -8,8 +8,8 @@
 namespace outrider::proxy {
 namespace {
 
-rollout::Health::Application application_state(const std::vector<policy::Readiness::Dependency>& clusters) {
-    using Dependency = policy::Readiness::Dependency;
+rollout::Health::Application application_state(const std::vector<Readiness::Dependency>& clusters) {
+    using Dependency = Readiness::Dependency;
     using enum rollout::Health::Application;
     if (std::ranges::count(clusters, Dependency::State::kDown, &Dependency::state) != 0) return kUnhealthy;
     const auto up = std::ranges::count(clusters, Dependency::State::kUp, &Dependency::state);
@@ -33,7 +33,7 @@ rollout::Lines groups_led(const std::vector<Leadership::View>& groups) {
 
 }  // namespace
 
-rollout::Health health_of(const std::vector<policy::Readiness::Dependency>& application,
+rollout::Health health_of(const std::vector<Readiness::Dependency>& application,
                           const std::vector<Leadership::View>& groups, const std::vector<Alert>& alerts) {
     rollout::Health out{application_state(application), groups_led(groups), {}};
     for (const Alert& alert : alerts) {

@@ -11,7 +11,7 @@
 namespace outrider::proxy {
 
 // An alert's details stay out: they quote requests and idempotency keys, which the quorum must not store.
-rollout::Health health_of(const std::vector<policy::Readiness::Dependency>& application,
+rollout::Health health_of(const std::vector<Readiness::Dependency>& application,
                           const std::vector<Leadership::View>& groups, const std::vector<Alert>& alerts);
 
 }  // namespace outrider::proxy

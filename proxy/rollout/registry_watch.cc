@@ -47,7 +47,7 @@ void RegistryWatch::on_update(const client::WatchUpdate& update) {
 }
 
 void RegistryWatch::publish() {
-    policy::Instances instances;
+    Instances instances;
     std::map<std::string_view, store::Revision> newest;
     published_ = {};
     for (const auto& [key, registration] : registrations_) {
@@ -63,7 +63,7 @@ void RegistryWatch::publish() {
     save(instances);
 }
 
-void RegistryWatch::save(const policy::Instances& instances) {
+void RegistryWatch::save(const Instances& instances) {
     // A quorum that fails may let all registrations expire first, although their instances still work.
     if (instances.empty() && saved_) return;
     std::string lines;
@@ -74,7 +74,7 @@ void RegistryWatch::save(const policy::Instances& instances) {
 }
 
 void RegistryWatch::publish_saved() {
-    policy::Instances instances;
+    Instances instances;
     std::istringstream lines(*saved_);
     for (std::string address; lines >> address;)
         instances[address] = true;

@@ -24,7 +24,7 @@ class RegistryWatch final : private Timer {
     void on_error(const std::string& reason);
     void on_timeout(Instant now) override;
     void publish();
-    void save(const policy::Instances& instances);
+    void save(const Instances& instances);
     void publish_saved();
 
     uv::Loop& loop_;

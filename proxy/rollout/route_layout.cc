@@ -23,7 +23,7 @@ rollout::RouteId id_of(const config::RouteSettings& route, const config::Variabl
     std::multiset<std::string> conditions(match.methods.begin(), match.methods.end());
     for (const config::HeaderMatch& header : match.headers)
         conditions.insert(header.name + ":" + header.value);
-    const std::uint64_t hash = policy::key_hash(variables.conceal(
+    const std::uint64_t hash = filters::key_hash(variables.conceal(
         fmt::format("{}\n{}\n{}\n{}\n{}", route.listener, match.host, match.path,
                     match.path_prefix == "/" ? "" : match.path_prefix, fmt::join(conditions, "\n"))));
     return std::max<rollout::RouteId>(static_cast<rollout::RouteId>(hash), rollout::kUnrouted + 1);

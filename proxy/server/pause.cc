@@ -16,9 +16,6 @@
 
 namespace outrider::proxy {
 
-using policy::PauseEvent;
-using policy::PauseState;
-
 namespace {
 constexpr Duration kPauseTick = std::chrono::milliseconds(20);
 constexpr std::size_t kRecentPausesMax = 16;
@@ -68,7 +65,7 @@ const Pauses::Pause& Pauses::begin(std::vector<std::string> clusters, Duration t
 
     if (recent_.size() == kRecentPausesMax) recent_.pop_front();
     recent_.push_back({.id = fmt::format("{:016x}", uv::random_seed()),
-                       .progress = policy::Pause(loop_.now(), timeout),
+                       .progress = proxy::Pause(loop_.now(), timeout),
                        .clusters = std::move(clusters),
                        .since = loop_.wall()});
     workers_asked_ = 0;
@@ -160,7 +157,7 @@ void Pauses::ask_workers() {
     awaited_ = 0;
     downloads_ = 0;
 
-    const policy::PauseStage stage = recent_.back().progress.stage(loop_.now());
+    const PauseStage stage = recent_.back().progress.stage(loop_.now());
     const auto add = [this, stage, id = recent_.back().id](std::size_t awaited, std::size_t downloads) {
         if (current() == nullptr || current()->id != id) return;
         awaited_ += awaited;

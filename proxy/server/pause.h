@@ -1,4 +1,4 @@
-// Carries out `outrider pause`, which holds requests while a command restarts the application. policy::Pause
+// Carries out `outrider pause`, which holds requests while a command restarts the application. proxy::Pause
 // makes the decisions, and this class drives the workers and the health checker, on the main thread.
 //
 // The health checks of a paused cluster stop, so readiness and leadership stay as they were. After the
@@ -31,7 +31,7 @@ class Pauses final : private Timer {
   public:
     struct Pause {
         std::string id;
-        policy::Pause progress;
+        proxy::Pause progress;
 
         // Lists the clusters that have not responded yet.
         std::vector<std::string> clusters;
@@ -54,7 +54,7 @@ class Pauses final : private Timer {
 
     // Passes kRenewed or kReleased from `outrider pause` to the pause with this id, unless that pause is
     // over. Returns the pause, or null if no recent one has the id.
-    const Pause* on_client_event(const std::string& id, policy::PauseEvent event);
+    const Pause* on_client_event(const std::string& id, PauseEvent event);
 
     // Returns null unless a pause is in progress.
     const Pause* current() const;
@@ -67,7 +67,7 @@ class Pauses final : private Timer {
 
   private:
     void on_timeout(Instant now) override;
-    void step(policy::PauseEvent event);
+    void step(PauseEvent event);
     void log_state() const;
     void ask_workers();
     void resume_responding_clusters();

@@ -1,12 +1,14 @@
 // Chooses the worker that serves a new connection. SO_REUSEPORT alone places connections by hash: with 64
 // long-lived connections, one of 4 workers gets 1.25 times its share.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
 #include <span>
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 // Returns the index of the worker with the fewest connections. The accepting worker, `self`, wins a tie.
 // `open[i]` counts the connections that worker i has or was assigned.
@@ -23,4 +25,4 @@ inline std::size_t place_connection(std::span<const std::int64_t> open, std::siz
 // only the others.
 inline constexpr std::int64_t kGatheredConnections = 256;
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

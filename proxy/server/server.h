@@ -109,7 +109,7 @@ class Server {
     void set_health_override(bool failing);
 
     // Returns why the sidecar is not ready, or an empty string if it is.
-    std::string not_ready_reason(policy::Readiness::Scope scope = policy::Readiness::Scope::kAll) const;
+    std::string not_ready_reason(proxy::Readiness::Scope scope = proxy::Readiness::Scope::kAll) const;
 
     // Tests whether the application listens, and updates readiness. Call it before showing
     // not_ready_reason(): without a health check or requests, nothing else notices an outage.
@@ -210,8 +210,8 @@ class Server {
     bool stores_settled() const;
     std::string refusal_reason() const;
     std::string starting_reason() const;
-    policy::Readiness::Facts readiness_facts() const;
-    std::vector<policy::Readiness::Dependency> application_state() const;
+    proxy::Readiness::Facts readiness_facts() const;
+    std::vector<proxy::Readiness::Dependency> application_state() const;
     void poll_application();
     void probe_application_ports();
     void schedule_application_poll();
@@ -279,7 +279,7 @@ class Server {
     std::uint64_t rejected_ = 0;
     std::optional<Rejection> rejection_;
     bool sigterm_seen_ = false;
-    mutable policy::Readiness readiness_;
+    mutable proxy::Readiness readiness_;
 
     // Readiness depends on these clusters, which point into snapshot_.
     std::vector<const config::ClusterSettings*> application_;

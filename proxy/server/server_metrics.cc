@@ -146,7 +146,7 @@ void Server::collect_health(Samples& samples) const {
         const auto usable =
             std::count_if(statuses.begin(), statuses.end(), [](const auto& v) { return v.usable || v.cold; });
         const bool in_panic =
-            policy::panic(static_cast<std::size_t>(usable), statuses.size(), entry.settings->panic_percent);
+            proxy::panic(static_cast<std::size_t>(usable), statuses.size(), entry.settings->panic_percent);
         samples.gauge("cluster_panic",
                       "1 while so few endpoints are usable that health is disregarded (panic_percent).",
                       in_panic ? 1 : 0, {{"cluster", cluster}});

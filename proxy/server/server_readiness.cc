@@ -1,4 +1,4 @@
-// Gathers the facts from which policy::Readiness decides whether the sidecar should receive traffic.
+// Gathers the facts from which Readiness decides whether the sidecar should receive traffic.
 // This file also closes listeners and connections while the application is down, so that callers turn to
 // other replicas (docs/recipes/replicas.md).
 #include <algorithm>
@@ -10,8 +10,6 @@
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {
-
-using policy::Readiness;
 
 namespace {
 constexpr Duration kWatchInterval = std::chrono::seconds(1);

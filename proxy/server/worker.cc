@@ -86,8 +86,7 @@ class Worker::Listener final : public http2::ServerHandler {
     // Returns true if a new connection belongs on the first worker, where its requests can
     // join batches (placement.h).
     bool prefers_first_worker() const {
-        return has_routes() && entry_->batches &&
-               entry_->connections[0]->value() < policy::kGatheredConnections;
+        return has_routes() && entry_->batches && entry_->connections[0]->value() < kGatheredConnections;
     }
 
     // Looks at the next kEvictionCandidates connections, and updates `oldest` if one has been inactive for
@@ -378,8 +377,8 @@ filters::RoutePolicies Worker::make_policies(const RouteEntry& route, const filt
     }
     if (settings.concurrency) {
         const double share = 1.0 / static_cast<double>(placement_.open.size());
-        const policy::ConcurrencyLimits limits{std::max(1.0, settings.concurrency->min * share),
-                                               std::max(1.0, settings.concurrency->max * share)};
+        const filters::ConcurrencyLimits limits{std::max(1.0, settings.concurrency->min * share),
+                                                std::max(1.0, settings.concurrency->max * share)};
         out.concurrency = former.concurrency;
         if (out.concurrency) {
             out.concurrency->limit.configure(limits);
@@ -507,7 +506,7 @@ void Worker::on_accept(Listener& listener, int fd) {
         // The next worker may have an idle connection to evict.
         target = (index_ + 1) % count;
     } else if (!listener.prefers_first_worker()) {
-        target = policy::place_connection({open.data(), count}, index_);
+        target = place_connection({open.data(), count}, index_);
     }
 
     placement_.open[target].value.fetch_add(1, std::memory_order_relaxed);
@@ -536,7 +535,7 @@ void Worker::serve(const std::string& name, int fd, bool full) {
 void Worker::end_streams() {
     loop_.post([this] {
         for_each_call([](Call& call) {
-            if (call.stream_kind() != policy::StreamKind::kNone) call.end_stream();
+            if (call.stream_kind() != StreamKind::kNone) call.end_stream();
         });
     });
 }

@@ -111,7 +111,7 @@ class Worker final : public WorkerContext {
     // Applies `stage` to the calls of the paused clusters. `done` gets the number of calls that the pause
     // must still wait for, and the number of downloads. Once no call is awaited, a cluster that holds all
     // requests closes its idle connections.
-    void apply_pause_stage(policy::PauseStage stage,
+    void apply_pause_stage(PauseStage stage,
                            std::function<void(std::size_t awaited, std::size_t downloads)> done);
 
     // Ends the cluster's pause. The held requests are sent, or get 503 if `refuse_held` is true.

@@ -16,7 +16,7 @@ void Worker::pause(const std::string& name) {
     });
 }
 
-void Worker::apply_pause_stage(policy::PauseStage stage, std::function<void(std::size_t, std::size_t)> done) {
+void Worker::apply_pause_stage(PauseStage stage, std::function<void(std::size_t, std::size_t)> done) {
     loop_.post([this, stage, done = std::move(done)] {
         const uv::Loop::Event event(loop_);
         for (const auto& [name, cluster] : clusters_) {

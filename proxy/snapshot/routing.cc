@@ -49,9 +49,9 @@ bool matches_apart_from_path(const config::MatchSettings& match, const http::Req
 
 // Collects the settings of a route that depend on the path. A selector that reads no path segment has
 // `segment` 0. The cluster's hash_key is left out, because every endpoint can serve every key.
-policy::PathRoute path_route(const RouteEntry& route) {
+filters::PathRoute path_route(const RouteEntry& route) {
     const config::RouteSettings& s = *route.settings;
-    policy::PathRoute out{.path = s.match.path, .prefix = s.match.path_prefix};
+    filters::PathRoute out{.path = s.match.path, .prefix = s.match.path_prefix};
     out.strips_prefix = s.rewrite.prefix && s.rewrite.prefix->find_first_not_of('/') == std::string::npos;
     if (s.ranges) {
         out.range_segment = s.ranges->key.segment;
@@ -132,7 +132,7 @@ struct SpellingSearch {
     std::uint32_t first_guard(PathTolerance ignored) const {
         const auto takes = [&](std::uint32_t route) {
             return route < own && has_guard(settings(route), head.method_text()) && reachable(route) &&
-                   policy::reading_matches(listener.routes[route].path_route, path, decodings, ignored) &&
+                   filters::reading_matches(listener.routes[route].path_route, path, decodings, ignored) &&
                    !own_names_path(route) && !corrects_spelling(settings(route)) && !is_shadowed(route);
         };
         return std::min(own, listener.index.first(host_of(head), path, takes));
@@ -142,7 +142,7 @@ struct SpellingSearch {
     // not count where the guarded route has a word: "/users/{id}" does not spell out "/users/ADMIN".
     bool own_names_path(std::uint32_t guarded) const {
         const std::string& pattern = settings(own).match.path;
-        return !pattern.empty() && policy::reading_matches({.path = pattern}, path, decodings) &&
+        return !pattern.empty() && filters::reading_matches({.path = pattern}, path, decodings) &&
                count_ids(with_ids_from(pattern, pattern_of(listener.routes[guarded]))) == count_ids(pattern);
     }
 
@@ -152,7 +152,7 @@ struct SpellingSearch {
         const auto hides = [&](std::uint32_t earlier) {
             return earlier < route && config::shadows(settings(earlier).match, settings(route).match);
         };
-        return listener.index.first(host_of(head), path, hides) != policy::RouteIndex::kNone;
+        return listener.index.first(host_of(head), path, hides) != filters::RouteIndex::kNone;
     }
 };
 
@@ -168,7 +168,7 @@ RouteChoice route_of_path(const ListenerEntry& listener, const http::RequestHead
         passed_guard = passed_guard || has_guard(*route.settings, head.method_text());
         return false;
     });
-    if (own == policy::RouteIndex::kNone) return {};
+    if (own == filters::RouteIndex::kNone) return {};
     if (!passed_guard) return {.route = &listener.routes[own]};
     const SpellingSearch search{.listener = listener,
                                 .head = head,
@@ -189,14 +189,14 @@ Result<std::string> unambiguous_path(const ListenerEntry& listener, const http::
         return *known;
     };
     const auto route_of = [&](std::string_view reading, unsigned decodings) {
-        const auto matches = [&](const policy::PathRoute& route) {
-            return policy::reading_matches(route, reading, decodings);
+        const auto matches = [&](const filters::PathRoute& route) {
+            return filters::reading_matches(route, reading, decodings);
         };
         const RouteEntry* const route =
             route_of_path(listener, head, reading, decodings, matches, reachable).route;
         return route == nullptr ? nullptr : &route->path_route;
     };
-    return policy::choose_path(head.path(), route_of, listener.matches_escapes);
+    return filters::choose_path(head.path(), route_of, listener.matches_escapes);
 }
 
 }  // namespace
@@ -208,8 +208,8 @@ void index_routes(ListenerEntry& listener) {
         const config::MatchSettings& match = route.settings->match;
         const std::string& pattern = pattern_of(route);
         listener.matches_escapes |= pattern.find('%') != std::string::npos;
-        for (unsigned decodings = 0; decodings <= policy::kDecodingsMax; ++decodings)
-            listener.index.add(i, match.host, policy::decoded_pattern(pattern, decodings));
+        for (unsigned decodings = 0; decodings <= filters::kDecodingsMax; ++decodings)
+            listener.index.add(i, match.host, filters::decoded_pattern(pattern, decodings));
     }
 }
 
@@ -226,7 +226,7 @@ Result<void> settle_path(const ListenerEntry& listener, http::RequestHead& head,
 
 RouteChoice find_route(const ListenerEntry& listener, const http::RequestHead& head) {
     const std::string_view path = head.path();
-    const auto matches = [&](const policy::PathRoute& route) {
+    const auto matches = [&](const filters::PathRoute& route) {
         return path_matches(route.path, route.prefix, path);
     };
     const auto reachable = [&](std::uint32_t candidate) {

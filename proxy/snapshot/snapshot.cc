@@ -33,8 +33,8 @@ void add_observed_metrics(RouteEntry& entry, const SnapshotParts& parts) {
     }
 }
 
-policy::RetryLimits retry_limits(const config::RetrySettings& s) {
-    policy::RetryLimits out;
+filters::RetryLimits retry_limits(const config::RetrySettings& s) {
+    filters::RetryLimits out;
     out.attempts = s.attempts;
     out.reset = s.on.reset;
     out.timeout = s.on.timeout;
@@ -243,7 +243,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
                 entry.range_requests.back().push_back(&requests.at({listener.name, route.name, start}, w));
         }
     } else if (entry.clusters.size() > 1) {
-        entry.pick = std::make_unique<policy::WeightedPick>(weights);
+        entry.pick = std::make_unique<filters::WeightedPick>(weights);
     }
     if (entry.clusters.empty())
         entry.metrics.push_back(route_metrics(registry, workers, listener.name, route.name, ""));
@@ -275,7 +275,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
         }
         entry.guard = guard_metrics(registry, workers, group);
     }
-    entry.seed = mix64(parts.seed ^ policy::key_hash(route.name));
+    entry.seed = mix64(parts.seed ^ filters::key_hash(route.name));
     entry.rate_limiter = rate_limiter(route, parts.previous);
     return entry;
 }

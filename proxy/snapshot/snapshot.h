@@ -83,7 +83,7 @@ struct RouteEntry {
     std::vector<std::uint32_t> clusters;
 
     // Chooses among `clusters` by weight. It is null with fewer than two clusters, and with [route.ranges].
-    std::unique_ptr<policy::WeightedPick> pick;
+    std::unique_ptr<filters::WeightedPick> pick;
 
     // The indexes are [position in `clusters`][worker]. A route without a cluster has one row.
     std::vector<std::vector<RouteMetrics>> metrics;
@@ -95,7 +95,7 @@ struct RouteEntry {
     std::vector<PolicyMetrics> policy_metrics;
 
     filters::FilterSet filters = filters::kAllFilters;
-    policy::RetryLimits retry;
+    filters::RetryLimits retry;
 
     // This is null without [route.concurrency]. It is kept over reloads.
     std::shared_ptr<ConcurrencyView> concurrency;
@@ -125,7 +125,7 @@ struct RouteEntry {
     // This is null without a rate limit. It is kept over reloads that do not change its settings.
     std::shared_ptr<filters::RateLimiter> rate_limiter;
 
-    policy::PathRoute path_route;
+    filters::PathRoute path_route;
 };
 
 // Says how a listener treats the spelling of a request's path.
@@ -159,7 +159,7 @@ struct ListenerEntry {
     // The configured routes come first, in file order. The forwarding routes follow, and are not in `index`.
     std::vector<RouteEntry> routes;
 
-    policy::RouteIndex index;
+    filters::RouteIndex index;
     std::vector<std::shared_ptr<LeaderState>> leader_states;  // one for each group
 
     // These two count the requests that are invalid or match no route. The vector is indexed by worker.

@@ -144,7 +144,7 @@ std::vector<BatchMetrics> batch_metrics(Registry& registry, unsigned workers, co
         metrics[w].waiting = &waiting.at({listener, route}, w);
         for (std::size_t i = 0; i < metrics[w].outcomes.size(); ++i)
             metrics[w].outcomes[i] =
-                &outcomes.at({listener, route, std::string(policy::kBatchOutcomes[i].label)}, w);
+                &outcomes.at({listener, route, std::string(filters::kBatchOutcomes[i].label)}, w);
     }
     return metrics;
 }

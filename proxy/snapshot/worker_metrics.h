@@ -72,7 +72,7 @@ struct PolicyMetrics {
 struct BatchMetrics {
     SizeHistogram* size = nullptr;  // requests in a call
     Gauge* waiting = nullptr;       // requests waiting for a call
-    std::array<Counter*, std::size(policy::kBatchOutcomes)> outcomes{};
+    std::array<Counter*, std::size(filters::kBatchOutcomes)> outcomes{};
 };
 
 // Counts the requests of a group's routes with leader_guard.

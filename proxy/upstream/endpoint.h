@@ -52,8 +52,8 @@ class Endpoint final : public RefCounted {
 
     struct Pipelines {
         std::vector<UpstreamPipeline*> connections;
-        policy::PipelineSupport support;
-        policy::PipelineSpeed speed;
+        PipelineSupport support;
+        PipelineSpeed speed;
 
         // No pipelined connection opens before this time.
         Instant open_after{};

@@ -31,7 +31,7 @@ std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set)
                    [](const auto& previous, const auto& next) { return previous->address.id == next.id; });
     std::vector<Ref<Endpoint>> old;
     old.swap(endpoints_);
-    std::vector<policy::EndpointLoad> old_loads;
+    std::vector<filters::EndpointLoad> old_loads;
     old_loads.swap(loads_);
 
     // Each duplicate of an address is an endpoint of its own.
@@ -50,7 +50,7 @@ std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set)
             old[it->second].reset();
             known.erase(it);  // before its key dangles
         }
-        loads_.push_back(endpoint ? old_loads[endpoint->index] : policy::EndpointLoad{});
+        loads_.push_back(endpoint ? old_loads[endpoint->index] : filters::EndpointLoad{});
         if (!endpoint) endpoint = Ref<Endpoint>(new Endpoint);
         endpoint->address = address;
         endpoint->local = is_local_address(address.address);
@@ -70,7 +70,7 @@ void EndpointPicker::rebuild_balancer() {
     std::vector<std::string> ids;
     for (const Ref<Endpoint>& endpoint : endpoints_)
         ids.push_back(endpoint->address.id);
-    balancer_ = policy::make_balancer(balance_, ids);
+    balancer_ = filters::make_balancer(balance_, ids);
 }
 
 void EndpointPicker::refresh_usable() {
@@ -86,7 +86,7 @@ void EndpointPicker::refresh_usable() {
         }
     };
     mark_usable([](const EndpointHealth& health) { return health.usable(); });
-    panic_ = policy::panic(usable_count_, endpoints_.size(), panic_percent_);
+    panic_ = proxy::panic(usable_count_, endpoints_.size(), panic_percent_);
     if (panic_) mark_usable([](const EndpointHealth& health) { return !health.misdirected(); });
     if (usable_count_ == 0) mark_usable([](const EndpointHealth& health) { return health.busy(); });
 }
@@ -96,13 +96,13 @@ Ref<Endpoint> EndpointPicker::pick(std::uint64_t hash, const Endpoint* avoid) {
     if (endpoints_.size() == 1) return endpoints_.front();
     if (avoid != nullptr && !avoid->removed() && usable_count_ > 1) {
         const auto other = [&](std::size_t i) { return i != avoid->index && is_usable(i); };
-        const auto index = balancer_->pick(hash, loads_, policy::Usable(other), random_);
+        const auto index = balancer_->pick(hash, loads_, filters::Usable(other), random_);
         if (index) return endpoints_[*index];
     }
 
     const bool all_usable = usable_count_ == endpoints_.size();
     const auto index = balancer_->pick(
-        hash, loads_, all_usable ? policy::Usable::all() : policy::Usable::bitmap(usable_.data()), random_);
+        hash, loads_, all_usable ? filters::Usable::all() : filters::Usable::bitmap(usable_.data()), random_);
     return index ? endpoints_[*index] : Ref<Endpoint>();
 }
 
@@ -121,19 +121,19 @@ Ref<Endpoint> EndpointPicker::pick_least_used(const CallEndpoints& calls, const 
         if (!is_usable(i) || endpoints_[i].get() == avoid) counts[i] = SIZE_MAX;
     const std::size_t fewest = std::ranges::min(counts);
     const auto is_free = [&](std::size_t i) { return counts[i] == fewest; };
-    const auto index = balancer_->pick(0, loads_, policy::Usable(is_free), random_);
+    const auto index = balancer_->pick(0, loads_, filters::Usable(is_free), random_);
     return index ? endpoints_[*index] : Ref<Endpoint>();
 }
 
 void EndpointPicker::record_end(Endpoint& endpoint, std::optional<Duration> latency, Instant now) {
     if (endpoint.removed()) return;
-    policy::EndpointLoad& current = loads_[endpoint.index];
+    filters::EndpointLoad& current = loads_[endpoint.index];
     if (current.in_flight > 0) --current.in_flight;
     // With one endpoint there is nothing to compare.
     if (latency && endpoints_.size() > 1) {
         current.latency_ewma_us =
-            policy::ewma_update(current.latency_ewma_us, static_cast<double>(latency->count()) / 1000.0,
-                                now - endpoint.last_sample);
+            filters::ewma_update(current.latency_ewma_us, static_cast<double>(latency->count()) / 1000.0,
+                                 now - endpoint.last_sample);
         endpoint.last_sample = now;
     }
 }

@@ -71,7 +71,7 @@ class EndpointPicker {
     const std::vector<Ref<Endpoint>>& all() const { return endpoints_; }
 
     // The endpoint must not be removed().
-    const policy::EndpointLoad& load(const Endpoint& endpoint) const { return loads_[endpoint.index]; }
+    const filters::EndpointLoad& load(const Endpoint& endpoint) const { return loads_[endpoint.index]; }
 
   private:
     static constexpr std::size_t kBitsPerWord = 64;
@@ -87,8 +87,8 @@ class EndpointPicker {
     BalancerKind balance_{};
     std::uint32_t panic_percent_ = 0;
     std::vector<Ref<Endpoint>> endpoints_;
-    std::vector<policy::EndpointLoad> loads_;  // parallel to endpoints_
-    std::unique_ptr<policy::Balancer> balancer_;
+    std::vector<filters::EndpointLoad> loads_;  // parallel to endpoints_
+    std::unique_ptr<filters::Balancer> balancer_;
     std::shared_ptr<ClusterHealth> health_;
     std::uint64_t health_seen_ = 0;      // the version behind usable_
     std::vector<std::uint64_t> usable_;  // a bit for each endpoint

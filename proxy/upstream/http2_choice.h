@@ -1,15 +1,17 @@
-// Chooses the HTTP/2 connection for one request. The class is pure: the caller passes each candidate to
+// Chooses the HTTP/2 connection for one request. The caller passes each candidate to
 // consider(), and then reads best().
 //
 // A request takes the candidate with the fewest streams. If all are full, the caller opens another
 // connection or lets the request wait. So a client has as few connections as its load needs, and each write
 // carries many requests.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
 #include <utility>
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 // A connection takes at most this many streams while another connection may open. That limits the requests
 // that fail with one lost connection.
@@ -71,4 +73,4 @@ class Http2Choice {
     std::pair<bool, std::uint32_t> cost_{};
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

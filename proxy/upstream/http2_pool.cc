@@ -39,7 +39,7 @@ class Http2Upstream final : public http2::ClientConnection {
     // Returns null unless the connection is pinned.
     const Downstream* owner() const { return owner_.get(); }
 
-    policy::Http2Load load() const {
+    Http2Load load() const {
         // A connection that is opening will probably allow as many streams as the last one did.
         const std::uint32_t allowed = ready() ? peer_streams_max() : endpoint_->http2.streams_max;
         return {.streams = requests(),

@@ -74,7 +74,7 @@ class Http2Pool {
 
   private:
     friend class Http2Upstream;
-    using Choice = policy::Http2Choice<Http2Upstream>;
+    using Choice = Http2Choice<Http2Upstream>;
 
     // Returns the busy connections that the request may join, or null if the request needs a connection
     // of its own.

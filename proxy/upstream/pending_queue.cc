@@ -71,13 +71,13 @@ void PendingQueue::release() {
     }
 }
 
-// After an outage, each response releases more waiters (policy::Recovery). The timer checks again if a
+// After an outage, each response releases more waiters (Recovery). The timer checks again if a
 // response is late, or if more waiters may start than one turn allows.
 bool PendingQueue::may_release(std::size_t released) {
     if (!recovery_.active()) return true;
     const bool room = capacity_.within_unproven_connections(recovery_.limit(loop_.now()));
-    if (room && released < policy::Recovery::kPerTurnMax) return true;
-    const Duration soon = room ? kNextRelease : policy::Recovery::kGrowthDelay;
+    if (room && released < Recovery::kPerTurnMax) return true;
+    const Duration soon = room ? kNextRelease : Recovery::kGrowthDelay;
     if (!scheduled() || deadline() > loop_.now() + soon) loop_.schedule(*this, soon);
     return false;
 }

@@ -120,7 +120,7 @@ class PendingQueue final : private Timer {
     std::size_t waiting_for_connection_ = 0;
     std::size_t reserved_ = 0;
     Gauge* gauge_ = nullptr;
-    policy::Recovery recovery_;  // active until all waiters start
+    Recovery recovery_;  // active until all waiters start
 };
 
 }  // namespace outrider::proxy

@@ -1,5 +1,5 @@
 // Tracks one pipelined HTTP/1.1 connection to an upstream: the requests in flight, the owner of the next
-// response, and what happens to the rest when the connection ends. Pure: the caller owns the socket, the
+// response, and what happens to the rest when the connection ends. The caller owns the socket, the
 // requests and the timers. A pipeline belongs to one worker.
 //
 // A request is in flight from push() until its response or the connection ends. The rules follow RFC 9112
@@ -29,6 +29,8 @@
 //   * in_flight() is at most the depth.
 //   * Nothing changes after ended().
 // Each step is at most O(in flight).
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstddef>
@@ -40,7 +42,7 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 // The caller identifies each request by such an id, and never reuses an id on one pipeline.
 enum class PipelineRequestId : std::uint64_t {};
@@ -114,7 +116,7 @@ class Pipeline {
         std::uint8_t version_minor = 1;
         bool keep_alive = true;  // false for close-delimited bodies too
     };
-    struct Delivery {
+    struct filters::Delivery {
         // Names the request that gets the response. Without a value the response is dropped, because its
         // client has left or the pipeline has ended.
         std::optional<PipelineRequestId> to;
@@ -124,10 +126,10 @@ class Pipeline {
 
     // Reports the head of a final response. If no request awaits a response, the pipeline
     // ends with kUnsolicited.
-    Delivery response_head(ResponseHead head);
+    filters::Delivery response_head(ResponseHead head);
 
     // Reports that the response is complete, and removes its request. This must follow response_head().
-    Delivery response_end();
+    filters::Delivery response_end();
 
     // Ends the pipeline because the upstream has sent bytes that belong to no response.
     Unfinished extra_bytes() { return finish(PipelineEnd::kUnsolicited); }
@@ -240,4 +242,4 @@ class PipelineSupport {
 // Returns the end of a log sentence: "… takes pooled connections: it responds in HTTP/1.0".
 std::string_view to_text(PipelineSupport::Unfit unfit);
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

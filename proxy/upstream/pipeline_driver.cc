@@ -2,8 +2,8 @@
 
 namespace outrider::proxy {
 
-policy::Pipeline::Refusal PipelineDriver::refusal() const {
-    using Refusal = policy::Pipeline::Refusal;
+Pipeline::Refusal PipelineDriver::refusal() const {
+    using Refusal = Pipeline::Refusal;
     if (retired_) return Refusal::kEnded;
     const Refusal by_rules = pipeline_.refusal();
     return by_rules == Refusal::kNone && congested() ? Refusal::kFull : by_rules;
@@ -11,7 +11,7 @@ policy::Pipeline::Refusal PipelineDriver::refusal() const {
 
 http::ClientStream& PipelineDriver::join(http::ClientHandler& handler, bool head) {
     const Id id = next_++;
-    pipeline_.push(policy::PipelineRequestId{id}, /*repeated=*/false);
+    pipeline_.push(PipelineRequestId{id}, /*repeated=*/false);
     return push(id, handler, head);
 }
 
@@ -33,14 +33,14 @@ void PipelineDriver::on_pipeline_stalled() {
 }
 
 bool PipelineDriver::accept_response(std::uint8_t version_minor, bool keep_alive) {
-    const policy::Pipeline::Delivery delivery =
+    const Pipeline::Delivery delivery =
         pipeline_.response_head({.version_minor = version_minor, .keep_alive = keep_alive});
     resend_or_fail(delivery.unfinished);
     return !pipeline_.ended();
 }
 
 bool PipelineDriver::on_response_complete() {
-    const policy::Pipeline::Delivery delivery = pipeline_.response_end();
+    const Pipeline::Delivery delivery = pipeline_.response_end();
     resend_or_fail(delivery.unfinished);
     owner_.on_pipeline_progress(*this);
     return !pipeline_.ended() && !ends_early_ && !(retired_ && pipeline_.in_flight() == 0);
@@ -60,11 +60,11 @@ void PipelineDriver::on_pipeline_end(EndReason why) {
     }
 }
 
-void PipelineDriver::resend_or_fail(const policy::Unfinished& unfinished) {
+void PipelineDriver::resend_or_fail(const Unfinished& unfinished) {
     start_alone_ |= unfinished.start_alone;
-    for (const policy::Resend& resend : unfinished.resend)
+    for (const Resend& resend : unfinished.resend)
         return_request(static_cast<Id>(resend.id));
-    for (const policy::PipelineRequestId id : unfinished.failed)
+    for (const PipelineRequestId id : unfinished.failed)
         fail_request(static_cast<Id>(id));
 }
 

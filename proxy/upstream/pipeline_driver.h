@@ -1,4 +1,4 @@
-// Drives a pipelined connection by the rules of policy::Pipeline. The rules say which requests may join, and
+// Drives a pipelined connection by the rules of Pipeline. The rules say which requests may join, and
 // what happens to those in flight when the connection ends.
 //
 // The owner decides how many connections exist and which one a request takes (pipeline_pool.h).
@@ -38,16 +38,16 @@ class PipelineOwner {
 
 class PipelineDriver : public http::PipelinedConnection {
   public:
-    // `owner`, `limits` and `scratch` must outlive the connection. policy::Pipeline explains
+    // `owner`, `limits` and `scratch` must outlive the connection. Pipeline explains
     // `depth` and `start`.
     PipelineDriver(uv::Loop& loop, PipelineOwner& owner, const http::ParserLimits& limits,
-                   http::ParserScratch& scratch, std::size_t depth, policy::Pipeline::Start start)
+                   http::ParserScratch& scratch, std::size_t depth, Pipeline::Start start)
         : PipelinedConnection(loop, limits, scratch), owner_(owner), pipeline_(depth, start) {}
 
     ~PipelineDriver() override = default;
 
     // Returns why no request can join now, or kNone.
-    policy::Pipeline::Refusal refusal() const;
+    Pipeline::Refusal refusal() const;
 
     // Adds a request, and returns its stream. refusal() must be kNone, and the caller must write the whole
     // request next. `head` is true for the method HEAD.
@@ -66,24 +66,24 @@ class PipelineDriver : public http::PipelinedConnection {
         ends_early_ = true;
     }
 
-    const policy::Pipeline& pipeline() const { return pipeline_; }
+    const Pipeline& pipeline() const { return pipeline_; }
 
   private:
     void on_peer_expiring() override { retire(); }
     bool sends_alone() const override { return pipeline_.alone(); }
-    void on_request_sending(Id id) override { pipeline_.sending(policy::PipelineRequestId{id}); }
-    void on_request_sent(Id id) override { pipeline_.sent(policy::PipelineRequestId{id}); }
-    void on_request_abandoned(Id id) override { pipeline_.cancel_request(policy::PipelineRequestId{id}); }
+    void on_request_sending(Id id) override { pipeline_.sending(PipelineRequestId{id}); }
+    void on_request_sent(Id id) override { pipeline_.sent(PipelineRequestId{id}); }
+    void on_request_abandoned(Id id) override { pipeline_.cancel_request(PipelineRequestId{id}); }
     bool accept_response(std::uint8_t version_minor, bool keep_alive) override;
     bool on_response_complete() override;
     void on_pipeline_stalled() override;
     void on_pipeline_end(EndReason why) override;
     void on_gone() override { owner_.on_pipeline_gone(*this, start_alone_); }
     void on_closed() override { owner_.on_pipeline_closed(*this); }
-    void resend_or_fail(const policy::Unfinished& unfinished);
+    void resend_or_fail(const Unfinished& unfinished);
 
     PipelineOwner& owner_;
-    policy::Pipeline pipeline_;
+    Pipeline pipeline_;
     Id next_ = 1;
     bool start_alone_ = false;
     bool retired_ = false;

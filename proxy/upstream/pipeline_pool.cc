@@ -33,8 +33,8 @@ class UpstreamPipeline final : public PipelineDriver {
     Ref<RefCounted> cluster;  // keeps the pool alive
     Ref<Endpoint> endpoint;
     Budget* budget = nullptr;
-    PipelineMetrics metrics;    // from its opening configuration
-    policy::PipelineUser user;  // of the requests in flight
+    PipelineMetrics metrics;  // from its opening configuration
+    PipelineUser user;        // of the requests in flight
     bool proved = false;
 
   private:
@@ -58,8 +58,8 @@ bool is_pipelinable(const http::RequestHead& head) {
 }  // namespace
 
 http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
-                                        const http::RequestHead& head, policy::PipelineUser user,
-                                        policy::PipelineGroup& group) {
+                                        const http::RequestHead& head, PipelineUser user,
+                                        PipelineGroup& group) {
     if (context_.settings.channel.mode != config::ChannelMode::kPipelined || context_.retired ||
         endpoint->removed() || !is_pipelinable(head) ||
         !endpoint->pipelines.support.can_pipeline(context_.loop.now()))
@@ -69,10 +69,10 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
         return nullptr;
     }
 
-    policy::PipelineSpeed& speed = endpoint->pipelines.speed;
+    PipelineSpeed& speed = endpoint->pipelines.speed;
     const bool may_pool = compares_speed() && has_room_in_pool(*endpoint);
     if (compares_speed() && speed.prefers_pooled()) {
-        group = policy::PipelineGroup::kPooled;
+        group = PipelineGroup::kPooled;
         if (may_pool) return nullptr;
     }
 
@@ -80,7 +80,7 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
     if (connection == nullptr) return nullptr;
     if (may_pool && connection->depth() != 0) {
         group = speed.assign(context_.loop.now());
-        if (group == policy::PipelineGroup::kSample) return nullptr;
+        if (group == PipelineGroup::kSample) return nullptr;
     }
 
     connection->user = user;
@@ -99,7 +99,7 @@ bool PipelinePool::has_room_in_pool(const Endpoint& endpoint) const {
     return context_.slots_used + unopened + 1 < std::size_t{context_.slots_max} + endpoint.http1.idle_count;
 }
 
-void PipelinePool::record(Endpoint& endpoint, policy::PipelineSpeed::Measurement measurement) {
+void PipelinePool::record(Endpoint& endpoint, PipelineSpeed::Measurement measurement) {
     // A reload to pooled connections removes the counter.
     if (context_.settings.channel.mode != config::ChannelMode::kPipelined) return;
     measurement.unanswered_share =
@@ -118,8 +118,8 @@ void PipelinePool::record(Endpoint& endpoint, policy::PipelineSpeed::Measurement
                 1000 * seconds_of(verdict->pipelined), 1000 * seconds_of(verdict->pooled));
 }
 
-UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, policy::PipelineUser user) {
-    using Refusal = policy::Pipeline::Refusal;
+UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, PipelineUser user) {
+    using Refusal = Pipeline::Refusal;
     UpstreamPipeline* best = nullptr;
     std::size_t active = 0;
     bool other_user = false;
@@ -151,7 +151,7 @@ bool PipelinePool::may_open(const Endpoint& endpoint, std::size_t active) const 
 UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
     const config::ClusterSettings& settings = context_.settings;
     Endpoint::Pipelines& pipelines = endpoint->pipelines;
-    const policy::Pipeline::Start start = pipelines.support.start(pipelines.after_break);
+    const Pipeline::Start start = pipelines.support.start(pipelines.after_break);
     pipelines.after_break = false;
 
     auto* connection = new UpstreamPipeline(context_.loop, *this, context_.response_limits, context_.scratch,
@@ -188,8 +188,8 @@ std::size_t PipelinePool::in_flight(const Endpoint& endpoint) {
 }
 
 std::string_view PipelinePool::why_pooled(const Endpoint& endpoint) const {
-    const policy::PipelineSupport& support = endpoint.pipelines.support;
-    if (!support.can_pipeline(context_.loop.now())) return policy::to_text(*support.unfit());
+    const PipelineSupport& support = endpoint.pipelines.support;
+    if (!support.can_pipeline(context_.loop.now())) return to_text(*support.unfit());
     if (compares_speed() && endpoint.pipelines.speed.found_slower()) return kSlowerWhenPipelined;
     return may_share({}) ? "" : "it sets cookies for requests without credentials";
 }
@@ -198,8 +198,7 @@ void PipelinePool::on_pipeline_progress(PipelineDriver& driver) {
     auto& connection = static_cast<UpstreamPipeline&>(driver);
     connection.count_depth();
     if (connection.depth() > 1 && !may_share(connection.user)) connection.end_after_response();
-    if (!connection.proved &&
-        connection.pipeline().completed_pipelined() >= policy::PipelineSupport::kResponsesMin) {
+    if (!connection.proved && connection.pipeline().completed_pipelined() >= PipelineSupport::kResponsesMin) {
         connection.proved = true;
         connection.endpoint->pipelines.support.proved();
     }
@@ -227,7 +226,7 @@ void PipelinePool::on_pipeline_gone(PipelineDriver& driver, bool start_alone) {
     if (const auto unfit = pipelines.support.ended(connection.pipeline(), now)) {
         connection.metrics.fallbacks->add();
         log_warning("cluster '{}': endpoint {} takes pooled connections: {}", context_.name,
-                    endpoint.address.id, policy::to_text(*unfit));
+                    endpoint.address.id, to_text(*unfit));
     }
 }
 

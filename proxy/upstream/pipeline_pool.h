@@ -24,15 +24,14 @@ class PipelinePool final : private PipelineOwner {
     explicit PipelinePool(PoolContext& context) : context_(context) {}
 
     // Returns a pipelined stream, or null if the request must take a pooled connection. That depends on the
-    // request, on policy::PipelineSupport, on policy::PipelineSpeed, and on the room within `depth`. If this
+    // request, on PipelineSupport, on PipelineSpeed, and on the room within `depth`. If this
     // function sets `group`, the caller must call record() when the request ends, even after a null result.
     http::ClientStream* begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
-                              const http::RequestHead& head, policy::PipelineUser user,
-                              policy::PipelineGroup& group);
+                              const http::RequestHead& head, PipelineUser user, PipelineGroup& group);
 
     // Adds a request's latency to the comparison of pipelined and pooled requests, and logs
     // a changed verdict.
-    void record(Endpoint& endpoint, policy::PipelineSpeed::Measurement measurement);
+    void record(Endpoint& endpoint, PipelineSpeed::Measurement measurement);
 
     // Makes the endpoint's connections refuse new requests, and close after their last response.
     static void retire(Endpoint& endpoint);
@@ -47,7 +46,7 @@ class PipelinePool final : private PipelineOwner {
   private:
     // Returns false once the cluster has set a new cookie for `user`. That user may stand for several people,
     // who must not see each other's cookies.
-    bool may_share(policy::PipelineUser user) const {
+    bool may_share(PipelineUser user) const {
         const CookieUsers* const known = context_.cookie_users.get();
         if (known == nullptr) return true;
         const bool got_cookie = user.anonymous ? known->anonymous.load() : known->contains(user.digest);
@@ -59,7 +58,7 @@ class PipelinePool final : private PipelineOwner {
     bool compares_speed() const { return context_.settings.channel.connections > 1; }
 
     bool has_room_in_pool(const Endpoint& endpoint) const;
-    UpstreamPipeline* choose(const Ref<Endpoint>& endpoint, policy::PipelineUser user);
+    UpstreamPipeline* choose(const Ref<Endpoint>& endpoint, PipelineUser user);
     bool may_open(const Endpoint& endpoint, std::size_t active) const;
     UpstreamPipeline& open(const Ref<Endpoint>& endpoint);
 

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <cmath>
 
-namespace outrider::policy {
+namespace outrider::proxy {
 namespace {
 
 // A ratio adds this offset to both latencies, because scheduling alone can double a short latency.
@@ -174,4 +174,4 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::decide(const Verdict& verdi
     return verdict;
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

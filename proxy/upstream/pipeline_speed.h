@@ -1,6 +1,6 @@
 // Learns whether pipelining makes an endpoint slower than pooled connections do. Most servers handle the
 // requests of one connection in turn, so their handlers' waits add up.
-// The class is pure, and each worker has one for each endpoint.
+// Each worker has one for each endpoint.
 //
 // No fixed threshold works, because a long round trip looks like a queue. So this class compares requests
 // that clients send anyway, and no request is sent twice. A comparison has two steps:
@@ -15,6 +15,8 @@
 //   * an endpoint whose requests never wait behind others gets no pooled request from this class
 //   * a request that never ends holds up no comparison
 // The constants are tuned in the model of tests/proxy/upstream/pipeline_speed_model.h. Each call is O(1).
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
@@ -22,7 +24,7 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 // Says in which group of a comparison a request's latency counts.
 enum class PipelineGroup : std::uint8_t { kNone, kPipelined, kSample, kPooled };
@@ -129,4 +131,4 @@ class PipelineSpeed {
     Instant sheds_until_{};
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

@@ -41,7 +41,7 @@ struct StreamOptions {
 
     // A value allows pipelining. The caller must then write the whole request at once, and resend the request
     // if a pipeline hands it back.
-    std::optional<policy::PipelineUser> pipeline_user{};
+    std::optional<PipelineUser> pipeline_user{};
 
     config::Protocol protocol = config::Protocol::kHttp1;
 };

@@ -11,6 +11,8 @@
 //   * A period without responses adds one, so that one slow response does not block the rest.
 //   * The limit is lifted kDurationMax after the endpoint's return, because the fastest response may have
 //     been atypical, such as an error.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <algorithm>
@@ -20,7 +22,7 @@
 
 #include "base/time.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 class Recovery {
   public:
@@ -75,4 +77,4 @@ class Recovery {
     Instant grown_{};  // last growth or response
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

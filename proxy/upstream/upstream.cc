@@ -218,7 +218,7 @@ bool WorkerCluster::has_other(const Endpoint& endpoint) {
 
 http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                                          const http::RequestHead& head, const StreamOptions& options,
-                                         policy::PipelineGroup& group) {
+                                         PipelineGroup& group) {
     ++endpoint->requests;
     requests_.increment();
     metrics().in_flight->add(1);
@@ -248,7 +248,7 @@ ClusterReport WorkerCluster::report() const {
     out.panic = picker_.panic();
     out.pipelined = context_.settings.channel.mode == config::ChannelMode::kPipelined;
     for (const Ref<Endpoint>& endpoint : all()) {
-        const policy::EndpointLoad& load = picker_.load(*endpoint);
+        const filters::EndpointLoad& load = picker_.load(*endpoint);
         out.endpoints.push_back(
             {.id = endpoint->address.id,
              .in_flight = load.in_flight,

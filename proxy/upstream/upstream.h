@@ -146,10 +146,10 @@ class WorkerCluster final : public ClusterCapacity {
     // record_speed() when the attempt ends.
     http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const http::RequestHead& head, const StreamOptions& options,
-                              policy::PipelineGroup& group);
+                              PipelineGroup& group);
 
     // Reports an attempt to the comparison of pipelined and pooled requests (pipeline_speed.h).
-    void record_speed(Endpoint& endpoint, const policy::PipelineSpeed::Measurement& measurement) {
+    void record_speed(Endpoint& endpoint, const PipelineSpeed::Measurement& measurement) {
         pipelines_.record(endpoint, measurement);
     }
 
@@ -177,7 +177,7 @@ class WorkerCluster final : public ClusterCapacity {
     }
 
     // Reports that a response has set a new cookie for `user`, whose requests are then no longer pipelined.
-    void record_new_cookie(policy::PipelineUser user) const {
+    void record_new_cookie(PipelineUser user) const {
         if (!context_.cookie_users) return;
         if (user.anonymous) context_.cookie_users->anonymous = true;
         context_.cookie_users->add(user.digest);

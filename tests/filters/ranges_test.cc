@@ -26,8 +26,8 @@ TEST(KeyRanges, AKeyBelongsToTheRangeWithTheGreatestLowerBound) {
                                                              {"\xff", 3},
                                                              {std::string_view("m\0", 2), 1}};
     for (const auto& [key, range] : rows)
-        EXPECT_EQ(policy::range_of(starts, key), range) << key;
-    EXPECT_EQ(policy::range_of(std::vector<std::string>{""}, "x"), 0u);
+        EXPECT_EQ(range_of(starts, key), range) << key;
+    EXPECT_EQ(range_of(std::vector<std::string>{""}, "x"), 0u);
 }
 
 class RangesFilter : public testing::Test {

@@ -25,7 +25,7 @@
 
 namespace {
 using namespace outrider;
-using namespace outrider::policy;
+using namespace outrider::filters;
 using BatchFit = BatchAdmission::BatchFit;
 
 constexpr FormatLimits kLimits{

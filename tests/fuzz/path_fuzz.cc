@@ -27,13 +27,13 @@ using Segments = std::vector<std::string>;
 using Readings = std::set<std::pair<int, Segments>>;  // with the number of decodings
 
 const std::string kStarts[] = {"", "m"};
-const outrider::policy::PathRoute kRoutes[] = {{.path = "/admin/open"},
-                                               {.prefix = "/admin"},
-                                               {.prefix = "/a%20b"},
-                                               {.path = "/m/{id}/open"},
-                                               {.prefix = "/old/", .strips_prefix = true},
-                                               {.prefix = "/k", .range_segment = 2, .range_starts = kStarts},
-                                               {}};
+const outrider::filters::PathRoute kRoutes[] = {{.path = "/admin/open"},
+                                                {.prefix = "/admin"},
+                                                {.prefix = "/a%20b"},
+                                                {.path = "/m/{id}/open"},
+                                                {.prefix = "/old/", .strips_prefix = true},
+                                                {.prefix = "/k", .range_segment = 2, .range_starts = kStarts},
+                                                {}};
 
 Segments split(const Segments& parts, char separator) {
     Segments out;
@@ -152,7 +152,7 @@ void check_spellings(std::string_view text) {
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     const std::string path = path_from(data, size);
     check_spellings(path);
-    const auto chosen = outrider::policy::choose_path_among(path, kRoutes);
+    const auto chosen = outrider::filters::choose_path_among(path, kRoutes);
     const Readings readings = readings_of(path);
     const bool harmless = has_one_safe_owner(readings);
     require(harmless || !outrider::is_plain_path(path), "a plain path needs no check");
@@ -168,7 +168,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     }
     require(*chosen == path || (normal.ok() && *chosen == *normal), "a changed path is the normal form");
     require(has_one_safe_owner(readings_of(*chosen)), "all readings of the chosen path have one owner");
-    const auto again = outrider::policy::choose_path_among(*chosen, kRoutes);
+    const auto again = outrider::filters::choose_path_among(*chosen, kRoutes);
     require(again.ok() && *again == *chosen, "the leader's sidecar keeps a follower's choice");
     return 0;
 }

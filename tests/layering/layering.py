@@ -7,7 +7,7 @@ a rule.
 Rules:
   layer   a file includes only what its layer may include (LAYERS below)
   cycle   no layer of LAYERS may include itself by way of others
-  pure    a file of the namespace outrider::policy includes only pure parts of base, and other such files
+  pure    a file that says "This code is pure" includes only pure parts of base, and other such files
   uv      uv_* and <uv.h> stand only under base/uv
   nghttp2 nghttp2_* stands only under base/http2
   ssl     SSL_* stands only under base/tls
@@ -75,8 +75,8 @@ LAYERS: Dict[str, Sequence[str]] = {
     # The demo's application and the bench's peers are programs of their own beside the proxy.
     "cli/demo/ledger": BASE, "bench": BASE, "tests": ALL, "integration": ALL,
 }
-# The features in filters/ and proxy/ keep their pure decisions in this namespace, beside their shells.
-PURE = re.compile(r"^namespace outrider::policy\b", re.M)
+# The features in filters/ and proxy/ keep their pure decisions beside their shells.
+PURE = re.compile(r"^// This code is pure\b", re.M)
 UV_FOLDER = "base/uv"
 UV_TESTS = "tests/base/uv"  # drives a loop to test what stands on it
 CLOCK_FOLDERS = ("base/uv", "tests", "integration", "bench")
@@ -166,7 +166,10 @@ def read(root: str, file: str) -> str:
 
 
 def is_pure(root: str, file: str) -> bool:
-    return os.path.exists(os.path.join(root, file)) and PURE.search(read(root, file)) is not None
+    """A header's statement also holds for its source file."""
+    header = os.path.splitext(file)[0] + ".h"
+    return any(os.path.exists(os.path.join(root, path)) and PURE.search(read(root, path))
+               for path in {file, header})
 
 
 def cycle_in(layers: Dict[str, Sequence[str]]) -> List[str]:
@@ -200,7 +203,7 @@ def check_file(root: str, file: str) -> Iterator[Violation]:
         yield Violation(file, 1, "layer",
                         "this folder is no layer yet: give it a row in tests/layering/layering.py")
     may = {layer, *LAYERS.get(layer, ())}
-    pure = "*" not in may and PURE.search(text) is not None
+    pure = "*" not in may and is_pure(root, file)
     for match in INCLUDE.finditer(blank(text, literals=False)):
         quoted, name = match.group(1) == '"', match.group(2)
         if name == "uv.h" or (not quoted and name.startswith("uv/")):

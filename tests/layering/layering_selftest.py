@@ -85,19 +85,20 @@ class Layers(unittest.TestCase):
 
 
 class Pure(unittest.TestCase):
-    POLICY = "namespace outrider::policy {}\n"
+    STATEMENT = "// This code is pure.\n"
 
     def test_a_pure_file_includes_base_and_pure_files(self):
         self.assertEqual([], rules({
-            "proxy/health/a.h": self.POLICY,
-            "proxy/health/a.cc": '#include "proxy/health/a.h"\n#include "base/time.h"\n' + self.POLICY}))
+            "proxy/health/a.h": self.STATEMENT,
+            "proxy/health/a.cc": '#include "proxy/health/a.h"\n#include "base/time.h"\n' + self.STATEMENT}))
 
     def test_a_pure_file_that_includes_a_shell_is_caught(self):
         for header in ["base/uv/loop.h", "base/http/message.h", "config/load.h", "proxy/health/shell.h"]:
             with self.subTest(header):
                 self.assertEqual(["proxy/health/a.cc:1: pure"], rules({
                     "proxy/health/shell.h": "namespace outrider::proxy {}\n",
-                    "proxy/health/a.cc": f'#include "{header}"\n' + self.POLICY}))
+                    "proxy/health/a.h": self.STATEMENT,
+                    "proxy/health/a.cc": f'#include "{header}"\n'}))
 
 
 class Uv(unittest.TestCase):

@@ -10,7 +10,7 @@
 #include "base/json/slices.h"
 #include "base/random.h"
 
-namespace outrider::policy::batch_format_test {
+namespace outrider::filters::batch_format_test {
 namespace {
 using testing::ElementsAre;
 using testing::HasSubstr;
@@ -476,4 +476,4 @@ TEST(BatchSplitter, JoinAndSplitRoundTrip) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::batch_format_test
+}  // namespace outrider::filters::batch_format_test

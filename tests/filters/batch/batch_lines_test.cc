@@ -5,7 +5,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy::batch_lines_test {
+namespace outrider::filters::batch_lines_test {
 namespace {
 
 using namespace std::string_view_literals;
@@ -89,4 +89,4 @@ TEST(JoinablePoints, AQuoteThatCouldSwallowTheNextLineGoesAlone) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::batch_lines_test
+}  // namespace outrider::filters::batch_lines_test

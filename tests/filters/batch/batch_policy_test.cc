@@ -9,7 +9,7 @@
 
 #include "base/random.h"
 
-namespace outrider::policy::batch_test {
+namespace outrider::filters::batch_test {
 namespace {
 using namespace std::chrono_literals;
 using testing::ElementsAre;
@@ -334,4 +334,4 @@ TEST(BatchSimulation, ACallThatCostsAMillisecondIsSharedByMany) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::batch_test
+}  // namespace outrider::filters::batch_test

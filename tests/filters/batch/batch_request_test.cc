@@ -5,7 +5,7 @@
 #include <gtest/gtest.h>
 #include <zlib.h>
 
-namespace outrider::policy::batch_request_test {
+namespace outrider::filters::batch_request_test {
 namespace {
 
 TEST(BatchRequest, OnlyTheNamedParametersAreLeftOut) {
@@ -39,4 +39,4 @@ TEST(BatchRequest, InflatesExactlyOneIntactStreamWithinTheBound) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::batch_request_test
+}  // namespace outrider::filters::batch_request_test

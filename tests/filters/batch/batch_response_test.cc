@@ -2,7 +2,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy::batch_response_test {
+namespace outrider::filters::batch_response_test {
 namespace {
 
 using enum AfterRefusal;
@@ -39,4 +39,4 @@ TEST(AfterRefusal, A500OfClickHouseCountsAsA400OnlyIfARowCouldNotBeParsed) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::batch_response_test
+}  // namespace outrider::filters::batch_response_test

@@ -2,7 +2,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy {
+namespace outrider::filters {
 namespace {
 
 using namespace std::chrono_literals;
@@ -70,4 +70,4 @@ TEST_F(SplitProofsTest, AFullTableForgetsProofsBeforePauses) {
 }
 
 }  // namespace
-}  // namespace outrider::policy
+}  // namespace outrider::filters

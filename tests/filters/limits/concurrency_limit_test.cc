@@ -13,7 +13,7 @@
 
 #include "base/random.h"
 
-namespace outrider::policy::concurrency_limit_test {
+namespace outrider::filters::concurrency_limit_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -407,4 +407,4 @@ TEST(ConcurrencyLimitSimulation, ABaselineLearntUnderOverloadIsCorrected) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::concurrency_limit_test
+}  // namespace outrider::filters::concurrency_limit_test

@@ -4,7 +4,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy::deadline_test {
+namespace outrider::filters::deadline_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -69,4 +69,4 @@ TEST(Deadline, RoundTripNeverExtendsIt) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::deadline_test
+}  // namespace outrider::filters::deadline_test

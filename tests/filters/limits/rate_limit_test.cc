@@ -8,7 +8,7 @@
 
 #include "base/random.h"
 
-namespace outrider::policy::rate_limit_test {
+namespace outrider::filters::rate_limit_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -224,4 +224,4 @@ TEST(RateTable, DroppingFullBucketsChangesNoDecision) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::rate_limit_test
+}  // namespace outrider::filters::rate_limit_test

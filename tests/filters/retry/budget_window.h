@@ -5,7 +5,7 @@
 
 #include "filters/retry/retry_budget.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 // Returns the requests in the window less its retries. With a ratio of 1, each request pays for one retry.
 inline std::int64_t window_balance(RetryBudget budget, Instant now) {
@@ -26,4 +26,4 @@ inline std::uint64_t retries_in_window(const RetryBudget& budget, Instant now) {
     return static_cast<std::uint64_t>(-window_balance(budget, now));
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

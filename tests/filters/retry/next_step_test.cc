@@ -8,7 +8,7 @@
 
 #include "tests/filters/retry/budget_window.h"
 
-namespace outrider::policy::next_step_test {
+namespace outrider::filters::next_step_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -414,4 +414,4 @@ TEST_F(NextStep, NoInputResendsAnUnsafeRequestThatMayHaveBeenExecuted) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::next_step_test
+}  // namespace outrider::filters::next_step_test

@@ -9,7 +9,7 @@
 #include "base/random.h"
 #include "tests/filters/retry/budget_window.h"
 
-namespace outrider::policy::retry_budget_test {
+namespace outrider::filters::retry_budget_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -271,4 +271,4 @@ TEST(RetryBudget, TimesBeforeTheEpochAreTimesLikeOthers) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::retry_budget_test
+}  // namespace outrider::filters::retry_budget_test

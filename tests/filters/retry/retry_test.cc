@@ -8,7 +8,7 @@
 
 #include "tests/filters/retry/budget_window.h"
 
-namespace outrider::policy::retry_test {
+namespace outrider::filters::retry_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -407,4 +407,4 @@ TEST(RetryAfter, EveryPrefixAndEveryChangedByteOfADateIsReadWithinBounds) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::retry_test
+}  // namespace outrider::filters::retry_test

@@ -10,7 +10,7 @@
 
 #include "tests/base/cpu_time.h"
 
-namespace outrider::policy::balancer_test {
+namespace outrider::filters::balancer_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -288,4 +288,4 @@ TEST(KeyHash, IsStableAndNeverZero) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::balancer_test
+}  // namespace outrider::filters::balancer_test

@@ -7,7 +7,7 @@
 
 #include "filters/routing/path_choice.h"
 
-namespace outrider::policy {
+namespace outrider::filters {
 
 inline Result<std::string> choose_path_among(std::string_view path, std::span<const PathRoute> routes) {
     bool matches_escapes = false;
@@ -23,4 +23,4 @@ inline Result<std::string> choose_path_among(std::string_view path, std::span<co
     return choose_path(path, route_of, matches_escapes);
 }
 
-}  // namespace outrider::policy
+}  // namespace outrider::filters

@@ -10,7 +10,7 @@
 #include "filters/routing/balancer.h"
 #include "tests/filters/routing/linear_routes.h"
 
-namespace outrider::policy::path_choice_test {
+namespace outrider::filters::path_choice_test {
 namespace {
 
 using Routes = std::vector<PathRoute>;
@@ -116,4 +116,4 @@ TEST(PathChoice, TheNumberOfReadingsIsBounded) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::path_choice_test
+}  // namespace outrider::filters::path_choice_test

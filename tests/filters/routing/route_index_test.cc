@@ -6,7 +6,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy::route_index_test {
+namespace outrider::filters::route_index_test {
 namespace {
 
 using Numbers = std::vector<std::uint32_t>;
@@ -60,4 +60,4 @@ TEST(RouteIndex, TheFirstRouteWinsOverTheLongest) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::route_index_test
+}  // namespace outrider::filters::route_index_test

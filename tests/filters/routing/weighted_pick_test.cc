@@ -7,7 +7,7 @@
 
 #include "base/random.h"
 
-namespace outrider::policy::weighted_pick_test {
+namespace outrider::filters::weighted_pick_test {
 namespace {
 
 std::vector<int> count_draws(const std::vector<std::uint32_t>& weights) {
@@ -38,4 +38,4 @@ TEST(WeightedPick, LargestWeightsDoNotOverflow) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::weighted_pick_test
+}  // namespace outrider::filters::weighted_pick_test

@@ -2,7 +2,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy::dns_refresh_test {
+namespace outrider::proxy::dns_refresh_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -88,4 +88,4 @@ TEST(DnsRefresh, RotationAndRepetitionChangeNothing) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::dns_refresh_test
+}  // namespace outrider::proxy::dns_refresh_test

@@ -2,11 +2,12 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy::roster_test {
+namespace outrider::proxy::roster_test {
 namespace {
 
 // Each letter is an instance; a capital one is not ready. Returns the endpoints.
-std::string update(Roster& roster, int second, const std::string& listed, const std::string& failing = "") {
+std::string update(InstanceRoster& roster, int second, const std::string& listed,
+                   const std::string& failing = "") {
     Instances instances;
     for (const char letter : listed)
         instances[std::string(1, static_cast<char>(letter | 0x20))] = letter >= 'a';
@@ -21,14 +22,14 @@ std::string update(Roster& roster, int second, const std::string& listed, const 
 }
 
 TEST(Roster, InstancesThatAreNotReadyLeaveAtOnce) {
-    Roster roster;
+    InstanceRoster roster;
     EXPECT_EQ(update(roster, 0, "abcD"), "abc");
     EXPECT_EQ(update(roster, 1, "ABC"), "");
     EXPECT_EQ(update(roster, 2, ""), "");
 }
 
 TEST(Roster, LossesOneByOneRemoveHalfWithinAMinute) {
-    Roster roster;
+    InstanceRoster roster;
     update(roster, 0, "abcdef");
     EXPECT_EQ(update(roster, 1, "bcdef"), "bcdef");
     EXPECT_EQ(update(roster, 2, "def"), "def");
@@ -37,7 +38,7 @@ TEST(Roster, LossesOneByOneRemoveHalfWithinAMinute) {
 }
 
 TEST(Roster, SparedEndpointsGoWhenTheyFail) {
-    Roster roster;
+    InstanceRoster roster;
     update(roster, 0, "abcdef");
     EXPECT_EQ(update(roster, 1, ""), "def");
     EXPECT_EQ(update(roster, 600, ""), "def");
@@ -48,22 +49,22 @@ TEST(Roster, SparedEndpointsGoWhenTheyFail) {
 }
 
 TEST(Roster, TheEndpointThatWorksIsSpared) {
-    Roster roster;
+    InstanceRoster roster;
     update(roster, 0, "ab");
     EXPECT_EQ(update(roster, 1, "", "b"), "a");
 }
 
 TEST(Roster, AListedEndpointStaysThoughItFails) {
-    Roster roster;
+    InstanceRoster roster;
     EXPECT_EQ(update(roster, 0, "ab", "a"), "ab");
 }
 
 TEST(Roster, ASuccessorReplacesASparedEndpoint) {
-    Roster roster;
+    InstanceRoster roster;
     update(roster, 0, "a");
     EXPECT_EQ(update(roster, 1, ""), "a");
     EXPECT_EQ(update(roster, 2, "b"), "b");
 }
 
 }  // namespace
-}  // namespace outrider::policy::roster_test
+}  // namespace outrider::proxy::roster_test

@@ -4,7 +4,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy::health_detector_test {
+namespace outrider::proxy::health_detector_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -100,4 +100,4 @@ TEST(HealthDetector, ProbeWaitsStayInTheirBounds) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::health_detector_test
+}  // namespace outrider::proxy::health_detector_test

@@ -4,7 +4,7 @@
 
 #include "base/random.h"
 
-namespace outrider::policy::outlier_test {
+namespace outrider::proxy::outlier_test {
 namespace {
 using namespace std::chrono_literals;
 
@@ -240,4 +240,4 @@ TEST(Outlier, ThePanicThresholdIsStrict) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::outlier_test
+}  // namespace outrider::proxy::outlier_test

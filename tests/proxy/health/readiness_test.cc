@@ -2,7 +2,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy {
+namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
@@ -128,4 +128,4 @@ TEST_F(ReadinessTest, ARefusalIsTheOnlyReason) {
 }
 
 }  // namespace
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

@@ -5,7 +5,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy {
+namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
@@ -142,4 +142,4 @@ TEST(StreamKind, AHandOverEndsASubscriptionAtOnceAndOtherStreamsAfterASecond) {
 }
 
 }  // namespace
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

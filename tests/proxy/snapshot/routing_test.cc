@@ -72,7 +72,7 @@ bool compare_one_request(const ListenerEntry& listener, Random& random) {
     http::RequestHead head = parser.request();
 
     const RouteEntry* expected = nullptr;
-    std::vector<policy::PathRoute> reachable;
+    std::vector<filters::PathRoute> reachable;
     for (const RouteEntry& route : listener.routes) {
         const config::MatchSettings& match = route.settings->match;
         if (!meets(asked, match)) continue;
@@ -83,7 +83,7 @@ bool compare_one_request(const ListenerEntry& listener, Random& random) {
 
     Arena arena;
     const bool settled = settle_path(listener, head, arena).ok();
-    const Result<std::string> chosen = policy::choose_path_among(path, reachable);
+    const Result<std::string> chosen = filters::choose_path_among(path, reachable);
     EXPECT_EQ(settled ? std::string(head.path()) : "refused", chosen ? *chosen : "refused") << text;
     return expected != nullptr;
 }

@@ -5,7 +5,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outrider::policy::http2_pool_test {
+namespace outrider::proxy::http2_pool_test {
 namespace {
 
 std::string chosen(const std::vector<Http2Load>& loads, bool fresh = false, bool at_limit = false) {
@@ -44,4 +44,4 @@ TEST(Http2Pool, RequestsThatCameBackShareOneNewConnection) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::http2_pool_test
+}  // namespace outrider::proxy::http2_pool_test

@@ -65,12 +65,12 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
     }
 
     void open(http::PipelinedConnection::Timeouts timeouts = {},
-              policy::Pipeline::Start start = policy::Pipeline::Start::kTogether) {
+              Pipeline::Start start = Pipeline::Start::kTogether) {
         create(start);
         run_.in_event([&] { driver_->open(uv::local_address(listening_), timeouts); });
         accept();
     }
-    void create(policy::Pipeline::Start start) {
+    void create(Pipeline::Start start) {
         close_driver();
         gone_ = false;
         end_.reset();
@@ -91,7 +91,7 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
         requests_.push_back(std::make_unique<TestRequest>());
         TestRequest& request = *requests_.back();
         request.name = name;
-        EXPECT_EQ(driver_->refusal(), policy::Pipeline::Refusal::kNone);
+        EXPECT_EQ(driver_->refusal(), Pipeline::Refusal::kNone);
         request.stream = &driver_->join(request, head);
         driver_->outgoing() += (head ? "HEAD /" : "GET /") + name + " HTTP/1.1\r\nHost: a\r\n\r\n";
         driver_->request_written();
@@ -148,7 +148,7 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
     std::vector<std::unique_ptr<TestRequest>> requests_;
     bool gone_ = false;
     bool start_alone_ = false;
-    std::optional<policy::PipelineEnd> end_;
+    std::optional<PipelineEnd> end_;
     std::uint64_t unfinished_ = 0;
     int stalls_ = 0;
 };

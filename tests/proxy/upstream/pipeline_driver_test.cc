@@ -101,7 +101,7 @@ TEST_F(PipelineDriverTest, AResetAfterAnyNumberOfResponsesKeepsTheseAndHandsTheR
                 }
             }
             expect_nothing_astray();
-            EXPECT_EQ(end_, k == kCount ? policy::PipelineEnd::kIdle : policy::PipelineEnd::kBroke);
+            EXPECT_EQ(end_, k == kCount ? PipelineEnd::kIdle : PipelineEnd::kBroke);
             EXPECT_EQ(start_alone_, k + (partial ? 1 : 0) < kCount);
         }
     }
@@ -114,12 +114,12 @@ TEST_F(PipelineDriverTest, AResponseThatClosesHandsBackThoseBehindAtOnce) {
     ASSERT_TRUE(run_.until([&] { return request(1).over() && request(2).over(); }));
     EXPECT_EQ(request(0).heard, "200;");
     EXPECT_EQ(request(1).heard, "returned;");
-    EXPECT_EQ(driver_->refusal(), policy::Pipeline::Refusal::kEnded);
+    EXPECT_EQ(driver_->refusal(), Pipeline::Refusal::kEnded);
     server_->send("r0");
     ASSERT_TRUE(run_.until([&] { return gone_; }));
     EXPECT_EQ(request(0).heard, "200;end;");
     expect_nothing_astray();
-    EXPECT_EQ(end_, policy::PipelineEnd::kClosed);
+    EXPECT_EQ(end_, PipelineEnd::kClosed);
 }
 
 TEST_F(PipelineDriverTest, ABodyUntilTheEndOfTheConnectionIsWholeAndTheLast) {
@@ -139,14 +139,14 @@ TEST_F(PipelineDriverTest, AnHttp10ResponseIsTheLast) {
     server_->send("HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nr0");
     ASSERT_TRUE(run_.until([&] { return gone_ && all_over(); }));
     EXPECT_EQ(request(0).heard, "200;end;");
-    EXPECT_EQ(end_, policy::PipelineEnd::kHttp10);
+    EXPECT_EQ(end_, PipelineEnd::kHttp10);
 }
 
 TEST_F(PipelineDriverTest, UnsolicitedBytesCloseItAndAreDiscarded) {
     open();
     server_->send(response("stray"));
     ASSERT_TRUE(run_.until([&] { return gone_; }));
-    EXPECT_EQ(end_, policy::PipelineEnd::kUnsolicited);
+    EXPECT_EQ(end_, PipelineEnd::kUnsolicited);
     EXPECT_EQ(unfinished_, 0u) << "no confusion: no request was waiting";
 
     open();
@@ -167,7 +167,7 @@ TEST_F(PipelineDriverTest, WhatIsReadInTheTurnOfTheRequestIsNotItsResponse) {
     EXPECT_EQ(request(0).heard, "200;end;");
     EXPECT_EQ(request(1).heard, "returned;");
     EXPECT_FALSE(request(1).failure.request_sent);
-    EXPECT_EQ(end_, policy::PipelineEnd::kUnsolicited);
+    EXPECT_EQ(end_, PipelineEnd::kUnsolicited);
 }
 
 TEST_F(PipelineDriverTest, MalformedBytesFailTheFrontAlone) {
@@ -231,7 +231,7 @@ TEST_F(PipelineDriverRealTime, AnIdleOneIsClosedInTime) {
     server_->send(response("r0"));
     ASSERT_TRUE(run_.until([&] { return gone_; }));
     EXPECT_EQ(request(0).heard, "200;end;");
-    EXPECT_EQ(end_, policy::PipelineEnd::kCanceled);
+    EXPECT_EQ(end_, PipelineEnd::kCanceled);
 }
 
 TEST_F(PipelineDriverRealTime, ASlowClientIsBoundedAndThoseBehindGoElsewhere) {
@@ -249,7 +249,7 @@ TEST_F(PipelineDriverRealTime, ASlowClientIsBoundedAndThoseBehindGoElsewhere) {
     ASSERT_TRUE(run_.until([&] { return gone_; }));
     EXPECT_EQ(request(0).heard, "200;end;") << "the slow one gets all of it";
     EXPECT_EQ(request(0).body.size(), kSize);
-    EXPECT_EQ(end_, policy::PipelineEnd::kCanceled);
+    EXPECT_EQ(end_, PipelineEnd::kCanceled);
     EXPECT_EQ(stalls_, 1);
 }
 
@@ -267,7 +267,7 @@ TEST_F(PipelineDriverTest, ARetiredOneEndsWithItsLastResponse) {
     open();
     send_requests(2);
     run_.in_event([&] { driver_->retire(); });
-    EXPECT_EQ(driver_->refusal(), policy::Pipeline::Refusal::kEnded);
+    EXPECT_EQ(driver_->refusal(), Pipeline::Refusal::kEnded);
     server_->send(response("r0") + response("r1"));
     ASSERT_TRUE(run_.until([&] { return gone_; }));
     EXPECT_EQ(request(1).heard, "200;end;");
@@ -294,7 +294,7 @@ TEST_F(PipelineDriverTest, ARequestSentFromAnEndCallbackQueuesLast) {
 }
 
 TEST_F(PipelineDriverTest, OneThatCannotBeOpenedGivesEachRequestTheConnectError) {
-    create(policy::Pipeline::Start::kAlone);
+    create(Pipeline::Start::kAlone);
     run_.in_event([&] {
         driver_->open(uv::free_address(), {});
         send_request("r0");
@@ -310,7 +310,7 @@ TEST_F(PipelineDriverTest, OneThatCannotBeOpenedGivesEachRequestTheConnectError)
 }
 
 TEST_F(PipelineDriverTest, RequestsWaitForTheConnectionAndForTheResponseToOneThatGoesAlone) {
-    create(policy::Pipeline::Start::kAlone);
+    create(Pipeline::Start::kAlone);
     run_.in_event([&] {
         driver_->open(uv::local_address(listening_), {});
         for (const char* name : {"r0", "r1", "r2"})
@@ -333,7 +333,7 @@ TEST_F(PipelineDriverRealTime, AStalledResponseKeepsTheConnectionAndThoseBehindA
     send_requests(3);
     ASSERT_TRUE(run_.until([&] { return request(1).over() && request(2).over(); }));
     EXPECT_EQ(request(0).heard, "");
-    EXPECT_EQ(driver_->refusal(), policy::Pipeline::Refusal::kEnded);
+    EXPECT_EQ(driver_->refusal(), Pipeline::Refusal::kEnded);
     server_->send(response("r0") + response("r1"));
     ASSERT_TRUE(run_.until([&] { return gone_; }));
     EXPECT_EQ(request(0).heard, "200;end;");

@@ -13,7 +13,7 @@
 #include "base/random.h"
 #include "proxy/upstream/pipeline_speed.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 
 struct SpeedScene {
     int clients = 16;
@@ -151,4 +151,4 @@ class SpeedModel {
     int pooled_ = 0;  // in flight
 };
 
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

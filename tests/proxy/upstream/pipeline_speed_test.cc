@@ -4,7 +4,7 @@
 
 #include "tests/proxy/upstream/pipeline_speed_model.h"
 
-namespace outrider::policy {
+namespace outrider::proxy {
 namespace {
 
 using namespace std::chrono_literals;
@@ -111,4 +111,4 @@ TEST(PipelineSpeed, ARequestThatAStallReturnsDoesNotCountAsQuick) {
 }
 
 }  // namespace
-}  // namespace outrider::policy
+}  // namespace outrider::proxy

@@ -9,7 +9,7 @@
 
 #include "base/random.h"
 
-namespace outrider::policy::pipeline_test {
+namespace outrider::proxy::pipeline_test {
 namespace {
 using namespace std::chrono_literals;
 using testing::ElementsAre;
@@ -410,4 +410,4 @@ TEST(PipelineSupport, A408ToAnIdleConnectionIsNoConfusionAnExtraResponseIs) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::pipeline_test
+}  // namespace outrider::proxy::pipeline_test

@@ -5,7 +5,7 @@
 
 #include "gtest/gtest.h"
 
-namespace outrider::policy::recovery_test {
+namespace outrider::proxy::recovery_test {
 namespace {
 
 using namespace std::chrono_literals;
@@ -124,4 +124,4 @@ TEST(Recovery, GrowsWithQuickResponsesAlone) {
 }
 
 }  // namespace
-}  // namespace outrider::policy::recovery_test
+}  // namespace outrider::proxy::recovery_test
