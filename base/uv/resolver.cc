@@ -109,8 +109,11 @@ class Resolver::Impl {
   public:
     Impl(uv_loop_t* loop, const ResolverOptions& options) : loop_(loop), lookups_max_(options.lookups_max) {
         static const int library = ares_library_init(ARES_LIB_INIT_ALL);
-        require(uv_timer_init(loop, &timer_) == 0, "a libuv timer initialises");
-        timer_.data = this;
+        for (uv_timer_t* const timer : {&delivery_timer_, &query_deadline_}) {
+            require(uv_timer_init(loop, timer) == 0, "a libuv timer initialises");
+            timer->data = this;
+            ++open_timers_;
+        }
         init_status_ = library;
         // c-ares calls the hosts file "f", and DNS "b".
         if (init_status_ == ARES_SUCCESS) init_status_ = open_channel(&hosts_, "f", options);
@@ -124,8 +127,8 @@ class Resolver::Impl {
         if (dns_ != nullptr) ares_destroy(dns_);
         results_.clear();
         require(polls_.empty(), "c-ares gives its sockets back when it is destroyed");
-        uv_close(reinterpret_cast<uv_handle_t*>(&timer_),
-                 [](uv_handle_t* handle) { delete static_cast<Impl*>(handle->data); });
+        for (uv_timer_t* const timer : {&delivery_timer_, &query_deadline_})
+            uv_close(reinterpret_cast<uv_handle_t*>(timer), on_timer_closed);
     }
 
     void resolve_addresses(std::string name, std::function<void(Resolution)> callback) {
@@ -138,7 +141,7 @@ class Resolver::Impl {
         auto* lookup = new Lookup{this, std::move(name), std::move(callback)};
         const ares_addrinfo_hints hints = address_hints();
         ares_getaddrinfo(hosts_, lookup->name.c_str(), nullptr, &hints, on_hosts, lookup);
-        arm_timer();
+        arm_query_deadline();
     }
 
   private:
@@ -263,10 +266,11 @@ class Resolver::Impl {
 
     void deliver_later(std::function<void()> result) {
         results_.push_back(std::move(result));
-        arm_timer();
+        uv_timer_start(&delivery_timer_, on_delivery_due, 0, 0);
     }
 
     void deliver() {
+        uv_timer_stop(&delivery_timer_);
         std::vector<std::function<void()>> ready;
         ready.swap(results_);
         for (std::function<void()>& result : ready) {
@@ -279,35 +283,32 @@ class Resolver::Impl {
     void process(ares_socket_t readable, ares_socket_t writable) {
         ares_process_fd(dns_, readable, writable);
         deliver();
-        if (!closing_) arm_timer();
+        if (!closing_) arm_query_deadline();
     }
 
-    // Schedules the next process(): at once if results are queued, and otherwise at c-ares' next timeout.
-    void arm_timer() {
-        if (!results_.empty()) {
-            uv_timer_start(&timer_, on_timer, 0, 0);
-            return;
-        }
-
+    void arm_query_deadline() {
         timeval storage{};
-        const timeval* wait = dns_ == nullptr ? nullptr : ares_timeout(dns_, nullptr, &storage);
+        const timeval* wait = ares_timeout(dns_, nullptr, &storage);
         if (wait == nullptr) {
-            uv_timer_stop(&timer_);
+            uv_timer_stop(&query_deadline_);
             return;
         }
         // The delay is rounded up, because c-ares would do nothing before its deadline.
         const auto ms = static_cast<std::uint64_t>(wait->tv_sec) * 1000 +
                         static_cast<std::uint64_t>(wait->tv_usec) / 1000 + 1;
-        uv_timer_start(&timer_, on_timer, ms, 0);
+        uv_timer_start(&query_deadline_, on_query_deadline, ms, 0);
     }
 
-    static void on_timer(uv_timer_t* timer) {
+    static void on_delivery_due(uv_timer_t* timer) { static_cast<Impl*>(timer->data)->deliver(); }
+
+    static void on_query_deadline(uv_timer_t* timer) {
+        static_cast<Impl*>(timer->data)->process(ARES_SOCKET_BAD, ARES_SOCKET_BAD);
+    }
+
+    static void on_timer_closed(uv_handle_t* timer) {
         auto* impl = static_cast<Impl*>(timer->data);
-        if (impl->dns_ == nullptr) {
-            impl->deliver();
-            return;
-        }
-        impl->process(ARES_SOCKET_BAD, ARES_SOCKET_BAD);
+        --impl->open_timers_;
+        if (impl->open_timers_ == 0) delete impl;
     }
 
     static void on_poll(uv_poll_t* handle, int status, int events) {
@@ -345,7 +346,14 @@ class Resolver::Impl {
     }
 
     uv_loop_t* loop_;
-    uv_timer_t timer_{};
+
+    // Delivers queued results, so that no callback runs inside resolve_addresses().
+    uv_timer_t delivery_timer_{};
+
+    // Fires when c-ares must retry a query, or give it up.
+    uv_timer_t query_deadline_{};
+
+    int open_timers_ = 0;
     std::size_t lookups_max_;
     std::size_t lookups_in_flight_ = 0;
     int init_status_ = ARES_SUCCESS;  // every look-up reports init errors
