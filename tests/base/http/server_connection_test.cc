@@ -938,6 +938,25 @@ TEST_F(ServerConnectionRealTime, ASlowSecondHeadGets408BehindTheFirstResponse) {
     expect_closes();
 }
 
+TEST_F(ServerConnectionTest, ASlowSecondHeadDoesNotCutTheLastResponse) {
+    limits_.rate_window = 1h;
+    scripts_["/last"].request = kWait;
+    connect(16 * 1024);
+    client().stop_reading();
+    client().send(get("/last") + cut(get("/next")));
+    ASSERT_TRUE(wait_for("/last"));
+
+    const std::string body(256 * 1024, 'z');
+    run_.in_event([&] { live("/last")->client.close_after(); });
+    respond("/last", body);
+    ASSERT_TRUE(connection().blocked());
+    run_.in_event([&] { run_.loop().timers().advance(run_.loop().now() + 2 * limits_.header_timeout); });
+
+    client().start_reading();
+    expect_closes();
+    EXPECT_EQ(client().received().size(), closing(body).size());
+}
+
 TEST_F(ServerConnectionRealTime, AnIdleConnectionIsClosedAfterTheIdleTimeout) {
     limits_.idle_timeout = 50ms;
     connect();

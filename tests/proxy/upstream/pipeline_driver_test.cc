@@ -225,6 +225,19 @@ TEST_F(PipelineDriverRealTime, ASilentUpstreamTimesTheFrontOutAndFreesTheOthers)
     EXPECT_EQ(request(2).heard, "returned;");
 }
 
+TEST_F(PipelineDriverTest, TheIdleTimeoutSparesARequestOfTheSameTurn) {
+    open({.read = 1h, .idle = 60s});
+    run_.in_event([&] {
+        send_request("r0");
+        run_.loop().timers().advance(run_.loop().now() + 61s);
+    });
+    ASSERT_FALSE(gone_);
+    ASSERT_TRUE(run_.until([&] { return server_->got("/r0 "); }));
+    server_->send(response("r0"));
+    ASSERT_TRUE(run_.until([&] { return all_over(); }));
+    EXPECT_EQ(request(0).heard, "200;end;");
+}
+
 TEST_F(PipelineDriverRealTime, AnIdleOneIsClosedInTime) {
     open({.read = 10s, .idle = 50ms});
     send_requests(1);
