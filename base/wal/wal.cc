@@ -112,7 +112,7 @@ Result<Index> Wal::append(std::span<const Record> records) {
     Segment& active = segments_.back();
     const std::uint64_t goal = offset > active.bytes ? preallocation_goal(offset) : offset;
     const File::Count count = write_and_preallocate(*file_, end_offset_, encoded_, goal);
-    if (encoded_.capacity() > kEncodedCapacityMax) encoded_ = {};
+    if (encoded_.capacity() > kEncodedCapacityMax) std::string().swap(encoded_);
     active.bytes = std::max(active.bytes, end_offset_ + count.bytes);
     if (count.bytes < total) return undo_append(count.error, count.bytes);
 

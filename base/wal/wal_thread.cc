@@ -107,7 +107,8 @@ void WalThread::commit(std::vector<Item>& items, std::size_t begin, std::size_t 
     for (std::size_t i = begin; i < end; ++i) {
         if (items[i].on_done) items[i].on_done(first);
         if (first) first = *first + items[i].batch.size();
-        items[i] = {};  // frees the batch and callback
+        // This frees the batch and the callback. Assigning an empty item would keep the payloads' buffer.
+        const Item committed = std::move(items[i]);
     }
 }
 

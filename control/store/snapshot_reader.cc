@@ -218,7 +218,7 @@ Result<void> SnapshotReader::read_end(std::string_view items) {
     }
 
     store_->history_.assign(history_.begin(), history_.end());
-    history_ = {};
+    std::vector<Record*>().swap(history_);
     for (auto at = store_->index_.begin(); at.valid() && !bug(Bug::kSnapshotLosesLeaseKeys); at.next())
         store_->leases_.replaced(nullptr, at.record());
     return {};

@@ -258,7 +258,8 @@ void BatchLayer::Part::skip_queue(BatchOutcome why) {
 
 void BatchLayer::Part::send_alone(BatchOutcome why) {
     layer_->count(why);
-    item = {};
+    std::string().swap(item.text);
+    std::string().swap(item.received);
     unbatched_call_ = layer_->next_->handle(request, sink());
     unbatched_call_->start();
 }

@@ -289,7 +289,7 @@ void LocalRounds::failed(bool maybe_written) {
 }
 
 void LocalRounds::end_round() {
-    if (encoded_.capacity() > kEncodedCapacityMax) encoded_ = {};
+    if (encoded_.capacity() > kEncodedCapacityMax) std::string().swap(encoded_);
     encoded_.clear();
     record_infos_.clear();
     claims_.clear();
