@@ -78,7 +78,7 @@ class RemotePause {
     Result<void> renew() { return post("/pause/" + id_ + "/renew"); }
     Result<void> release() { return post("/pause/" + id_ + "/release"); }
 
-    bool is(PauseState state) const { return state_ == proxy::to_string(state); }
+    bool is(PauseState state) const { return state_ == proxy::pause_state_name(state); }
     const std::string& clusters() const { return clusters_; }
     bool has_health_check() const { return has_health_check_; }
     unsigned downloads() const { return downloads_; }

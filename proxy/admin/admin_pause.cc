@@ -23,7 +23,7 @@ AdminReply pause_reply(const Snapshot& snapshot, const Pauses::Pause* pause) {
                contains(pause->clusters, cluster.name);
     };
     return json_reply({{"id", pause->id},
-                       {"state", std::string(proxy::to_string(pause->progress.state()))},
+                       {"state", std::string(pause_state_name(pause->progress.state()))},
                        {"clusters", pause->clusters},
                        {"downloads", pause->downloads},
                        {"health_check", std::ranges::any_of(snapshot.settings.clusters, awaits_check)}});

@@ -16,7 +16,7 @@ PauseState after_release(PauseState state) {
 
 }  // namespace
 
-std::string_view to_string(PauseState state) {
+std::string_view pause_state_name(PauseState state) {
     switch (state) {
         case PauseState::kWaiting:
             return "waiting";

@@ -45,7 +45,7 @@ enum class PauseState : std::uint8_t {
 };
 
 // Returns the name in the diagram above, which the admin interface uses too.
-std::string_view to_string(PauseState state);
+std::string_view pause_state_name(PauseState state);
 
 enum class PauseEvent : std::uint8_t {
     kTick,

@@ -59,12 +59,12 @@ std::optional<PipelineRequestId> Pipeline::front_client() const {
     return queue_.front().id;
 }
 
-Pipeline::filters::Delivery Pipeline::response_head(ResponseHead head) {
+Pipeline::Delivery Pipeline::response_head(ResponseHead head) {
     if (end_) return {};
     if (queue_.empty() || queue_.front().stage == Stage::kUnsent || responding_)
         return {.to = std::nullopt, .unfinished = finish(PipelineEnd::kUnsolicited)};
     responding_ = true;
-    filters::Delivery delivery{.to = front_client(), .unfinished = {}};
+    Delivery delivery{.to = front_client(), .unfinished = {}};
     const bool http10 = head.version_minor == 0;
     if (http10 || !head.keep_alive) {
         last_response_ = http10 ? PipelineEnd::kHttp10 : PipelineEnd::kClosed;
@@ -77,10 +77,10 @@ Pipeline::filters::Delivery Pipeline::response_head(ResponseHead head) {
     return delivery;
 }
 
-Pipeline::filters::Delivery Pipeline::response_end() {
+Pipeline::Delivery Pipeline::response_end() {
     if (end_) return {};
     require(responding_, "response_end() must follow response_head()");
-    filters::Delivery delivery{.to = front_client(), .unfinished = {}};
+    Delivery delivery{.to = front_client(), .unfinished = {}};
     responding_ = false;
     alone_ = false;
     ++completed_;

@@ -116,7 +116,7 @@ class Pipeline {
         std::uint8_t version_minor = 1;
         bool keep_alive = true;  // false for close-delimited bodies too
     };
-    struct filters::Delivery {
+    struct Delivery {
         // Names the request that gets the response. Without a value the response is dropped, because its
         // client has left or the pipeline has ended.
         std::optional<PipelineRequestId> to;
@@ -126,10 +126,10 @@ class Pipeline {
 
     // Reports the head of a final response. If no request awaits a response, the pipeline
     // ends with kUnsolicited.
-    filters::Delivery response_head(ResponseHead head);
+    Delivery response_head(ResponseHead head);
 
     // Reports that the response is complete, and removes its request. This must follow response_head().
-    filters::Delivery response_end();
+    Delivery response_end();
 
     // Ends the pipeline because the upstream has sent bytes that belong to no response.
     Unfinished extra_bytes() { return finish(PipelineEnd::kUnsolicited); }

@@ -68,7 +68,8 @@ TEST(Pause, FollowsItsStateMachine) {
     for (const auto& one : cases) {
         Pause course(kPauseBegan, one.timeout);
         for (const PauseStep& step : one.steps) {
-            EXPECT_EQ(to_string(course.step(kPauseBegan + step.at, step.event)), to_string(step.state))
+            EXPECT_EQ(pause_state_name(course.step(kPauseBegan + step.at, step.event)),
+                      pause_state_name(step.state))
                 << one.name << ", at " << step.at / 1ms << " ms";
             EXPECT_EQ(course.over(),
                       step.state != kWaiting && step.state != kPaused && step.state != kResuming);
