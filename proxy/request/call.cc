@@ -287,7 +287,7 @@ void Call::wait_for(Admission why) {
 }
 
 void Call::fail_if_queued() {
-    if (wait_ == Wait::kQueue) fail(no_connection_.value_or(Failure::kNoEndpoint));
+    if (wait_ == Wait::kQueue) fail(last_connect_failure_.value_or(Failure::kNoEndpoint));
 }
 
 void Call::on_may_start() {
