@@ -6,18 +6,30 @@
 namespace outrider::rollout {
 
 enum class Bug : int {
-    kYesBeforeSync = 401,          // the text is not durable
-    kCommitUncompared = 402,       // a newcomer cannot vote
-    kTrialWithoutLease = 403,      // `next` outlives ctl
-    kCanaryWithoutLease = 404,     // a disconnected canary continues
-    kServesBeforeTrying = 405,     // a crash leaves no trace
-    kFallsBack = 411,              // to the own file
-    kFollowsRestore = 412,         // to an older version
-    kForgetsItsVote = 413,         // a commit was missed
-    kNeverRests = 414,             // a crash loop goes on
-    kTrustsEveryNumber = 421,      // a false report ends rollouts
-    kUndoAfterTheJudge = 422,      // the good version goes, too
-    kUndoYieldsToNewcomers = 423,  // a registration delays an undo
+    // A sidecar votes yes before the text is durable.
+    kYesBeforeSync = 401,
+    // A commit ignores a sidecar that has just registered, and has not voted.
+    kCommitUncompared = 402,
+    // The key `next` outlives the command that wrote it.
+    kTrialWithoutLease = 403,
+    // A canary stays in its trial after it has lost the quorum.
+    kCanaryWithoutLease = 404,
+    // A sidecar serves a version before the disk records that, so a crash is not counted.
+    kServesBeforeTrying = 405,
+    // A sidecar that cannot start with the current version serves its own file.
+    kFallsBack = 411,
+    // A sidecar follows a restored quorum back to an older version.
+    kFollowsRestore = 412,
+    // A restarted sidecar forgets that its last vote may have led to a commit.
+    kForgetsItsVote = 413,
+    // A sidecar that keeps crashing retries the version without a pause.
+    kNeverRests = 414,
+    // A forged report can use up the version numbers.
+    kTrustsEveryNumber = 421,
+    // An undo that follows an undone trial also takes back the good version.
+    kUndoAfterTheJudge = 422,
+    // Each new registration makes the commit of an undo fail.
+    kUndoYieldsToNewcomers = 423,
 };
 
 }  // namespace outrider::rollout

@@ -15,11 +15,12 @@
 namespace outrider::rollout {
 namespace {
 
-constexpr Duration kDelayPerSidecar = 300us;  // a read returns every report
+// Each read returns every report, so a command polls a large service less often.
+constexpr Duration kDelayPerSidecar = 300us;
 constexpr Duration kFailureBackoff = 300ms;
 constexpr Duration kRollbackTimeout = 2s;
 // A sidecar that died at the commit has lost its registration after this time.
-constexpr Duration kProofOfLife = kLease + 2s;
+constexpr Duration kRegistrationExpiry = kLease + 2s;
 constexpr unsigned kFailedWritesMax = 5;
 constexpr std::size_t kDropsMax = 100;  // etcd allows 128 operations
 constexpr std::size_t kRemarksMax = 20;
@@ -27,8 +28,10 @@ constexpr std::size_t kRemarksMax = 20;
 }  // namespace
 
 std::string some_names(const std::vector<std::string>& names) {
-    if (names.size() <= 6) return fmt::format("{}", fmt::join(names, ", "));
-    return fmt::format("{} and {} more", fmt::join(names.begin(), names.begin() + 5, ", "), names.size() - 5);
+    constexpr std::size_t kShown = 5;
+    if (names.size() <= kShown + 1) return fmt::format("{}", fmt::join(names, ", "));
+    return fmt::format("{} and {} more", fmt::join(names.begin(), names.begin() + kShown, ", "),
+                       names.size() - kShown);
 }
 
 Lines remark_lines(const Remarks& remarks) {
@@ -70,40 +73,44 @@ std::optional<store::TxnRequest> Command::poll(Instant now) {
     in_flight_ = true;
     writing_ = write_.has_value();
     if (writing_) return std::exchange(write_, std::nullopt);
+
     const Keys& keys = plan_.keys;
     store::TxnRequest txn;
     txn.success = {get(keys.rollouts())};
     if (plan_.reads_sidecars)
         txn.success.insert(txn.success.end(), {get(keys.registry()), get(keys.reports())});
-    if (!ending_) add_reads(txn.success);
+    if (!final_wait_) add_reads(txn.success);
     return txn;
 }
 
 void Command::on_response(Instant now, const TxnResult& reply) {
-    now_ = last_response_at_ = ask_at_ = now;
+    now_ = now;
+    last_response_at_ = now;
+    poll_at_ = now;
     in_flight_ = false;
     if (writing_) failed_writes_ = 0;
     if (writing_ || outcome_) return;
+
     view_ = plan_.keys.view_of(reply);
     // No sidecar registers without a lease. Such a key never expires, and would hold up every rollout.
     std::erase_if(view_.sidecars, [](const auto& one) { return one.second.registration.lease.value == 0; });
-    if (!ending_) {
+    if (!final_wait_) {
         decide();
-    } else if (ending_->committed) {
+    } else if (final_wait_->committed) {
         watch_commit();
     } else {
-        watch_return();
+        watch_rollback();
     }
-    if (!write_) ask_at_ += poll_interval() + kDelayPerSidecar * std::ssize(view_.sidecars);
+    if (!write_) poll_at_ += poll_interval() + kDelayPerSidecar * std::ssize(view_.sidecars);
 }
 
 void Command::on_failure(Instant now, const std::string& reason) {
     now_ = now;
     in_flight_ = false;
-    ask_at_ = now + kFailureBackoff;
+    poll_at_ = now + kFailureBackoff;
     if (writing_) ++failed_writes_;
     if (!outcome_ && (now - last_response_at_ >= kSilence || failed_writes_ >= kFailedWritesMax)) {
-        if (ending_) {
+        if (final_wait_) {
             end_wait();
         } else {
             cancel(reason);
@@ -112,9 +119,10 @@ void Command::on_failure(Instant now, const std::string& reason) {
 }
 
 void Command::abort(Instant now, const std::string& reason) {
-    now_ = ask_at_ = now;
+    now_ = now;
+    poll_at_ = now;
     if (!outcome_) {
-        if (ending_) {
+        if (final_wait_) {
             end_wait();
         } else {
             interrupt(reason);
@@ -123,7 +131,10 @@ void Command::abort(Instant now, const std::string& reason) {
 }
 
 void Command::cancel(const std::string& reason) {
-    if (!commit_sent_) return finish(Outcome::kFailed, "stopped", reason);
+    if (!commit_sent_) {
+        finish(Outcome::kFailed, "stopped", reason);
+        return;
+    }
     finish(Outcome::kUnknown, "unknown",
            fmt::format("version {} may be in use; ask `rollout status` ({})", next_.id.number, reason));
 }
@@ -143,14 +154,16 @@ void Command::finish(Outcome outcome, std::string step, std::string text) {
 // ---- writing ----------------------------------------------------------------------------------------------
 
 // After a restore only the sidecars remember the highest numbers, so their reports count. A report may be
-// false, so a number counts only if it would keep a sidecar from following. The result is older than none.
+// forged, so its number counts only if it would keep a sidecar from following. No sidecar will take the
+// result for an older version.
 std::uint64_t Command::free_number() const {
     std::set<std::uint64_t> used{view_.current->id.number};
     for (const auto& [number, old] : view_.versions)
         used.insert(number);
-    // Only a false key reaches this bound. The numbers then continue from a lower one.
+    // Only a forged key reaches this bound. The numbers then continue from a lower one.
     const auto sane_end = used.lower_bound(kDryRunsFrom / 2);
     std::uint64_t free = sane_end == used.begin() ? 1 : *std::prev(sane_end) + 1;
+
     for (const auto& [name, sidecar] : view_.sidecars) {
         const Current& commit = sidecar.report->committed;
         used.insert({sidecar.report->serves, sidecar.report->checked.number, commit.id.number});
@@ -159,6 +172,7 @@ std::uint64_t Command::free_number() const {
     }
     for (const auto& [name, serves] : view_.unregistered())
         used.insert(serves);
+
     for (const std::uint64_t number : used) {
         if (number == free || is_older(free, number)) free = number + 1;
     }
@@ -169,8 +183,14 @@ void Command::drop_old_versions(std::vector<store::Op>& writes) const {
     auto newer = static_cast<std::size_t>(
         std::distance(view_.versions.begin(), view_.versions.lower_bound(next_.id.number)));
     for (const auto& [number, old] : view_.versions) {
-        // A number above the new one is false, or belongs to a dry run.
-        const bool kept = number < next_.id.number ? newer-- < kVersionsKept : old.lease.value != 0;
+        bool kept = false;
+        if (number < next_.id.number) {
+            kept = newer < kVersionsKept;
+            --newer;
+        } else {
+            // A higher number is forged, unless it belongs to a dry run, whose record has a lease.
+            kept = old.lease.value != 0;
+        }
         // Twenty refused proposals must not take away the text that new sidecars need, or the one for `undo`.
         const bool needed = number == view_.current->id.number || number == view_.current->previous;
         if (!kept && !needed && writes.size() < kDropsMax) writes.push_back(drop(plan_.keys.version(number)));
@@ -184,7 +204,12 @@ VersionId Command::draw_dry_run() {
 store::Op Command::record(const VersionId& id, std::string_view result, const std::string& signature) const {
     const std::string key = plan_.keys.version(id.number);
     if (id.dry_run() && result != kProposed) return drop(key);
-    return put(key, encode(Record{plan_.by, plan_.at, plan_.text, std::string(result), signature}),
+    return put(key,
+               encode(Record{.by = plan_.by,
+                             .at = plan_.at,
+                             .text = plan_.text,
+                             .result = std::string(result),
+                             .signature = signature}),
                id.dry_run() ? lease_ : store::LeaseId{});
 }
 
@@ -213,29 +238,29 @@ void Command::await_commit(std::optional<Duration> gap_max) {
     const Line result{
         .step = gap_max ? "done" : "partial",
         .text = fmt::format("version {} is in use; `rollout status` shows who serves it", number)};
-    ending_ = Ending{.number = number,
-                     .outcome = gap_max ? Outcome::kDone : Outcome::kPartial,
-                     .result = result,
-                     .committed = true,
-                     .gap_max = gap_max};
+    final_wait_ = FinalWait{.number = number,
+                            .outcome = gap_max ? Outcome::kDone : Outcome::kPartial,
+                            .result = result,
+                            .committed = true,
+                            .gap_max = gap_max};
     stage_began_ = now_;
 }
 
-void Command::await_return(std::uint64_t tried, Outcome outcome, Line result) {
-    ending_ = Ending{tried, outcome, std::move(result)};
+void Command::await_rollback(std::uint64_t tried, Outcome outcome, Line result) {
+    final_wait_ = FinalWait{.number = tried, .outcome = outcome, .result = std::move(result)};
     stage_began_ = now_;
 }
 
-void Command::watch_return() {
+void Command::watch_rollback() {
     const bool served = std::any_of(view_.sidecars.begin(), view_.sidecars.end(), [this](const auto& one) {
-        return !one.second.report->draining && one.second.report->serves == ending_->number;
+        return !one.second.report->draining && one.second.report->serves == final_wait_->number;
     });
-    if (!served || ending_->number == 0 || now_ - stage_began_ >= kRollbackTimeout) end_wait();
+    if (!served || final_wait_->number == 0 || now_ - stage_began_ >= kRollbackTimeout) end_wait();
 }
 
-Command::Spread Command::spread() const {
-    const std::uint64_t number = ending_->number;
-    Spread out;
+Command::Adoption Command::adoption() const {
+    const std::uint64_t number = final_wait_->number;
+    Adoption out;
     const auto add = [this](Lines& names, const std::string& name) {
         if (!listed(plan_.without, name)) names.push_back(name);
     };
@@ -261,6 +286,7 @@ Command::Spread Command::spread() const {
                 .push_back(name);
         }
     }
+
     for (const auto& [name, serves] : view_.unregistered()) {
         // A later commit may have overtaken this one.
         if (serves >= number && serves <= view_.current->id.number) {
@@ -273,47 +299,57 @@ Command::Spread Command::spread() const {
 }
 
 void Command::watch_commit() {
-    if (!plan_.reads_sidecars) return end_wait();
-    Spread found = spread();
-    Ending& ending = *ending_;
-    std::erase_if(ending.awaited, [this](const std::string& name) { return view_.sidecars.contains(name); });
-    ending.awaited.insert(found.pending.begin(), found.pending.end());
-    if (found.serving > ending.serving) ending.progress_at = now_;
-    ending.serving = found.serving;
+    if (!plan_.reads_sidecars) {
+        end_wait();
+        return;
+    }
+    Adoption found = adoption();
+    FinalWait& wait = *final_wait_;
+    std::erase_if(wait.awaited, [this](const std::string& name) { return view_.sidecars.contains(name); });
+    wait.awaited.insert(found.pending.begin(), found.pending.end());
+    if (found.serving > wait.serving) wait.progress_at = now_;
+    wait.serving = found.serving;
 
     const Duration waited = now_ - stage_began_;
-    const bool stalled = ending.gap_max && found.serving != 0 && now_ - ending.progress_at >= *ending.gap_max;
-    if (!found.pending.empty() && !stalled && waited < (ending.gap_max ? kSilence : kProofOfLife)) return;
+    const bool stalled = wait.gap_max && found.serving != 0 && now_ - wait.progress_at >= *wait.gap_max;
+    if (!found.pending.empty() && !stalled && waited < (wait.gap_max ? kSilence : kRegistrationExpiry))
+        return;
     if (!found.unregistered.empty() && waited < kSilence) return;
     end_commit(std::move(found));
 }
 
-void Command::end_commit(Spread spread) {
-    const std::uint64_t number = ending_->number;
+void Command::end_commit(Adoption adoption) {
+    const std::uint64_t number = final_wait_->number;
     const Unregistered in_gossip = view_.unregistered();
-    for (const std::string& name : ending_->awaited) {
+    for (const std::string& name : final_wait_->awaited) {
         if (view_.sidecars.contains(name) || in_gossip.contains(name)) continue;
-        spread.remarks[fmt::format("vanished without version {}: dead or cut off", number)].push_back(name);
+        adoption.remarks[fmt::format("vanished without version {}: dead or cut off", number)].push_back(name);
     }
-    for (std::string& line : remark_lines(spread.remarks))
+    for (std::string& line : remark_lines(adoption.remarks))
         say("warning", std::move(line));
     const Lines left_behind = view_.left_behind();
     if (!left_behind.empty()) say("warning", left_behind_line(left_behind, view_.current->id.number));
-    if (spread.serving == 0 && spread.refused) {
-        return finish(
-            Outcome::kUnserved, "failed",
-            fmt::format("version {} is current, but no sidecar serves it, and a new one may not start; "
-                        "choose another version with `rollout undo --to` or `rollout apply`",
-                        number));
+
+    if (adoption.serving == 0 && adoption.refused) {
+        finish(Outcome::kUnserved, "failed",
+               fmt::format("version {} is current, but no sidecar serves it, and a new one may not start; "
+                           "choose another version with `rollout undo --to` or `rollout apply`",
+                           number));
+        return;
     }
-    Lines lacking = std::move(spread.unregistered);
-    if (!ending_->gap_max) {
-        lacking.insert(lacking.end(), spread.pending.begin(), spread.pending.end());
-        lacking.insert(lacking.end(), spread.refusing.begin(), spread.refusing.end());
+
+    Lines lacking = std::move(adoption.unregistered);
+    if (!final_wait_->gap_max) {
+        lacking.insert(lacking.end(), adoption.pending.begin(), adoption.pending.end());
+        lacking.insert(lacking.end(), adoption.refusing.begin(), adoption.refusing.end());
     }
-    const std::string served = fmt::format("{} {} version {}", with_commas(spread.serving),
-                                           spread.serving == 1 ? "sidecar serves" : "sidecars serve", number);
-    if (lacking.empty()) return finish(Outcome::kDone, "done", served);
+    const std::string served =
+        fmt::format("{} {} version {}", with_commas(adoption.serving),
+                    adoption.serving == 1 ? "sidecar serves" : "sidecars serve", number);
+    if (lacking.empty()) {
+        finish(Outcome::kDone, "done", served);
+        return;
+    }
     finish(Outcome::kPartial, "partial",
            fmt::format("{}, but not {}. The version stays current; repair or stop each sidecar that lacks it",
                        served, some_names(lacking)));

@@ -10,19 +10,25 @@
 namespace outrider::rollout {
 
 void Coordinator::add_reads(std::vector<store::Op>& reads) {
-    if (stage_ == Stage::kLook) reads.push_back(get(plan_.keys.versions(), true));
+    if (stage_ == Stage::kPrepare) reads.push_back(get(plan_.keys.versions(), /*keys_only=*/true));
     read_record_ = stage_ == Stage::kPropose || stage_ == Stage::kWithdraw;
     if (read_record_) reads.push_back(get(plan_.keys.version(next_.id.number)));
 }
 
 void Coordinator::cancel(const std::string& reason) {
-    if (commit_sent_ || canaries_.empty()) return Command::cancel(reason);
-    finish(Outcome::kFailed, "undone", fmt::format("the canaries go back by themselves ({})", reason));
+    if (commit_sent_ || canaries_.empty()) {
+        Command::cancel(reason);
+        return;
+    }
+    finish(Outcome::kFailed, kUndoneStep, fmt::format("the canaries go back by themselves ({})", reason));
 }
 
 void Coordinator::interrupt(const std::string& reason) {
-    if (stage_ == Stage::kLook) return cancel(reason);
-    if (stage_ != Stage::kWithdraw) stop(plan_.dry_run ? "stopped" : "undone", reason);
+    if (stage_ == Stage::kPrepare) {
+        cancel(reason);
+        return;
+    }
+    if (stage_ != Stage::kWithdraw) stop(plan_.dry_run ? "stopped" : kUndoneStep, reason);
 }
 
 void Coordinator::enter(Stage stage) {
@@ -30,7 +36,8 @@ void Coordinator::enter(Stage stage) {
     stage_began_ = now_;
 }
 
-void Coordinator::stop(std::string step, const std::string& reason) {
+void Coordinator::stop(std::string step, const std::string& reason, Outcome outcome) {
+    outcome_after_withdrawal_ = outcome;
     result_.step = std::move(step);
     result_.text = reason;
     write_.reset();
@@ -40,28 +47,32 @@ void Coordinator::stop(std::string step, const std::string& reason) {
 void Coordinator::decide() {
     if (owns_next() && read_record_) proposed_at_ = view_.versions[next_.id.number].modified;
     switch (stage_) {
-        case Stage::kLook:
-            return look();
+        case Stage::kPrepare:
+            prepare();
+            return;
         case Stage::kPropose:
-            return confirm_proposal();
+            confirm_proposal();
+            return;
         case Stage::kCheck:
         case Stage::kTry:
         case Stage::kCommit:
-            return lead();
+            advance();
+            return;
         case Stage::kWithdraw:
-            return withdraw();
+            withdraw();
+            return;
     }
 }
 
 // ---- proposing --------------------------------------------------------------------------------------------
 
 // A dry run ends within seconds, and must not make another command fail.
-bool Coordinator::behind_dry_run() const {
+bool Coordinator::waits_for_dry_run() const {
     return view_.next->id.dry_run() && now_ - stage_began_ < 2 * kSilence;
 }
 
-void Coordinator::look() {
-    if (behind_dry_run()) return;
+void Coordinator::prepare() {
+    if (waits_for_dry_run()) return;
     if (view_.next && view_.next->id.number == 0) {
         finish(Outcome::kFailed, "refused", std::string(kNextDamaged));
     } else if (view_.next) {
@@ -86,6 +97,7 @@ void Coordinator::propose() {
     next_.trial = plan_.trial;
     next_.allow = plan_.allow;
     current_before_ = view_.current.modified;
+
     store::TxnRequest& txn = proposal_;
     txn.compare = {unchanged(keys.next(), {}), unchanged(keys.current(), view_.current.modified),
                    unchanged(keys.version(next_.id.number), {})};
@@ -98,33 +110,40 @@ void Coordinator::propose() {
 void Coordinator::confirm_proposal() {
     if (owns_next()) {
         stage_ = Stage::kCheck;
-        return lead();
+        advance();
+        return;
     }
-    if (behind_dry_run()) return;
+    if (waits_for_dry_run()) return;
     const Stored<Record>& taken = view_.versions[next_.id.number];
     if (view_.next || taken) {
-        return finish(Outcome::kFailed, "refused",
-                      fmt::format("{} was first, with version {}; see `rollout status`",
-                                  view_.next ? view_.next->by : taken->by,
-                                  view_.next ? view_.next->id.number : next_.id.number));
+        finish(Outcome::kFailed, "refused",
+               fmt::format("{} was first, with version {}; see `rollout status`",
+                           view_.next ? view_.next->by : taken->by,
+                           view_.next ? view_.next->id.number : next_.id.number));
+        return;
     }
+
     // The first write may still arrive. Repeat it, because a fresh start would mistake it for a rival's.
     if (view_.current.modified == current_before_) {
         write_ = proposal_;
         return;
     }
     next_ = {};
-    enter(Stage::kLook);
+    enter(Stage::kPrepare);
 }
 
 // ---- deciding ---------------------------------------------------------------------------------------------
 
-void Coordinator::lead() {
+void Coordinator::advance() {
     if (!owns_next()) {
-        if (commit_sent_ && view_.current->id == next_.id) return await_commit();
-        return interrupt(
+        if (commit_sent_ && view_.current->id == next_.id) {
+            await_commit();
+            return;
+        }
+        interrupt(
             "`rollout abort` or `rollout undo` ended the rollout, or the quorum ended the lease of this "
             "command");
+        return;
     }
     if (stage_ == Stage::kCheck && renumber()) return;
     const bool agreed = count_votes();
@@ -133,27 +152,30 @@ void Coordinator::lead() {
     if (stage_ == Stage::kCommit && watch_canaries() && agreed) commit();
 }
 
-// A restored quorum has outdated reports, so only the votes may show that the number is used. A report may be
-// false, so the command starts over only once.
+// Returns whether the command starts over with a new number. A restored quorum has outdated reports, so only
+// the votes may show that the number is used. A report may be forged, so this happens only once.
 bool Coordinator::renumber() {
     const bool used = std::ranges::any_of(view_.sidecars, [this](const auto& one) {
         return one.second.report->committed.id.number >= next_.id.number;
     });
-    if (!used || std::exchange(renumbered_, true)) return false;
-    write_ = {{unchanged(plan_.keys.next(), view_.next.modified)},
-              {drop(plan_.keys.next()), record(next_.id, "refused: the number was used before a restore")},
-              {}};
+    if (!used || renumbered_) return false;
+
+    renumbered_ = true;
+    write_ = store::TxnRequest{.compare = {unchanged(plan_.keys.next(), view_.next.modified)},
+                               .success = {drop(plan_.keys.next()),
+                                           record(next_.id, "refused: the number was used before a restore")},
+                               .failure = {}};
     next_ = {};
-    enter(Stage::kLook);
+    enter(Stage::kPrepare);
     return true;
 }
 
 // A sidecar that registers after the view has not voted, and makes the transaction fail.
 store::TxnRequest Coordinator::if_votes_hold() const {
-    return {
-        {unchanged(plan_.keys.next(), view_.next.modified), not_newer(plan_.keys.registry(), view_.revision)},
-        {},
-        {}};
+    return {.compare = {unchanged(plan_.keys.next(), view_.next.modified),
+                        not_newer(plan_.keys.registry(), view_.revision)},
+            .success = {},
+            .failure = {}};
 }
 
 void Coordinator::commit() {
@@ -168,17 +190,25 @@ void Coordinator::withdraw() {
     const Keys& keys = plan_.keys;
     const std::string result = result_.step + ": " + result_.text;
     if (owns_next()) {
-        write_ = {
-            {unchanged(keys.next(), view_.next.modified)}, {drop(keys.next()), record(next_.id, result)}, {}};
+        write_ = store::TxnRequest{.compare = {unchanged(keys.next(), view_.next.modified)},
+                                   .success = {drop(keys.next()), record(next_.id, result)},
+                                   .failure = {}};
         return;
     }
+
     if (!read_record_) return;
     const Stored<Record>& own = view_.versions[next_.id.number];
-    if (commit_sent_ && own->result == kInUse && own->text == plan_.text) return await_commit();
+    if (commit_sent_ && own->result == kInUse && own->text == plan_.text) {
+        await_commit();
+        return;
+    }
     commit_sent_ = false;
-    if (own && own.modified == proposed_at_ && own->result == kProposed)
-        write_ = {{unchanged(keys.version(next_.id.number), own.modified)}, {record(next_.id, result)}, {}};
-    await_return(next_.id.number, result_.step == "done" ? Outcome::kDone : Outcome::kFailed, result_);
+    if (own && own.modified == proposed_at_ && own->result == kProposed) {
+        write_ = store::TxnRequest{.compare = {unchanged(keys.version(next_.id.number), own.modified)},
+                                   .success = {record(next_.id, result)},
+                                   .failure = {}};
+    }
+    await_rollback(next_.id.number, outcome_after_withdrawal_, result_);
 }
 
 }  // namespace outrider::rollout

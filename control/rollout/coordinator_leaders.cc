@@ -20,7 +20,7 @@ bool leads_group(const Report& report, const std::string& group) {
 
 }  // namespace
 
-// One vote is enough, since own files may differ, and a sidecar of 0.3 names no group.
+// A group counts if any vote names it: own files may differ, and a sidecar of outrider 0.3 names no group.
 std::set<std::string> Coordinator::changed_groups() const {
     std::set<std::string> out;
     for (const std::string& name : accepting_) {
@@ -84,6 +84,7 @@ bool Coordinator::leaders_have_tried(bool overdue) {
         const bool lacks_leader = trial.requested && (!trial.led || !trial.recruit.empty());
         (lacks_leader ? leaderless : idle).push_back(group);
     }
+
     if (leaderless.empty()) {
         for (const std::string& group : idle)
             say("warning",
@@ -92,10 +93,12 @@ bool Coordinator::leaders_have_tried(bool overdue) {
                     group));
         return true;
     }
+
     const std::string problem =
         fmt::format("no leader of group {} has tried the version", some_names(leaderless));
     if (overdue) {
-        stop("undone", problem + "; check the group, --without and --canary, or skip the trial with --now");
+        stop(kUndoneStep,
+             problem + "; check the group, --without and --canary, or skip the trial with --now");
     } else if (!said_no_leader_) {
         said_no_leader_ = true;
         say("try", problem + "; waiting for a leader");

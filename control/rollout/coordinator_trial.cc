@@ -12,7 +12,8 @@
 namespace outrider::rollout {
 namespace {
 
-constexpr std::uint64_t kBusiestShare = 3;  // a busy sidecar has a third
+// A sidecar is busy if the busiest one has at most this multiple of its requests.
+constexpr std::uint64_t kBusyFactor = 3;
 
 }  // namespace
 
@@ -33,7 +34,8 @@ bool Coordinator::count_votes() {
             reasons[reason].push_back(name);
         if (sidecar.report->why.empty() && !sidecar.report->draining) accepting_.push_back(name);
     }
-    const char* const step = next_.canaries.empty() ? "refused" : "undone";
+
+    const char* const step = next_.canaries.empty() ? "refused" : kUndoneStep;
     if (!reasons.empty()) {
         const Lines lines = remark_lines(reasons);
         for (std::size_t i = 1; i < lines.size(); ++i)
@@ -41,6 +43,7 @@ bool Coordinator::count_votes() {
         stop(step, lines.front());
         return false;
     }
+
     // A sidecar that vanished without a vote is still awaited: the check may have killed it.
     std::vector<std::string> silent;
     for (const auto& [name, since] : awaited_) {
@@ -55,12 +58,19 @@ bool Coordinator::count_votes() {
 
 void Coordinator::end_check() {
     const std::size_t count = accepting_.size();
-    if (count == 0) return stop("refused", "no sidecar is left to check the version");
-    if (!plan_.objection.empty()) return stop("refused", plan_.objection);
+    if (count == 0) {
+        stop("refused", "no sidecar is left to check the version");
+        return;
+    }
+    if (!plan_.objection.empty()) {
+        stop("refused", plan_.objection);
+        return;
+    }
+
     const auto all = std::count_if(view_.sidecars.begin(), view_.sidecars.end(),
                                    [](const auto& sidecar) { return !sidecar.second.report->draining; });
     const std::string what = plan_.dry_run ? "the file" : fmt::format("version {}", next_.id.number);
-    say("check", fmt::format("{} of {} sidecars accept {}", count, all, what), true);
+    say("check", fmt::format("{} of {} sidecars accept {}", count, all, what), /*timed=*/true);
     Remarks warnings;
     for (const std::string& name : accepting_) {
         for (const std::string& warning : view_.sidecars[name].report->warnings)
@@ -70,10 +80,18 @@ void Coordinator::end_check() {
         say("warning", std::move(line));
     if (public_key_.empty() && !view_.current->signature.empty())
         say("warning", "without --signing-key, a new sidecar with control.rollout_keys will respond 503");
-    if (plan_.dry_run) return stop("done", "this was a dry run: nothing has changed");
+
+    if (plan_.dry_run) {
+        stop("done", "this was a dry run: nothing has changed", Outcome::kDone);
+        return;
+    }
     if (plan_.trial && count == 1)
         say("try", "skipped: only one sidecar takes part, and a trial needs another for the comparison");
-    if (!plan_.trial || count == 1) return enter(Stage::kCommit);
+    if (!plan_.trial || count == 1) {
+        enter(Stage::kCommit);
+        return;
+    }
+
     const auto share = static_cast<std::size_t>(std::lround(plan_.canary_share * static_cast<double>(count)));
     canaries_wanted_ = std::clamp<std::size_t>(plan_.canary_count != 0 ? plan_.canary_count : share, 1,
                                                std::min(kCanariesMax, count - 1));
@@ -92,12 +110,12 @@ bool Coordinator::has_busy_canary() const {
         busiest = std::max(busiest, rate);
         if (canaries_.contains(name)) busiest_canary = std::max(busiest_canary, rate);
     }
-    return kBusiestShare * busiest_canary >= busiest;
+    return kBusyFactor * busiest_canary >= busiest;
 }
 
 // Returns the sidecars that have not been canaries, the best first and otherwise in random order. A good
 // canary gets enough requests, is ready, and has no alert that would hide the version's own.
-std::vector<std::string> Coordinator::eligible() {
+std::vector<std::string> Coordinator::rank_candidates() {
     std::vector<std::string> names;
     std::uint64_t busiest = 0;
     for (const std::string& name : accepting_) {
@@ -106,9 +124,10 @@ std::vector<std::string> Coordinator::eligible() {
         std::swap(names.back(), names[random_.below(names.size())]);
         busiest = std::max(busiest, view_.sidecars[name].report->requests_per_minute);
     }
-    // A balancer's health checks reach every sidecar, so the bar is relative to the busiest one.
+
+    // A balancer's health checks reach every sidecar, so "busy" is relative to the busiest sidecar.
     const auto is_busy = [&](const std::string& name) {
-        return kBusiestShare * view_.sidecars[name].report->requests_per_minute >=
+        return kBusyFactor * view_.sidecars[name].report->requests_per_minute >=
                std::max<std::uint64_t>(busiest, 1);
     };
     std::ranges::stable_sort(names, {}, [&](const std::string& name) {
@@ -116,6 +135,7 @@ std::vector<std::string> Coordinator::eligible() {
         return std::tuple(!is_busy(name), sidecar.report->requests_per_minute == 0,
                           !sidecar.registration->ready, !sidecar.report->health.alerts.empty());
     });
+
     // One of several busy sidecars stays for the comparison, even if an idle one must be a canary instead.
     const auto busy = std::ranges::count_if(names, is_busy);
     const auto free = static_cast<std::ptrdiff_t>(canaries_wanted_) - std::ssize(canaries_);
@@ -125,21 +145,21 @@ std::vector<std::string> Coordinator::eligible() {
 }
 
 void Coordinator::add_canary(const std::string& name) {
-    canaries_[name] = {.process = view_.sidecars[name].registration->process, .heard = now_};
+    canaries_[name] = {.process = view_.sidecars[name].registration->process, .reported_at = now_};
     drawn_.insert(name);
     std::erase(next_.others, name);
 }
 
 // Fills the free canary slots, at the start and after sidecars have drained. Leaders may exceed the slots.
-void Coordinator::draw() {
-    const std::vector<std::string> names = eligible();
+void Coordinator::draw_canaries() {
+    const std::vector<std::string> names = rank_candidates();
     const std::size_t others_before = next_.others.size();
     std::erase_if(next_.others, [&](const std::string& name) { return !listed(names, name); });
     const bool all_named =
         std::ranges::equal(canaries_, next_.canaries, {}, [](const auto& canary) { return canary.first; });
-    if (all_named && canaries_.size() >= canaries_wanted_ && next_.others.size() == others_before &&
-        others_before != 0)
-        return;
+    const bool others_stay = others_before != 0 && next_.others.size() == others_before;
+    if (all_named && canaries_.size() >= canaries_wanted_ && others_stay) return;
+
     for (const std::string& name : names) {
         // The last sidecar stays for the comparison, unless the trial would have no canary, or no busy one.
         if (canaries_.size() < canaries_wanted_ &&
@@ -149,13 +169,19 @@ void Coordinator::draw() {
             next_.others.push_back(name);
         }
     }
+
     std::vector<std::string> chosen;
     for (const auto& [name, canary] : canaries_)
         chosen.push_back(name);
-    if (chosen.empty()) return stop("undone", "all canaries have drained, and no other sidecar is left");
+    if (chosen.empty()) {
+        stop(kUndoneStep, "all canaries have drained, and no other sidecar is left");
+        return;
+    }
+    if (chosen == next_.canaries) return;
+
+    next_.canaries = chosen;
     const std::string time = now_ == stage_began_ ? to_string(plan_.watch) : "the rest of the trial";
-    if (std::exchange(next_.canaries, chosen) != chosen)
-        say("try", fmt::format("{}: version {} for {}", some_names(chosen), next_.id.number, time));
+    say("try", fmt::format("{}: version {} for {}", some_names(chosen), next_.id.number, time));
 }
 
 // Returns false if a canary has ended the trial.
@@ -165,6 +191,7 @@ bool Coordinator::watch_canaries() {
         return it != view_.sidecars.end() && it->second.report->draining &&
                it->second.report->process == canary.second.process;
     });
+
     for (auto& [name, canary] : canaries_) {
         const auto it = view_.sidecars.find(name);
         const char* problem = nullptr;
@@ -174,23 +201,25 @@ bool Coordinator::watch_canaries() {
             problem = "crashed or was restarted";
         } else if (const Report& report = it->second.report.value; report.serves == next_.id.number) {
             canary.served = true;
-            if (std::exchange(canary.millis, report.counts.millis) != report.counts.millis)
-                canary.heard = now_;
+            if (canary.millis != report.counts.millis) canary.reported_at = now_;
+            canary.millis = report.counts.millis;
         } else if (canary.served) {
             problem = "went back: it had lost the quorum";
         }
-        if (problem == nullptr && now_ - canary.heard >= kReportEvery + kSilence) problem = "is silent";
+        if (problem == nullptr && now_ - canary.reported_at >= kReportEvery + kSilence) problem = "is silent";
         if (problem == nullptr) continue;
-        stop("undone", fmt::format("the canary {} {}", name, problem));
+        stop(kUndoneStep, fmt::format("the canary {} {}", name, problem));
         return false;
     }
     return true;
 }
 
+// Advances the trial. `agreed` says whether all sidecars that are registered now have voted yes.
 void Coordinator::try_version(bool agreed) {
     if (!watch_canaries()) return;
-    if (agreed) draw();
+    if (agreed) draw_canaries();
     if (stage_ != Stage::kTry) return;
+
     std::map<std::string, Counts> reports;
     for (const auto& [name, sidecar] : view_.sidecars) {
         const bool is_canary = canaries_.contains(name);
@@ -198,13 +227,14 @@ void Coordinator::try_version(bool agreed) {
         const Counts& counts = sidecar.report->counts;
         reports[name] = counts.version == next_.id.number && counts.canary == is_canary ? counts : Counts{};
     }
+
     Judge::CanaryResult canary_result = judge_.evaluate(now_, reports);
     // A canary that was killed keeps its keys for a lease, so each must report once more when the time is
     // nearly over.
     const auto is_over = [&](Duration time) {
         const Instant end = stage_began_ + time;
         return now_ >= end && !judge_.round_open() && std::ranges::all_of(canaries_, [&](const auto& canary) {
-                   return canary.second.millis != 0 && canary.second.heard >= end - 2s;
+                   return canary.second.millis != 0 && canary.second.reported_at >= end - 2s;
                });
     };
     const bool overdue = is_over(Judge::kOverdueFactor * plan_.watch);
@@ -212,9 +242,10 @@ void Coordinator::try_version(bool agreed) {
     const bool looks_harmless = canary_result == Judge::CanaryResult::kGood ||
                                 (canary_result == Judge::CanaryResult::kTooFew && !judge_.suspects_a_route());
     const std::string summary = some_names(next_.canaries) + ": " + judge_.summary();
+
     if (canary_result == Judge::CanaryResult::kBad) {
-        say("try", summary, true);
-        stop("undone", judge_.reason());
+        say("try", summary, /*timed=*/true);
+        stop(kUndoneStep, judge_.reason());
     } else if (view_.next->canaries != next_.canaries || view_.next->others != next_.others) {
         if (!agreed) return;
         write_ = if_votes_hold();
@@ -224,10 +255,10 @@ void Coordinator::try_version(bool agreed) {
     } else if (looks_harmless && add_leaders()) {
         // The new leader gets a whole trial.
         enter(Stage::kTry);
-        draw();
+        draw_canaries();
     } else if (canary_result == Judge::CanaryResult::kGood) {
         if (!leaders_have_tried(overdue)) return;
-        say("try", summary, true);
+        say("try", summary, /*timed=*/true);
         enter(Stage::kCommit);
     } else if (said_waiting_.insert(canary_result).second) {
         say("try",

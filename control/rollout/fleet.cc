@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/contains.h"
 #include "base/printable.h"
 
 namespace outrider::rollout {
@@ -50,8 +51,9 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
         if (slash == std::string_view::npos) continue;
         const std::string_view service = key.substr(0, slash);
         const std::string_view name = key.substr(slash + 1);
-        // Rollouts and callers ignore such a key, too.
+        // Rollouts and callers also ignore a key in a deeper folder.
         if (name.find('/') != std::string_view::npos) continue;
+
         if (folder == "registry/") out[service].sidecars[name].registration = &entry.value;
         if (folder == "reports/") out[service].sidecars[name].report = &entry.value;
         if (folder == "seen/") out[service].sidecars[name].seen = &entry.value;
@@ -64,31 +66,32 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
     return out;
 }
 
-// Alerts come up to 5 s later than the other fields.
+// The alerts of a report may be 5 s older than its other fields, so those fields correct the alerts.
 std::vector<Health::Alert> problems_of(const Fleet::Sidecar& sidecar, const Report& report,
                                        const Current& current) {
     std::vector<Health::Alert> out = report.health.alerts;
     const auto add = [&](const char* id, bool failing, std::string what) {
-        if (std::ranges::count(out, id, &Health::Alert::id) == 0)
-            out.push_back({id, failing, std::move(what)});
+        if (!contains(out, id, &Health::Alert::id))
+            out.push_back({.id = id, .failing = failing, .what = std::move(what)});
     };
     if (sidecar.ready || sidecar.draining) {
         std::erase_if(out, [](const Health::Alert& alert) { return alert.id == "ready"; });
     } else {
-        add("ready", false, "This sidecar is not ready");
+        add("ready", /*failing=*/false, "This sidecar is not ready");
     }
     if (sidecar.draining) return out;
+
     if (sidecar.application == Health::Application::kUnhealthy)
-        add("application", true, "The application is unhealthy");
+        add("application", /*failing=*/true, "The application is unhealthy");
     if (!report.why.empty() && report.checked == current.id) {
         std::erase_if(out, [](const Health::Alert& alert) { return alert.id == "version"; });
         add("version", report.no_version,
             fmt::format("This sidecar refuses the current version {}: {}", current.id.number,
                         report.why.front()));
     } else if (report.no_version) {
-        add("version", false, "This sidecar serves no version yet");
+        add("version", /*failing=*/false, "This sidecar serves no version yet");
     } else if (report.serves != current.id.number && !sidecar.canary) {
-        add("version", false,
+        add("version", /*failing=*/false,
             fmt::format("This sidecar serves version {}, but version {} is current", report.serves,
                         current.id.number));
     }
@@ -102,6 +105,7 @@ Fleet::Sidecar sidecar_of(std::string_view name, const SidecarValues& values, co
     decode(*values.registration, registration);
     if (values.report != nullptr) decode(*values.report, report);
     unregistered.merge(report.unregistered);
+
     Fleet::Sidecar out;
     out.name = shown_name(name);
     out.address = shown_name(registration.address);
@@ -114,8 +118,10 @@ Fleet::Sidecar sidecar_of(std::string_view name, const SidecarValues& values, co
     out.application = report.health.application;
     for (const std::string& group : report.health.leads)
         out.leads.push_back(shown_name(group));
+
     out.problems = problems_of(out, report, service.current);
-    if (values.report == nullptr) out.problems = {{"report", false, "This sidecar has written no report"}};
+    if (values.report == nullptr)
+        out.problems = {{.id = "report", .failing = false, .what = "This sidecar has written no report"}};
     for (Health::Alert& problem : out.problems) {
         problem.id = shown_name(problem.id);
         problem.what = printable_text(problem.what, kLineBytesMax);
@@ -137,8 +143,10 @@ Fleet::Service service_of(std::string_view name, const ServiceValues& values) {
         out.rollout = fmt::format("{} rolls out version {}: {}", shown_name(next->by), next->id.number,
                                   next->canaries.empty() ? "the sidecars check it" : "on trial");
     }
+
     Unregistered unregistered;
-    bool wanted = false;  // false after a scale-down to zero
+    // A service that was scaled down to zero is not wanted, so it needs no ready sidecar.
+    bool wanted = false;
     for (const auto& [sidecar_name, sidecar] : values.sidecars) {
         if (sidecar.registration != nullptr) {
             const Fleet::Sidecar& added =
@@ -146,7 +154,9 @@ Fleet::Service service_of(std::string_view name, const ServiceValues& values) {
             out.severity = std::min(out.severity, added.severity);
             out.ready += added.ready ? 1 : 0;
             wanted |= !added.draining;
-        } else if (sidecar.seen != nullptr && ++out.vanished_count <= Fleet::kVanishedMax) {
+        } else if (sidecar.seen != nullptr) {
+            ++out.vanished_count;
+            if (out.vanished_count > Fleet::kVanishedMax) continue;
             Registration last;
             decode(*sidecar.seen, last);
             out.vanished.push_back({shown_name(sidecar_name), shown_name(last.address)});
@@ -154,14 +164,15 @@ Fleet::Service service_of(std::string_view name, const ServiceValues& values) {
             wanted = true;
         }
     }
+
     for (const auto& [member, serves] : unregistered) {
         const auto known = values.sidecars.find(member);
-        if (serves == out.version ||
-            (known != values.sidecars.end() && known->second.registration != nullptr))
-            continue;
+        const bool registered = known != values.sidecars.end() && known->second.registration != nullptr;
+        if (serves == out.version || registered) continue;
         out.left_behind.push_back(shown_name(member));
         out.severity = std::min(out.severity, Severity::kWarning);
     }
+
     if (wanted && out.ready == 0) out.severity = Severity::kFailing;
     std::ranges::stable_sort(out.sidecars, {}, &Fleet::Sidecar::severity);
     return out;
@@ -180,9 +191,9 @@ nlohmann::ordered_json sidecar_json(const Fleet::Sidecar& sidecar) {
     out["canary"] = sidecar.canary;
     out["application"] = name_of(sidecar.application);
     out["leads"] = sidecar.leads;
-    auto& alerts = out["alerts"] = nlohmann::ordered_json::array();
+    out["alerts"] = nlohmann::ordered_json::array();
     for (const Health::Alert& problem : sidecar.problems)
-        alerts.push_back({{"id", problem.id}, {"failing", problem.failing}, {"what", problem.what}});
+        out["alerts"].push_back({{"id", problem.id}, {"failing", problem.failing}, {"what", problem.what}});
     return out;
 }
 

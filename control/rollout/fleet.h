@@ -14,21 +14,30 @@
 namespace outrider::rollout {
 
 struct Fleet {
-    static constexpr std::size_t kVanishedMax = 100;  // of one service
+    // The list of one service's vanished sidecars has at most this length.
+    static constexpr std::size_t kVanishedMax = 100;
 
     enum class Severity : std::uint8_t { kFailing, kWarning, kWell };  // worst first
     struct Sidecar {
         std::string name;
         Severity severity = Severity::kWell;
         std::string address;
-        std::string outrider;       // the program's version
-        std::uint64_t version = 0;  // that it serves
-        bool no_version = false;    // not even its own file
+        std::string outrider;  // the program's version
+
+        // The number of the configuration version that the sidecar serves.
+        std::uint64_t version = 0;
+
+        // True if the sidecar serves nothing, not even its own file.
+        bool no_version = false;
+
         bool ready = false;
         bool draining = false;
         bool canary = false;
         Health::Application application = Health::Application::kUnknown;
+
+        // Names the groups and partitions that the sidecar leads.
         Lines leads;
+
         // Holds the sidecar's alerts, and the problems that its keys show.
         std::vector<Health::Alert> problems;
     };
@@ -40,8 +49,13 @@ struct Fleet {
         std::string name;
         Severity severity = Severity::kWell;
         std::uint64_t version = 0;  // the current one
-        std::string rollout;        // a sentence; empty: none
+
+        // Describes the rollout in progress or a damaged key. It is empty if there is neither.
+        std::string rollout;
+
+        // Counts the ready sidecars.
         std::size_t ready = 0;
+
         std::vector<Sidecar> sidecars;
         std::vector<Vanished> vanished;
         std::size_t vanished_count = 0;  // may exceed the list
@@ -50,20 +64,24 @@ struct Fleet {
 
     store::Revision revision;
     std::vector<Service> services;
-    Lines silent_voters{};  // of the quorum itself
 
-    // Notes a voter to which the node that was asked has no connection.
+    // Names the voters of the quorum to which the responding node has no connection.
+    Lines silent_voters{};
+
+    // Adds a printable form of `name` to silent_voters, which keeps at most kLinesMax names.
     void add_silent_voter(std::string_view name);
 };
 
 // Returns the folders to read, each for get() or range_of(). An empty `service` stands for all services.
 std::vector<std::string> fleet_folders(const std::string& prefix, const std::string& service = {});
-// The keys may come in any order. Keys outside of fleet_folders() are ignored.
+
+// Builds the fleet from the keys that were read, in any order. It ignores keys outside of fleet_folders().
 Fleet fleet_of(const std::string& prefix, const TxnResult& reply);
 
 // Returns "failing", "warning" or "well".
 std::string_view name_of(Fleet::Severity severity);
-// Returns one line without its end. docs/recipes/fleet.md lists the fields.
+
+// Returns one line of JSON without a newline. docs/recipes/fleet.md lists the fields.
 std::string to_json(const Fleet& fleet);
 
 }  // namespace outrider::rollout

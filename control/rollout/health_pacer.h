@@ -18,18 +18,28 @@ class HealthPacer {
 
     // Takes the sidecar's present health, and keeps its worst kLinesMax alerts.
     void observe(Instant now, Health health);
+
     // Returns the health for a write that is sent now. Do not call this while a write is in flight.
     const Health& choose(Instant now);
-    // Call this when a write has ended. An unconfirmed write is sent again.
+
+    // Call this when a write has ended. `confirmed` says whether the quorum responded.
     void on_written(Instant now, bool confirmed);
 
   private:
     Health present_;
     Health chosen_;
-    Instant changed_at_{};  // of the present alerts
+
+    // The time at which the alerts in present_ last changed.
+    Instant changed_at_{};
+
+    // The alerts and the application's state in chosen_ stay until this time.
     Instant not_before_{};
+
+    // Alerts that differ only in their numbers wait until this time. Each such wait doubles the next one.
     Instant numbers_at_{};
     Duration numbers_wait_ = kReportEvery;
+
+    // True until the quorum has confirmed a write of chosen_.
     bool unconfirmed_ = false;
 };
 

@@ -6,19 +6,36 @@
 
 #include <fmt/format.h>
 
+#include "base/contains.h"
+
 namespace outrider::rollout {
 namespace {
 
+// These four are differences between two shares of requests, so 0.01 is one percentage point.
 constexpr double kMoreErrors = 0.01;
 constexpr double kMoreRejections = 0.05;
 constexpr double kClearlyMore = 0.15;
 constexpr double kFarMore = 0.5;
+
+// Canaries starve if they get less than this share of the expected requests.
 constexpr double kStarved = 0.2;
+
+// A canary with few requests needs this many bad ones before they count for its streak.
 constexpr double kFailuresMin = 3;
-constexpr double kComparisonMin = 10;  // requests
+
+// A baseline with fewer requests says nothing.
+constexpr double kComparisonMin = 10;
+
+// A canary is bad once it was worse this often in a row.
 constexpr unsigned kStreak = 3;
-constexpr Duration kStragglers = 1s;  // a round awaits late reports
+
+// A round waits this long for late reports.
+constexpr Duration kLateReportTimeout = 1s;
+
+// Limits the different failures and alerts that the judge remembers.
 constexpr std::size_t kKindsMax = 1000;
+
+constexpr double kMillisPerMinute = 60'000;
 
 double rise(std::uint64_t from, std::uint64_t to) {
     return to > from ? static_cast<double>(to - from) : 0;
@@ -63,27 +80,29 @@ std::string with_commas(std::uint64_t number) {
                          : fmt::format("{},{:03}", with_commas(number / 1000), number % 1000);
 }
 
-void Judge::take(Reporter& reporter, const Counts& counts) {
+void Judge::add_report(Reporter& reporter, const Counts& counts) {
     Counts& before = reporter.counts;
     if (counts.canary != before.canary || counts.millis < before.millis) reporter = {};
     if (counts.millis == before.millis && counts.millis != 0) return;
     if (counts.millis != 0) {
-        const double per_milli =
-            std::max(rise(0, counts.usual_per_minute) / 60'000,
-                     rise(0, before.all.requests) / std::max(1.0, rise(0, before.millis)));
+        const double per_milli = std::max(
+            static_cast<double>(counts.usual_per_minute) / kMillisPerMinute,
+            static_cast<double>(before.all.requests) / std::max(1.0, static_cast<double>(before.millis)));
         reporter.window = counts.all - before.all;
         reporter.unguarded = reporter.window - (counts.guarded - before.guarded);
         reporter.expected = per_milli * rise(before.millis, counts.millis);
         reporter.fresh = true;
+
         Side& side = counts.canary ? canaries_ : others_;
         side.all += reporter.window;
         side.unguarded += reporter.unguarded;
         for (const auto& [what, count] : counts.failures) {
             if (side.failures.size() < kKindsMax) side.failures[what] += rise(before.failures[what], count);
         }
+
         reporter.lasting_alerts.clear();
         for (const auto& [id, what] : counts.new_alerts) {
-            if (before.new_alerts.contains(id)) reporter.lasting_alerts.push_back(id);
+            if (before.new_alerts.contains(id)) reporter.lasting_alerts.insert(id);
         }
         if (counts.canary) {
             routes_.add_window(before, counts);
@@ -96,17 +115,19 @@ void Judge::take(Reporter& reporter, const Counts& counts) {
 Judge::CanaryResult Judge::evaluate(Instant now, const std::map<std::string, Counts>& reports) {
     if (result_ == CanaryResult::kBad) return result_;
     std::erase_if(reporters_, [&](const auto& known) { return !reports.contains(known.first); });
+
     bool complete = true;
     bool comparable = false;
     for (const auto& [name, counts] : reports) {
         Reporter& reporter = reporters_[name];
-        take(reporter, counts);
+        add_report(reporter, counts);
         complete &= reporter.fresh;
         comparable |= !counts.canary && counts.millis != 0;
         if (reporter.fresh && counts.canary && !round_began_) round_began_ = now;
     }
+
     if (!round_began_) return result_;
-    if (complete || now - *round_began_ >= (comparable ? kStragglers : kReportEvery)) {
+    if (complete || now - *round_began_ >= (comparable ? kLateReportTimeout : kReportEvery)) {
         round_began_.reset();
         result_ = close_round(now);
     }
@@ -117,21 +138,24 @@ Judge::CanaryResult Judge::conclude() {
     if (result_ == CanaryResult::kTooFew) {
         reason_ = fmt::format(
             "the canaries had too few requests: {} of {} in three times --watch. Use a longer --watch or "
-            "more "
-            "canaries, or --now for a quiet service",
+            "more canaries, or --now for a quiet service",
             canaries_.all.requests, kRequestsMin);
-        return result_ = CanaryResult::kBad;
+        result_ = CanaryResult::kBad;
     }
     if (result_ != CanaryResult::kSuspect) return result_;
-    if (worst_route_.evidence >= RouteJudge::Evidence::kStrong)
-        return result_ = fail_trial(worst_route_.text);
-    if (suspect_rounds_ > kStreak)
-        return result_ =
-                   fail_trial("the canaries still look worse than the others after three times --watch");
-    return suspect_rounds_ == 0 ? CanaryResult::kGood : result_;
+
+    if (worst_route_.evidence >= RouteJudge::Evidence::kStrong) {
+        result_ = fail_trial(worst_route_.text);
+    } else if (suspect_rounds_ > kStreak) {
+        result_ = fail_trial("the canaries still look worse than the others after three times --watch");
+    } else if (suspect_rounds_ == 0) {
+        return CanaryResult::kGood;
+    }
+    return result_;
 }
 
-// Where all clients stick to the canaries, only the canaries' own past shows how the service usually fares.
+// Returns the median of the others, in their last window or in the whole trial. If all clients stick to the
+// canaries, only the canaries' own past shows the usual outcomes, so that past is added.
 Judge::Samples Judge::baseline(bool last_window) const {
     Samples out;
     for (const Level level : kLevels) {
@@ -150,29 +174,33 @@ Judge::Samples Judge::baseline(bool last_window) const {
     return out;
 }
 
-// Without any request to compare with, the judge cannot know how many 404s are ordinary. If the others are
-// also not ready, the service is down and its balancer sends nothing. Then a fix is welcome unless it mostly
-// fails.
+// Without any request to compare with, the judge cannot know how many 404s are ordinary. If most others are
+// also not ready, the service is down and its balancer sends nothing. The version may be the fix, so it
+// passes unless it fails most requests.
 Judge::Margins Judge::margins_for(const Sample& usual) const {
-    if (usual.requests >= kComparisonMin) return {kMoreErrors, kMoreRejections};
-    int unready = 0;
+    if (usual.requests >= kComparisonMin) return {.failures = kMoreErrors, .rejections = kMoreRejections};
+
+    unsigned others = 0;
+    unsigned unready = 0;
     for (const auto& [name, reporter] : reporters_) {
-        if (!reporter.counts.canary) unready += listed(reporter.counts.old_alerts, "ready") ? 1 : -1;
+        if (reporter.counts.canary) continue;
+        ++others;
+        if (contains(reporter.counts.old_alerts, AlertId{.name = "ready"})) ++unready;
     }
-    return {unready > 0 ? kFarMore : kMoreErrors, kFarMore};
+    return {.failures = 2 * unready > others ? kFarMore : kMoreErrors, .rejections = kFarMore};
 }
 
 // Returns whether the canary looks worse. Ten requests without a failure prove nothing, and neither does one
 // failure. So the windows of a quiet canary add up before they count for its streak.
 bool Judge::compare(Reporter& canary, const Margins& margins) {
-    const Sample own = sample_of(canary.open, kRejections);
-    const bool more =
-        fails_more(sample_of(canary.open, kFailures), canary.beside[kFailures], margins.failures) ||
-        fails_more(own, canary.beside[kRejections], margins.rejections);
+    const Sample own = sample_of(canary.unjudged, kRejections);
+    const bool more = fails_more(sample_of(canary.unjudged, kFailures), canary.unjudged_baseline[kFailures],
+                                 margins.failures) ||
+                      fails_more(own, canary.unjudged_baseline[kRejections], margins.rejections);
     if (own.requests >= kRequestsMin || (more && own.bad >= kFailuresMin)) {
         canary.streak = more ? canary.streak + 1 : 0;
-        canary.open = {};
-        canary.beside = {};
+        canary.unjudged = {};
+        canary.unjudged_baseline = {};
     }
     return more || canary.streak > 0;
 }
@@ -187,6 +215,7 @@ Judge::CanaryResult Judge::close_round(Instant now) {
         if (guarded.evidence == RouteJudge::Evidence::kCertain) return fail_trial(guarded.text);
         if (guarded.evidence > worst_route_.evidence) worst_route_ = guarded;
     }
+
     const CanaryResult requests = evaluate_requests();
     if (requests == CanaryResult::kBad) return requests;
     const CanaryResult alerts = evaluate_alerts();
@@ -195,6 +224,7 @@ Judge::CanaryResult Judge::close_round(Instant now) {
     if (traffic == CanaryResult::kBad) return traffic;
     if (worst_route_.evidence == RouteJudge::Evidence::kCertain && requests != CanaryResult::kSuspect)
         return fail_trial(worst_route_.text);
+
     if (canaries_.all.requests < kRequestsMin) return CanaryResult::kTooFew;
     const bool suspect = std::min({requests, alerts, traffic}) == CanaryResult::kSuspect;
     suspect_rounds_ = suspect ? suspect_rounds_ + 1 : 0;
@@ -203,7 +233,8 @@ Judge::CanaryResult Judge::close_round(Instant now) {
 }
 
 Judge::CanaryResult Judge::evaluate_requests() {
-    const Samples lately = baseline(true), so_far = baseline(false);
+    const Samples lately = baseline(/*last_window=*/true);
+    const Samples so_far = baseline(/*last_window=*/false);
     const Margins margins = margins_for(so_far[kFailures]);
     Tally tried;
     unsigned busy = 0, worse = 0, bad = 0, longest = 0;
@@ -212,15 +243,16 @@ Judge::CanaryResult Judge::evaluate_requests() {
         if (!reporter.counts.canary || !has_unguarded_traffic(reporter.counts)) continue;
         tried += reporter.unguarded;
         if (fresh) {
-            reporter.open += reporter.unguarded;
+            reporter.unjudged += reporter.unguarded;
             for (const Level level : kLevels)
-                reporter.beside[level] += lately[level];
+                reporter.unjudged_baseline[level] += lately[level];
         }
         ++busy;
         worse += compare(reporter, margins) ? 1 : 0;
         bad += reporter.streak >= kStreak ? 1 : 0;
         longest = std::max(longest, reporter.streak);
     }
+
     if (fails_far_more(canaries_.unguarded, so_far[kRejections]) ||
         fails_far_more(tried, lately[kRejections]))
         return fail_trial("the canaries fail far more than the others");
@@ -241,26 +273,30 @@ Judge::CanaryResult Judge::evaluate_requests() {
 // two reports, since the others may notice a common cause a little later. One other sidecar that has long
 // been sick excuses nothing.
 Judge::CanaryResult Judge::evaluate_alerts() {
-    std::map<std::string, unsigned> old;
+    std::map<AlertId, unsigned> old;
     unsigned others = 0;
     for (const auto& [name, reporter] : reporters_) {
         if (reporter.counts.canary) continue;
         ++others;
-        for (const std::string& id : reporter.counts.old_alerts)
+        for (const AlertId& id : reporter.counts.old_alerts)
             ++old[id];
         for (const auto& [id, what] : reporter.counts.new_alerts) {
             if (common_alerts_.size() < kKindsMax) common_alerts_.insert(id);
         }
     }
+
     CanaryResult result = CanaryResult::kGood;
     for (const auto& [name, reporter] : reporters_) {
+        if (!reporter.counts.canary) continue;
         for (const auto& [id, what] : reporter.counts.new_alerts) {
-            const std::string graver = id + kFailingMark;
-            if (!reporter.counts.canary || common_alerts_.contains(id) || common_alerts_.contains(graver) ||
-                2 * (old[id] + old[graver]) > others)
-                continue;
+            // A failing alert at the others also excuses the warning with the same name.
+            const AlertId failing{.name = id.name, .failing = true};
+            const bool began_elsewhere = common_alerts_.contains(id) || common_alerts_.contains(failing);
+            const unsigned others_with_alert = old[failing] + (id.failing ? 0 : old[id]);
+            if (began_elsewhere || 2 * others_with_alert > others) continue;
+
             result = CanaryResult::kSuspect;
-            if (!listed(reporter.lasting_alerts, id)) continue;
+            if (!reporter.lasting_alerts.contains(id)) continue;
             reason_ = fmt::format("only the canaries have an alert ({}: {})", name, what);
             return CanaryResult::kBad;
         }
@@ -287,6 +323,7 @@ Judge::CanaryResult Judge::evaluate_traffic(Instant now) {
         flow.requests += reporter.counts.canary ? window.requests : window.requests - window.bad;
         flow.expected += reporter.expected;
     }
+
     const bool others_go_on = elsewhere.requests > 0 && elsewhere.requests >= kStarved * elsewhere.expected;
     if (tried.requests >= kStarved * tried.expected || !others_go_on) {
         starved_since_.reset();
@@ -306,8 +343,9 @@ Judge::CanaryResult Judge::fail_trial(const std::string& finding) {
     reason_ = finding;
     double greatest = 0;
     for (const auto& [what, count] : canaries_.failures) {
-        const double excess = Sample{rise(0, canaries_.all.requests), count}.share() -
-                              Sample{rise(0, others_.all.requests), others_.failures[what]}.share();
+        const double excess =
+            Sample{static_cast<double>(canaries_.all.requests), count}.share() -
+            Sample{static_cast<double>(others_.all.requests), others_.failures[what]}.share();
         if (excess <= greatest) continue;
         greatest = excess;
         reason_ = fmt::format("{} ({})", finding, what);
@@ -318,7 +356,7 @@ Judge::CanaryResult Judge::fail_trial(const std::string& finding) {
 std::string Judge::summary() const {
     std::string unguarded =
         fmt::format("{} requests fail; elsewhere {:.1f}%", failing_share(canaries_.unguarded),
-                    100 * baseline(false)[kRejections].share());
+                    100 * baseline(/*last_window=*/false)[kRejections].share());
     const Tally guarded = canaries_.all - canaries_.unguarded;
     if (guarded.requests == 0) return unguarded;
     Tally past;

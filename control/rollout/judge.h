@@ -3,8 +3,10 @@
 //
 // The judge counts canaries, not requests. A burst of errors affects one canary for one report, while a bad
 // version affects all canaries permanently. A *window* is the difference between two reports of one sidecar.
-// This class judges whole sidecars and their alerts. RouteJudge judges each route. The outcomes on guarded
-// routes count only for GuardedJudge.
+// A *round* evaluates one window of each sidecar.
+//
+// This class judges whole sidecars and their alerts. RouteJudge judges each route. The outcomes on routes
+// with a leader_guard count only for GuardedJudge.
 #pragma once
 
 #include <set>
@@ -15,7 +17,9 @@ namespace outrider::rollout {
 
 class Judge {
   public:
+    // The canaries together need this many requests before a trial can pass.
     static constexpr std::uint64_t kRequestsMin = 50;
+
     // A trial without a result is overdue after this multiple of its planned time.
     static constexpr int kOverdueFactor = 3;
 
@@ -26,45 +30,70 @@ class Judge {
         kBad,  // final
     };
 
-    // Takes the newest Counts of every sidecar in the trial, by name. Repeated Counts change nothing.
+    // Takes the newest Counts of every sidecar in the trial, by name, and returns the result of the last
+    // complete round. Repeated Counts change nothing.
     CanaryResult evaluate(Instant now, const std::map<std::string, Counts>& reports);
-    // Replaces the result once the trial is overdue. It never returns kTooFew. It returns kSuspect only for a
-    // suspicion of the last three rounds, which may still be a burst.
+
+    // Returns the result of an overdue trial, in which too few requests count as kBad. It returns kSuspect
+    // only for a suspicion of the last three rounds, which may still be a burst.
     CanaryResult conclude();
+
     // True while some reports are not yet part of the result.
     bool round_open() const { return round_began_.has_value(); }
+
     // True if a route looks worse at the canaries, also while the result is kTooFew.
     bool suspects_a_route() const { return worst_route_.evidence != RouteJudge::Evidence::kNone; }
+
     // Returns "0.1% of 3,604 requests fail; elsewhere 0.1%", and the like for guarded routes.
     std::string summary() const;
+
     // Says why the result is kBad.
     const std::string& reason() const { return reason_; }
 
   private:
     using Samples = std::array<Sample, kLevels.size()>;
+
+    // Holds the judge's knowledge of one sidecar.
     struct Reporter {
         Counts counts;
+
+        // The newest window, and its part on unguarded routes.
         Tally window;
-        Tally unguarded;       // a part of the window
-        double expected = 0;   // requests, at the earlier rate
-        Tally open;            // unjudged windows
-        Samples beside{};      // the others meanwhile
-        bool fresh = false;    // the window is not evaluated
-        unsigned streak = 0;   // worse windows in a row
-        Lines lasting_alerts;  // new in two reports
+        Tally unguarded;
+
+        // The number of requests that the window would have at the sidecar's earlier rate.
+        double expected = 0;
+
+        // The sum of the windows that do not count for `streak` yet, and the baseline during those windows.
+        Tally unjudged;
+        Samples unjudged_baseline{};
+
+        // True until a round has evaluated the newest window.
+        bool fresh = false;
+
+        // Counts how often in a row this canary was worse than the baseline.
+        unsigned streak = 0;
+
+        // The new alerts that were in both of the last two reports.
+        std::set<AlertId> lasting_alerts;
+
         GuardedJudge guarded;
         RouteJudge::Finding worst_guarded;
     };
+
+    // A canary is worse if its share of bad requests exceeds the baseline by this much.
     struct Margins {
         double failures = 0, rejections = 0;
     };
+
+    // Sums up the windows of all canaries, or of all other sidecars.
     struct Side {
         Tally all;
         Tally unguarded;
         std::map<std::string, double> failures;
     };
 
-    void take(Reporter& reporter, const Counts& counts);
+    void add_report(Reporter& reporter, const Counts& counts);
     Samples baseline(bool last_window) const;
     Margins margins_for(const Sample& usual) const;
     static bool compare(Reporter& canary, const Margins& margins);
@@ -78,15 +107,23 @@ class Judge {
     Side canaries_, others_;
     RouteJudge routes_;
     RouteJudge::Finding worst_route_;
-    std::set<std::string> common_alerts_;  // not only the canaries' own
+
+    // The alerts that began during the trial at a sidecar that is no canary.
+    std::set<AlertId> common_alerts_;
+
     std::optional<Instant> round_began_;
+
+    // The time since which the canaries get far fewer requests than expected.
     std::optional<Instant> starved_since_;
-    unsigned suspect_rounds_ = 0;  // in a row, apart from routes
+
+    // Counts the suspect rounds in a row. Findings about single routes do not count.
+    unsigned suspect_rounds_ = 0;
+
     CanaryResult result_ = CanaryResult::kTooFew;
     std::string reason_;
 };
 
-// Returns "3,604".
+// Formats 3604 as "3,604".
 std::string with_commas(std::uint64_t number);
 
 }  // namespace outrider::rollout

@@ -7,6 +7,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/json/accessors.h"
 #include "base/sha256.h"
 
@@ -15,13 +16,28 @@ namespace {
 
 using Json = nlohmann::json;
 
+// In a report, this character follows the name of a failing AlertId.
+constexpr char kFailingMark = '!';
+
+constexpr std::size_t kUtf8CharacterBytesMax = 4;
+
 std::string dump(const Json& value) {
-    return value.dump(-1, ' ', false, Json::error_handler_t::replace);
+    return value.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace);
 }
 
+// Invalid JSON gives a value without any field.
+Json parse_value(std::string_view text) {
+    return Json::parse(text, nullptr, /*allow_exceptions=*/false);
+}
+
+bool is_utf8_continuation(char byte) {
+    return (byte & 0xc0) == 0x80;
+}
+
+// Returns at most `bytes` bytes of the line, and splits no character.
 std::string cut_line(const std::string& line, std::size_t bytes = kLineBytesMax) {
-    while (bytes > 0 && bytes < line.size() && (line[bytes] & 0xc0) == 0x80)
-        --bytes;  // keeps UTF-8 whole
+    while (bytes > 0 && bytes < line.size() && is_utf8_continuation(line[bytes]))
+        --bytes;
     return line.substr(0, bytes);
 }
 
@@ -101,7 +117,21 @@ std::map<RouteId, Tally> as_rows(const Json& rows) {
     return out;
 }
 
+std::string encode_alert_id(const AlertId& id) {
+    return cut_line(id.failing ? id.name + kFailingMark : id.name);
+}
+
+AlertId decode_alert_id(std::string text) {
+    const bool failing = text.ends_with(kFailingMark);
+    if (failing) text.pop_back();
+    return {.name = std::move(text), .failing = failing};
+}
+
 Json json_of(const Counts& counts) {
+    Lines old_alerts;
+    for (const AlertId& id : counts.old_alerts)
+        old_alerts.push_back(encode_alert_id(id));
+
     Json out{{"version", counts.version},
              {"canary", counts.canary},
              {"millis", counts.millis},
@@ -111,11 +141,11 @@ Json json_of(const Counts& counts) {
              {"redirects", counts.all.redirects},
              {"failures", counts.failures},
              {"usual_per_minute", counts.usual_per_minute},
-             {"old_alerts", cut_lines(counts.old_alerts)},
+             {"old_alerts", cut_lines(old_alerts)},
              {"layout", counts.layout},
              {"routes", rows_of(counts.routes)}};
     for (const auto& [id, what] : counts.new_alerts)
-        out["new_alerts"][cut_line(id)] = cut_line(what);
+        out["new_alerts"][encode_alert_id(id)] = cut_line(what);
     out["guarded"] = row_of(0, counts.guarded);
     out["served_groups"] = counts.served_groups;
     out["forwarded_groups"] = counts.forwarded_groups;
@@ -139,20 +169,25 @@ Counts as_counts(const Json& in) {
     out.all = as_tally(json::at(in, "requests"), json::at(in, "errors"), json::at(in, "rejections"),
                        json::at(in, "redirects"));
     out.usual_per_minute = as_number(json::at(in, "usual_per_minute"));
+
     for (const auto& failure : json::at(in, "failures").items()) {
         if (out.failures.size() < kLinesMax)
             out.failures[cut_line(failure.key())] = as_number(failure.value());
     }
     for (const auto& alert : json::at(in, "new_alerts").items()) {
-        if (out.new_alerts.size() < kLinesMax) out.new_alerts[cut_line(alert.key())] = as_text(alert.value());
+        if (out.new_alerts.size() < kLinesMax)
+            out.new_alerts[decode_alert_id(cut_line(alert.key()))] = as_text(alert.value());
     }
-    out.old_alerts = as_lines(json::at(in, "old_alerts"), kLinesMax);
+    for (const std::string& id : as_lines(json::at(in, "old_alerts"), kLinesMax))
+        out.old_alerts.push_back(decode_alert_id(id));
+
     out.layout = as_number(json::at(in, "layout"));
     out.routes = as_rows(json::at(in, "routes"));
     out.guarded = as_row(json::at(in, "guarded"));
     out.served_groups = as_lines(json::at(in, "served_groups"), kLeadsMax);
     out.forwarded_groups = as_lines(json::at(in, "forwarded_groups"), kLeadsMax);
     if (!out.canary) return out;
+
     out.rerouted = json::flag_of(json::at(in, "rerouted")).value_or(false);
     out.guarded_before = as_row(json::at(in, "guarded_before"));
     for (const Json& id : json::at(in, "guarded_routes")) {
@@ -171,7 +206,7 @@ Counts as_counts(const Json& in) {
     return out;
 }
 
-// A field with its default is left out, so a sidecar without news writes no more than it must.
+// A field with its default value is left out, to keep the report small.
 void add_health(Json& out, const Health& health) {
     if (health.application != Health::Application::kUnknown) out["application"] = name_of(health.application);
     for (std::size_t i = 0; i < std::min(health.leads.size(), kLeadsMax); ++i)
@@ -242,7 +277,7 @@ std::string encode(const Registration& value) {
 }
 
 void decode(std::string_view text, Registration& out) {
-    const Json in = Json::parse(text, nullptr, false);
+    const Json in = parse_value(text);
     out = {as_text(json::at(in, "process")), as_text(json::at(in, "address")),
            json::flag_of(json::at(in, "ready")).value_or(false)};
 }
@@ -277,7 +312,7 @@ std::string encode(const Report& value) {
 }
 
 void decode(std::string_view text, Report& out) {
-    const Json in = Json::parse(text, nullptr, false);
+    const Json in = parse_value(text);
     out.process = as_text(json::at(in, "process"));
     out.outrider = as_text(json::at(in, "outrider"));
     out.serves = as_number(json::at(in, "serves"));
@@ -318,7 +353,7 @@ std::string encode(const Next& value) {
 }
 
 void decode(std::string_view text, Next& out) {
-    const Json in = Json::parse(text, nullptr, false);
+    const Json in = parse_value(text);
     out.id = as_id(in, "version");
     out.by = as_text(json::at(in, "by"));
     out.file = as_text(json::at(in, "file"));
@@ -336,7 +371,7 @@ std::string encode(const Current& value) {
 }
 
 void decode(std::string_view text, Current& out) {
-    out = as_current(Json::parse(text, nullptr, false));
+    out = as_current(parse_value(text));
 }
 
 std::string encode(const Record& value) {
@@ -346,11 +381,13 @@ std::string encode(const Record& value) {
 }
 
 void decode(std::string_view text, Record& out) {
-    const Json in = Json::parse(text, nullptr, false);
-    // A text that is too large stays so after the cut.
-    out = {as_text(json::at(in, "by")), as_text(json::at(in, "at")),
-           as_text(json::at(in, "text"), kTextBytesMax + 4), as_text(json::at(in, "result")),
-           as_text(json::at(in, "signature"))};
+    const Json in = parse_value(text);
+    // The cut leaves room for one more character, so a text above the limit can still be recognised.
+    out = {.by = as_text(json::at(in, "by")),
+           .at = as_text(json::at(in, "at")),
+           .text = as_text(json::at(in, "text"), kTextBytesMax + kUtf8CharacterBytesMax),
+           .result = as_text(json::at(in, "result")),
+           .signature = as_text(json::at(in, "signature"))};
 }
 
 Unregistered View::unregistered() const {
@@ -423,7 +460,7 @@ store::Compare not_newer(const std::string& key, store::Revision revision) {
 }
 
 bool listed(const std::vector<std::string>& names, const std::string& name) {
-    return std::find(names.begin(), names.end(), name) != names.end();
+    return contains(names, name);
 }
 
 }  // namespace outrider::rollout

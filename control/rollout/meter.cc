@@ -27,9 +27,8 @@ std::string without_route_number(const std::string& id) {
     return stem.ends_with(" route-") ? stem : id;
 }
 
-std::string id_in_counts(const Health::Alert& alert) {
-    const std::string id = without_route_number(alert.id);
-    return alert.failing ? id + kFailingMark : id;
+AlertId id_in_counts(const Health::Alert& alert) {
+    return {.name = without_route_number(alert.id), .failing = alert.failing};
 }
 
 const RouteTotals& totals_in(const Totals& totals, const std::string& key) {
@@ -99,13 +98,21 @@ void keep_greatest(Map& map, std::size_t count, const Weigh& weigh) {
 Meter::Role Meter::role_of(const std::string& name, const Next& next, bool canary, const VersionId& voted) {
     const std::vector<std::string>& side = canary ? next.canaries : next.others;
     const auto place = static_cast<std::size_t>(std::ranges::find(side, name) - side.begin());
-    return {voted.number, canary || place < side.size() ? next.id.number : 0, canary, place < kListersMax};
+    const bool takes_part = canary || place < side.size();
+    return {.voted = voted.number,
+            .trial = takes_part ? next.id.number : 0,
+            .canary = canary,
+            .lists_routes = place < kListersMax};
 }
 
 void Meter::observe(Instant now, const Totals& totals, const Alerts& alerts, const Role& role) {
     if (recent_.empty() || now - recent_.back().first >= 1s) recent_.emplace_back(now, totals.requests);
     if (recent_.size() > kRecentSamples) recent_.pop_front();
-    if (std::exchange(voted_, role.voted) != role.voted) per_minute_at_vote_ = per_minute(now, totals);
+    if (voted_ != role.voted) {
+        voted_ = role.voted;
+        per_minute_at_vote_ = per_minute(now, totals);
+    }
+
     if (role.trial != counts_.version || role.canary != counts_.canary) restart(now, totals, role);
     if (role.canary) {
         recovered_at_ = now + kRecovery;
@@ -113,6 +120,7 @@ void Meter::observe(Instant now, const Totals& totals, const Alerts& alerts, con
         remember_totals(now, totals);
     }
     if (role.trial == 0) remember_alerts(now, alerts);
+
     if (now < due_) return;
     due_ = now + kReportEvery;
     counts_.millis = static_cast<std::uint64_t>(millis_of(now - began_));
@@ -132,6 +140,7 @@ void Meter::restart(Instant now, const Totals& totals, const Role& role) {
     const Totals past_end = role.trial == counts_.version ? base_ : totals;
     // The failures that a follower has relayed from an undone version must not excuse the next attempt.
     if (role.trial == 0 && !counts_.forwarded_groups.empty()) past_.fill(totals);
+
     counts_ = {};
     counts_.version = role.trial;
     counts_.canary = role.canary;
@@ -142,6 +151,7 @@ void Meter::restart(Instant now, const Totals& totals, const Role& role) {
     routes_before_.clear();
     removed_.clear();
     if (!role.canary) return;
+
     count_past(past_end);
     std::ranges::set_difference(ids_of(past_[0]), ids_of(totals), std::back_inserter(removed_));
     if (removed_.size() > Counts::kRoutesMax) removed_.resize(Counts::kRoutesMax);
@@ -153,7 +163,7 @@ void Meter::count_past(const Totals& end) {
         counts_.all_before += tally;
         if (guarded_route(past_[0], key) != nullptr) counts_.guarded_before += tally;
     }
-    routes_before_ = growth_by_route(past_[0], end, true);
+    routes_before_ = growth_by_route(past_[0], end, /*canary=*/true);
 }
 
 void Meter::remember_totals(Instant now, const Totals& totals) {
@@ -166,22 +176,25 @@ void Meter::remember_totals(Instant now, const Totals& totals) {
 }
 
 void Meter::remember_alerts(Instant now, const Alerts& alerts) {
-    const auto remember = [&](const std::string& id, bool warning) {
+    const auto remember = [&](const AlertId& id, bool warning) {
         if (now < recovered_at_ && !is_usual(id)) return;
         PastAlert& past = past_alerts_.try_emplace(id, PastAlert{now}).first->second;
         past.flickers |= warning && past.seen < alerts_remembered_at_;
         past.seen = now;
     };
     for (const Health::Alert& alert : alerts) {
-        remember(without_route_number(alert.id), !alert.failing);
-        if (alert.failing) remember(id_in_counts(alert), false);
+        // A failing alert also makes the warning with the same name usual.
+        const AlertId id = id_in_counts(alert);
+        remember({.name = id.name, .failing = false}, /*warning=*/!alert.failing);
+        if (alert.failing) remember(id, /*warning=*/false);
     }
     alerts_remembered_at_ = now;
     std::erase_if(past_alerts_, [&](const auto& past) { return now - past.second.seen > kAlertMemory; });
 }
 
-// A warning that comes and goes, as for an unsteady endpoint, may reach a canary first by chance.
-bool Meter::is_usual(const std::string& id) const {
+// Returns whether the alert was present when the trial began, or comes and goes. A warning about an unsteady
+// endpoint, for example, may reach a canary first by chance.
+bool Meter::is_usual(const AlertId& id) const {
     const auto past = past_alerts_.find(id);
     return past != past_alerts_.end() &&
            (past->second.flickers || past->second.seen >= alerts_remembered_at_);
@@ -197,6 +210,7 @@ void Meter::count_outcomes(const Totals& totals) {
         counts_.all += tally;
         add_causes(counts_.failures, base.failure_causes, route.failure_causes);
         add_causes(counts_.failures, base.rejection_causes, route.rejection_causes);
+
         const RouteLayout::Route* const guarded = guarded_route(totals, key);
         if (guarded == nullptr || tally.requests == 0) continue;
         counts_.guarded += tally;
@@ -217,6 +231,7 @@ void Meter::list_routes(const Totals& totals) {
     keep_greatest(counts_.routes, Counts::kRoutesMax,
                   [&](RouteId, const Tally& tally) { return badness(tally); });
     if (!counts_.canary) return;
+
     counts_.removed = removed_;
     counts_.rerouted = past_[0].layout && past_[0].layout->hash != counts_.layout;
     counts_.routes_before.clear();
@@ -232,11 +247,13 @@ void Meter::list_routes(const Totals& totals) {
         if (const auto before = routes_before_.find(route.id); before != routes_before_.end())
             counts_.routes_before.insert(*before);
     }
+
     for (const RouteId id : removed_) {
         const auto before = routes_before_.find(id);
         if (before != routes_before_.end() && counts_.routes_before.size() < Counts::kRoutesMax)
             counts_.routes_before.insert(*before);
     }
+
     // A route that has always failed must not take the place of one that the version has broken.
     keep_greatest(counts_.route_names, Counts::kRouteNamesMax, [&](RouteId id, const std::string&) {
         const auto before = routes_before_.find(id);
@@ -251,7 +268,7 @@ void Meter::list_alerts(const Alerts& alerts) {
     counts_.old_alerts.clear();
     for (const Health::Alert& alert : alerts) {
         if (!concerns_the_judge(alert.id)) continue;
-        const std::string id = id_in_counts(alert);
+        const AlertId id = id_in_counts(alert);
         if (!is_usual(id)) {
             if (counts_.new_alerts.size() < kLinesMax) counts_.new_alerts.try_emplace(id, alert.what);
         } else if (counts_.old_alerts.size() < kLinesMax) {

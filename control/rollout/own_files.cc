@@ -28,7 +28,7 @@ std::string describe(const OwnFile& file) {
 }
 
 Lines own_files_of(const View& view) {
-    // An undo needs no sidecar.
+    // An undo may commit without any sidecar, and then keeps the old list.
     if (view.sidecars.empty()) return view.current->own_files;
     std::set<std::string> files;
     for (const auto& [name, sidecar] : view.sidecars) {
@@ -55,6 +55,7 @@ Lines own_file_warnings(const View& view) {
         if (is_overridden(sidecar.report->digests, sidecar.report->serves, view.current.value))
             overridden.push_back(name);
     }
+
     Lines out;
     for (const auto& [how, sidecars] : names) {
         out.push_back(

@@ -12,18 +12,20 @@ namespace outrider::rollout {
 // Returns "weaker in callers", "stricter in keys, ranges", both, or "" if no guardrail differs.
 std::string describe(const OwnFile& file);
 
-// Returns Current::own_files for a commit. It is unknown above kOwnFilesMax different files.
+// Returns Current::own_files for a commit. With more than kOwnFilesMax different files, the list is empty.
 Lines own_files_of(const View& view);
 
-// Says whether the deployed file equals neither the current version nor a file that the sidecars had at its
-// commit. Without a record of those files, or with another version than `current`, the result is false.
+// Returns whether the deployed file equals neither the current version nor a file that the sidecars
+// had at its commit. The result is false if the commit lists no files, or if the version `serves` is
+// not the current one.
 bool is_overridden(const FileDigests& digests, std::uint64_t serves, const Current& current);
+
 inline constexpr std::string_view kOverriddenAdvice =
     "Roll the file out with `outrider ctl rollout apply FILE`, or return to each sidecar's own file with "
     "`outrider ctl rollout undo --to 0`.";
 
-// Returns one sentence for each kind of difference, with the names of the sidecars that serve the current
-// version.
+// Returns one warning for each kind of difference, with the names of the sidecars that have it. Only sidecars
+// that serve the current version count.
 Lines own_file_warnings(const View& view);
 
 }  // namespace outrider::rollout

@@ -6,15 +6,16 @@
 
 #include <fmt/format.h>
 
+#include "base/contains.h"
 #include "control/rollout/bugs.h"
 #include "control/rollout/own_files.h"
 
 namespace outrider::rollout {
 namespace {
 
-constexpr Duration kFetchAgain = 1s;
+constexpr Duration kFetchRetryDelay = 1s;
 constexpr Duration kFileSettled = 10s;
-// A member that withholds a text takes only one of these places.
+// Texts are fetched from this many members at once, so one member that withholds a text blocks nothing.
 constexpr std::size_t kOffersMax = 3;
 
 }  // namespace
@@ -26,35 +27,38 @@ Participant::Participant(Settings settings, Saved found, Instant now)
       disk_(std::move(found)),
       start_by_(now + kStartTimeout),
       long_start_by_(now + kLongStartTimeout),
-      proven_at_(now + kProbation),
+      probation_ends_at_(now + kProbation),
       retry_at_(now + kRetry) {
     if (saved_.trying.number == 0) return;
     crashed_ = saved_.trying;
     crashes_ = std::min(saved_.crashes, kCrashesMax - 1) + 1;
-    resting_ = crashes_ == kCrashesMax && !bug(Bug::kNeverRests);
+    crash_backoff_ = crashes_ == kCrashesMax && !bug(Bug::kNeverRests);
 }
 
 std::optional<Participant::Effect> Participant::poll(Instant now, const Condition& condition) {
     draining_ = condition.draining || leaving_;
     if (!leaving_) {
-        learn(now);
+        apply_view(now);
         list_candidates();
-        mark(now, may_try(now) ? next() : nullptr);
-        overdue_ |= started_ && now >= start_by_;
+        update_crash_marker(now, may_try(now) ? next() : nullptr);
+        registration_overdue_ |= started_ && now >= start_by_;
         for (auto& [id, candidate] : candidates_) {
             if (auto effect = examine(now, candidate)) return effect;
         }
-        if (auto serve = follow(now)) return std::move(*serve);
+        if (auto serve = next_switch(now)) return std::move(*serve);
         vote();
         if (!saving_ && saved_ != disk_) return Save{saving_.emplace(saved_)};
     }
+
     Meter::Role role =
         Meter::role_of(settings_.name, presence_.view().next.value, canary(), vote_.version.id);
     // No other canary's list shows how a leader's routes fare.
     if (role.canary && !presence_.health().leads.empty()) role.lists_routes = true;
     meter_.observe(now, condition.totals, presence_.health().alerts, role);
-    auto txn =
-        presence_.poll(now, {settings_.process, condition.address, condition.ready && !draining_}, report());
+
+    const Registration registration{
+        .process = settings_.process, .address = condition.address, .ready = condition.ready && !draining_};
+    auto txn = presence_.poll(now, registration, report());
     if (txn) return SendTxn{std::move(*txn)};
     return std::nullopt;
 }
@@ -64,8 +68,8 @@ Instant Participant::wake_at(Instant now) const {
     const auto consider = [&](Instant at) {
         if (at > now) first = std::min(first, at);
     };
-    for (const Instant at : {presence_.wake_at(), meter_.due(), start_by_, long_start_by_, proven_at_,
-                             retry_at_, presence_.view_of() + kLease})
+    for (const Instant at : {presence_.wake_at(), meter_.due(), start_by_, long_start_by_, probation_ends_at_,
+                             retry_at_, presence_.view_requested_at() + kLease})
         consider(at);
     for (const auto& [id, candidate] : candidates_)
         consider(candidate.fetch_at);
@@ -76,26 +80,33 @@ Instant Participant::wake_at(Instant now) const {
 
 void Participant::trust(Lines public_keys) {
     public_keys_ = std::move(public_keys);
-    verified_ = 0;
+    verified_views_ = 0;
     offers_.clear();
     if (!is_signed(public_keys_, settings_.keys, own_commit())) saved_.signature.clear();
 }
 
 void Participant::verify_view() {
     const View& view = presence_.view();
-    if (std::exchange(verified_, presence_.views()) == presence_.views()) return;
+    if (verified_views_ == presence_.views()) return;
+    verified_views_ = presence_.views();
     next_signed_ = has_keys() && is_signed(public_keys_, settings_.keys, view.next.value);
-    std::string_view why;
+
+    Defect defect = Defect::kNone;
     if (has_keys() && view.current && !is_signed(public_keys_, settings_.keys, view.current.value))
-        why = kNotSigned;
-    if (view.current_damaged()) why = kCurrentDamaged;
-    if (std::exchange(unusable_, why) != why) candidates_.erase(VersionId{});
-    if (view.current && why.empty() && is_news(view.current.value)) adopt(view.current.value);
+        defect = Defect::kUnsigned;
+    if (view.current_damaged()) defect = Defect::kDamaged;
+    if (defect != current_defect_) {
+        current_defect_ = defect;
+        // The defect decides whether the own file may be served, so version 0 is examined again.
+        candidates_.erase(VersionId{});
+    }
+
+    if (view.current && defect == Defect::kNone && may_adopt(view.current.value)) adopt(view.current.value);
 }
 
-// A restored quorum or a replay may name an older version. A signed number is never false, so no gap excuses
-// it.
-bool Participant::is_news(const Current& commit) const {
+// Returns whether `commit` may replace the saved one. A restored quorum or a replay may name an older
+// version. A signed number cannot be forged, so is_older()'s exception for large gaps does not apply to it.
+bool Participant::may_adopt(const Current& commit) const {
     const std::uint64_t own = saved_.current.id.number;
     if (bug(Bug::kFollowsRestore)) return true;
     if (saved_.signature.empty()) return !is_older(commit.id.number, own);
@@ -112,14 +123,16 @@ std::string Participant::offer() const {
     return saved_.signature.empty() || !has_text(saved_.current.id) ? "" : encode(own_commit());
 }
 
-// A commit counts only once its text is at hand, so a member cannot suspend a sidecar by withholding the
-// text.
+// A commit counts only once its text has arrived. Otherwise a member could suspend a sidecar by
+// withholding the text.
 std::optional<std::string> Participant::on_offer(const std::string& from, std::string_view offered) {
     Current commit;
     decode(offered, commit);
     const bool known =
         !saved_.signature.empty() && commit.signature == saved_.signature && commit.id == saved_.current.id;
-    if (!known && !(is_news(commit) && is_signed(public_keys_, settings_.keys, commit))) return std::nullopt;
+    if (!known && !(may_adopt(commit) && is_signed(public_keys_, settings_.keys, commit)))
+        return std::nullopt;
+
     offered_ = true;
     if (has_text(commit.id)) {
         adopt(commit);
@@ -133,7 +146,7 @@ void Participant::on_offered_text(const std::string& from, std::string text) {
     const auto entry = offers_.extract(from);
     if (!entry || sha256_of(text) != entry.mapped().id.sha256) return;
     const Current& commit = entry.mapped();
-    if (is_news(commit)) adopt(commit);
+    if (may_adopt(commit)) adopt(commit);
     if (saved_.current.id != commit.id || saved_.current.text) return;
     saved_.current.text = std::make_shared<const std::string>(std::move(text));
     candidates_.erase(commit.id);
@@ -146,19 +159,23 @@ void Participant::Candidate::refuse(std::string reason) {
     why = {std::move(reason)};
 }
 
-void Participant::learn(Instant now) {
+void Participant::apply_view(Instant now) {
     const View& view = presence_.view();
-    if (presence_.informed() && !std::exchange(informed_, true)) {
+    if (presence_.informed() && !informed_) {
+        informed_ = true;
         start_by_ = now + kStartTimeout;
-        // That trial chose an earlier process with this name.
-        if (listed(view.next->canaries, settings_.name)) quit_ = view.next->id;
+        // A trial that names this sidecar in the first view has chosen an earlier process with the same name.
+        if (listed(view.next->canaries, settings_.name)) abandoned_trial_ = view.next->id;
     }
+
     verify_view();
-    if (informed_) saved_.never_rolled_out = saved_.current.id.number == 0 && unusable_.empty();
+    if (informed_)
+        saved_.never_rolled_out = saved_.current.id.number == 0 && current_defect_ == Defect::kNone;
     if (informed_ && saved_.accepted.id != view.next->id) saved_.accepted = {};
+
     if (now < retry_at_) return;
     retry_at_ = now + kRetry;
-    resting_ = false;
+    crash_backoff_ = false;
     if (!refusal().empty()) candidates_.erase(saved_.current.id);
 }
 
@@ -166,9 +183,8 @@ void Participant::list_candidates() {
     const View& view = presence_.view();
     std::vector<VersionId> needed{saved_.current.id};
     if (view.next->id.number != 0) needed.push_back(view.next->id);
-    std::erase_if(candidates_, [&](const auto& known) {
-        return std::find(needed.begin(), needed.end(), known.first) == needed.end();
-    });
+    std::erase_if(candidates_, [&](const auto& known) { return !contains(needed, known.first); });
+
     for (const VersionId& id : needed) {
         Candidate& candidate = candidates_[id];
         // A disk error or a trial's rules can cause a no, but neither counts against a committed version.
@@ -179,7 +195,7 @@ void Participant::list_candidates() {
         if (committed || !has_keys()) continue;
         if (!next_signed_) {
             candidate.refuse(std::string(kNotSigned));
-        } else if (!is_news({id})) {
+        } else if (!may_adopt({id})) {
             candidate.refuse(fmt::format("version {} is committed already; run the command again",
                                          saved_.current.id.number));
         }
@@ -191,13 +207,13 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     Version& version = candidate.version;
     if (candidate.stage == Stage::kNew && now >= candidate.fetch_at) {
         version.text = text_of(version.id.sha256);
-        if (resting() && version.id == crashed_) {
+        if (in_crash_backoff() && version.id == crashed_) {
             candidate.refuse(
                 fmt::format("this sidecar crashed or was killed {} times, each within a minute of its start",
                             kCrashesMax));
-        } else if (version.id.number == 0 && !unusable_.empty()) {
+        } else if (version.id.number == 0 && current_defect_ != Defect::kNone) {
             // The service probably has a version, whose guardrails the own file may lack.
-            candidate.refuse(std::string(unusable_));
+            candidate.refuse(std::string(current_defect_ == Defect::kDamaged ? kCurrentDamaged : kNotSigned));
         } else if (version.id.number == 0) {
             candidate.stage = Stage::kChecked;
         } else if (has_text(version.id)) {
@@ -207,25 +223,27 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
             return Fetch{version.id};
         }
     }
+
     const bool proposed = candidate.proposed;
     if (!proposed && version.text) saved_.current = version;
     if (candidate.stage != Stage::kFetched) return std::nullopt;
-    // A vote compares the proposal with what is served, so it waits for the start. A crash in the first check
-    // must count.
+    // A vote compares the proposal with the served version, so it waits for the start. The first check waits
+    // until `trying` is durable, so that a crash in the check is counted.
     if (!started_ && (proposed || !all_saved())) return std::nullopt;
     // Without the current text, the check would compare the proposal's guardrails with those of the own file.
     if (proposed && current()->stage < Stage::kFetched) return std::nullopt;
+
     candidate.stage = Stage::kChecking;
     candidate.round = ++round_;
     const Next& proposal = presence_.view().next.value;
     const bool named = proposed && !proposal.file.empty();
-    return Check{round_,
-                 version,
-                 named ? proposal.file : fmt::format("version {}", version.id.number),
-                 proposed && proposal.trial,
-                 started_,
-                 proposed,
-                 proposed ? proposal.allow : Lines{}};
+    return Check{.round = round_,
+                 .version = version,
+                 .file = named ? proposal.file : fmt::format("version {}", version.id.number),
+                 .trial = proposed && proposal.trial,
+                 .resolve_names = started_,
+                 .proposed = proposed,
+                 .allow = proposed ? proposal.allow : Lines{}};
 }
 
 void Participant::on_text(Instant now, const VersionId& id, std::optional<std::string> text) {
@@ -234,7 +252,7 @@ void Participant::on_text(Instant now, const VersionId& id, std::optional<std::s
     Candidate& candidate = it->second;
     if (!text) {
         candidate.stage = Candidate::Stage::kNew;
-        candidate.fetch_at = now + kFetchAgain;
+        candidate.fetch_at = now + kFetchRetryDelay;
     } else if (text->size() > kTextBytesMax) {
         candidate.refuse(fmt::format("the text of version {} is larger than 512 KiB", id.number));
     } else if (sha256_of(*text) != id.sha256) {
@@ -294,10 +312,12 @@ void Participant::vote() {
             vote_ = {};
         return;
     }
+
     if (proposed->version.id.dry_run()) {
         if (proposed->stage == Candidate::Stage::kChecked) vote_ = *proposed;
         return;
     }
+
     if (proposed->good()) saved_.accepted = proposed->version;
     const bool durable = (!saving_ && disk_.accepted == proposed->version) || bug(Bug::kYesBeforeSync);
     if (!proposed->why.empty() || (proposed->good() && durable)) vote_ = *proposed;
@@ -312,64 +332,73 @@ void Participant::on_saved(const std::string& error) {
     if (error.empty() || !for_vote) return;
     if (const auto it = candidates_.find(disk_.accepted.id); it != candidates_.end() && it->second.proposed)
         it->second.refuse(error);
-    saved_.accepted = disk_.accepted = {};
+    disk_.accepted = {};
+    saved_.accepted = {};
 }
 
 // ---- serving ----------------------------------------------------------------------------------------------
 
+// Returns whether this sidecar may serve the proposal now. A canary that may not leaves its trial for good.
 bool Participant::may_try(Instant now) {
     const Candidate* const proposed = next();
-    const bool connected = presence_.registered() && now < presence_.view_of() + kLease;
-    const bool may = started_ && proposed != nullptr && proposed->good() && proposed->version.id != quit_ &&
+    const bool connected = presence_.registered() && now < presence_.view_requested_at() + kLease;
+    const bool may = started_ && proposed != nullptr && proposed->good() &&
+                     proposed->version.id != abandoned_trial_ &&
                      listed(presence_.view().next->canaries, settings_.name) &&
                      (connected || bug(Bug::kCanaryWithoutLease));
-    if (!may && canary()) quit_ = serving_.id;
+    if (!may && canary()) abandoned_trial_ = serving_.id;
     return may;
 }
 
 // Decides which version a crash at this moment counts against.
-void Participant::mark(Instant now, const Candidate* trial) {
-    if (home_ == Version::none()) proven_at_ = now + kProbation;
-    if (now >= proven_at_) crashes_ = 0;
-    saved_.trying = trial != nullptr ? trial->version.id : now < proven_at_ ? saved_.current.id : VersionId{};
+void Participant::update_crash_marker(Instant now, const Candidate* trial) {
+    if (stable_ == Version::none()) probation_ends_at_ = now + kProbation;
+    if (now >= probation_ends_at_) crashes_ = 0;
+    if (trial != nullptr) {
+        saved_.trying = trial->version.id;
+    } else {
+        saved_.trying = now < probation_ends_at_ ? saved_.current.id : VersionId{};
+    }
     // A SIGKILL that ends a long drain is not the version's fault.
     if (draining_) saved_.trying = {};
     saved_.crashes = saved_.trying == crashed_ ? crashes_ : 0;
 }
 
-// An outage ends by itself, but a refusal lasts. A deploy with a wrong secret would replace the service's
-// version by the own file on every pod. A sidecar that serves already goes on, since all pods may be refused
-// at once.
+// Returns whether the quorum refuses a sidecar that knows no version. That sidecar must not serve its own
+// file: a deploy with a wrong secret would replace the service's version on every pod. A sidecar that serves
+// already goes on, since all pods may be refused at once.
 bool Participant::locked_out() const {
     const bool knows_version = informed_ || saved_.current.id.number != 0 || saved_.never_rolled_out;
     return denied_ && !knows_version && (!started_ || suspended());
 }
 
 // Returns what to serve outside of trials, or nothing while the start waits.
-std::optional<Version> Participant::wanted(Instant now) const {
+std::optional<Version> Participant::wanted_version(Instant now) const {
     const Candidate& committed = *current();
     // The crash of a canary ends its trial, so a commit is unlikely.
     const bool missed = in_doubt() && saved_.accepted.id != crashed_ && !bug(Bug::kForgetsItsVote);
     const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
     if (!started_ && !informed_ && now < (sure ? start_by_ : long_start_by_)) return std::nullopt;
+
     if (locked_out()) return Version::none();
     if (committed.good()) return committed.version;
     if (!committed.why.empty()) {
         if (bug(Bug::kFallsBack) && !started_) return Version{};
-        return confirmed_ ? home_ : Version::none();
+        return confirmed_ ? stable_ : Version::none();
     }
-    if (started_) return home_;
+    if (started_) return stable_;
     return now < long_start_by_ ? std::nullopt : std::optional(Version::none());
 }
 
-std::optional<Participant::Serve> Participant::follow(Instant now) {
-    const std::optional<Version> committed = wanted(now);
+std::optional<Participant::Serve> Participant::next_switch(Instant now) {
+    const std::optional<Version> committed = wanted_version(now);
     if (!committed) return std::nullopt;
-    if (started_ && (*committed == serving_ || *committed == Version::none())) home_ = *committed;
-    confirmed_ |= started_ && (informed_ || offered_) && home_ == saved_.current;
+    if (started_ && (*committed == serving_ || *committed == Version::none())) stable_ = *committed;
+    confirmed_ |= started_ && (informed_ || offered_) && stable_ == saved_.current;
+
     const Version target = may_try(now) ? next()->version : *committed;
     if (started_ && target == serving_) return std::nullopt;
-    if (canary()) return Serve{home_};
+    if (canary()) return Serve{stable_};
     const bool durable = all_saved() || target == Version::none() || bug(Bug::kServesBeforeTrying);
     return durable ? std::optional(Serve{target}) : std::nullopt;
 }
@@ -379,11 +408,12 @@ void Participant::on_served(Instant, const Version& version, Lines why) {
         if (const auto it = candidates_.find(version.id); it != candidates_.end())
             it->second.why = std::move(why);
         // A canary that cannot go back must still leave its trial.
-        if (version == home_) home_ = Version::none();
+        if (version == stable_) stable_ = Version::none();
         return;
     }
     serving_ = version;
-    if (!std::exchange(started_, true) || version == saved_.current) home_ = version;
+    if (!started_ || version == saved_.current) stable_ = version;
+    started_ = true;
 }
 
 const Saved& Participant::leave() {
@@ -414,7 +444,7 @@ std::string Participant::not_ready() const {
                            replaceable ? ". `outrider ctl rollout apply` replaces the version" : "");
     }
     // A rollout that follows a deploy must find each ready sidecar in the registry.
-    return presence_.was_registered() || overdue_ ? "" : "waiting for its registration";
+    return presence_.was_registered() || registration_overdue_ ? "" : "waiting for its registration";
 }
 
 bool Participant::file_overridden() const {
@@ -435,8 +465,14 @@ std::string Participant::doubt() const {
 }
 
 Report Participant::report() const {
-    Report out{settings_.process, settings_.outrider, serving_.id.number, vote_.version.id,
-               vote_.why,         vote_.warnings,     draining_,          meter_.counts()};
+    Report out{.process = settings_.process,
+               .outrider = settings_.outrider,
+               .serves = serving_.id.number,
+               .checked = vote_.version.id,
+               .why = vote_.why,
+               .warnings = vote_.warnings,
+               .draining = draining_,
+               .counts = meter_.counts()};
     out.requests_per_minute = meter_.per_minute_at_vote();
     out.own_file = own_file_;
     out.digests = reported_digests_;

@@ -1,8 +1,9 @@
 // Decides which version a sidecar serves, and how it votes. This is the participant in the two-phase commit
 // of coordinator.h. Pure.
 //
-// Inputs only change the state. After each of them, and at wake_at(), the shell calls poll() until it returns
-// nothing.
+// The on_…() functions only change the state. After each of them, and at wake_at(), the caller
+// (proxy/rollout/rollouts.h) calls poll() until it returns nothing. A *suspended* sidecar serves no version,
+// and responds with 503 to every request.
 //
 // Invariants (tests/sim/sim_rollout.cc):
 //   * A yes is reported only after the text is durable.
@@ -12,7 +13,8 @@
 //     Only a process that has served the quorum's version keeps it when it cannot serve a later one.
 //   * `current` and `trying` are durable before a version is served. Rolling back a trial does not wait for
 //     the disk.
-//   * After kCrashesMax crashes in a row, each within kProbation of its start, a version rests for kRetry.
+//   * After kCrashesMax crashes in a row, each within kProbation of a start, the sidecar refuses the
+//     version for kRetry.
 //   * A new sidecar that the quorum refuses never begins to serve its own file.
 //   * With public keys, each version from the quorum or from gossip needs a signature. Without keys, gossip
 //     brings no version (tests/sim/sim_versions.cc).
@@ -29,21 +31,36 @@ namespace outrider::rollout {
 
 struct Version {
     VersionId id;
+
     // Null for the sidecar's own file. In Saved it is also null while the text is missing.
     std::shared_ptr<const std::string> text;
-    // A suspended sidecar serves this: it responds 503 to every request.
+
+    // Returns the placeholder that a suspended sidecar serves.
     static Version none() { return {{0, "none"}, nullptr}; }
+
     friend bool operator==(const Version& a, const Version& b) { return a.id == b.id && !a.text == !b.text; }
 };
 
-// Survives a restart.
+// The state that survives a restart (proxy/rollout/version_files.h).
 struct Saved {
-    Version current;                // the newest known commit
-    Version accepted;               // got a yes; outcome unknown
-    VersionId trying;               // a crash counts against it
-    unsigned crashes = 0;           // of `trying`, in a row
-    bool never_rolled_out = false;  // the quorum has named version 0
-    std::string signature{};        // of `current`, once verified
+    // The newest version that is known to be committed.
+    Version current;
+
+    // The version for which this sidecar voted yes, while the outcome is unknown.
+    Version accepted;
+
+    // The version that a crash would count against.
+    VersionId trying;
+
+    // Counts the earlier crashes in a row with `trying`.
+    unsigned crashes = 0;
+
+    // True if the quorum has confirmed that the service has no version.
+    bool never_rolled_out = false;
+
+    // The verified signature of `current`, or empty.
+    std::string signature{};
+
     friend bool operator==(const Saved&, const Saved&) = default;
 };
 
@@ -51,10 +68,15 @@ class Participant {
   public:
     // A start waits this long for the quorum before it serves the stored version.
     static constexpr Duration kStartTimeout = 2s;
-    // It waits this long without a stored version, or if its last vote may have led to a commit.
+
+    // A start waits this long if no version is stored, or if the last vote may have led to a commit.
     static constexpr Duration kLongStartTimeout = 30s;
+
+    // A crash within this time after a start counts against the current version.
     static constexpr Duration kProbation = 60s;
+
     static constexpr unsigned kCrashesMax = 3;
+
     // A sidecar that does not serve the current version tries it again after this time.
     static constexpr Duration kRetry = 60s;
 
@@ -64,6 +86,7 @@ class Participant {
         std::string process;
         std::string outrider;  // the program's version
     };
+
     // Describes the sidecar at this moment.
     struct Condition {
         std::string address;
@@ -72,98 +95,158 @@ class Participant {
         Totals totals;
     };
 
-    // Each effect names the input that must follow it, at once or later.
-    struct SendTxn {  // presence().on_response(), on_failure()
+    // Send `txn` to the quorum. Then call on_response() or on_failure() of presence().
+    struct SendTxn {
         store::TxnRequest txn;
     };
-    struct Fetch {  // on_text()
+
+    // Fetch the version's text. Then call on_text().
+    struct Fetch {
         VersionId id;
     };
-    struct Check {  // on_checked()
+
+    // Check whether this sidecar could serve the version. Then call on_checked() with `round`.
+    struct Check {
         std::uint64_t round = 0;
         Version version;
+
+        // Names the text in diagnostics.
         std::string file;
-        bool trial = false;    // two versions run together
-        bool look_up = false;  // resolve new DNS names first
-        // Only a proposal is asked whether it weakens a guardrail. A committed version has passed that
-        // question.
+
+        // True if the version will run beside the current one in a trial.
+        bool trial = false;
+
+        // True if new DNS names must be resolved before the result is reported.
+        bool resolve_names = false;
+
+        // True for a proposal, which must not weaken a guardrail. A committed version has passed that check.
         bool proposed = false;
-        Lines allow{};  // guardrails that it may weaken
+
+        // Lists the guardrails that the proposal may weaken.
+        Lines allow{};
     };
-    struct Save {  // on_saved()
+
+    // Make `saved` durable. Then call on_saved().
+    struct Save {
         Saved saved;
     };
-    struct Serve {  // on_served(), at once
+
+    // Switch to the version. Call on_served() before the next poll().
+    struct Serve {
         Version version;
     };
+
     using Effect = std::variant<SendTxn, Fetch, Check, Save, Serve>;
 
+    // `found` is the state that an earlier process has left on disk.
     Participant(Settings settings, Saved found, Instant now);
 
+    // Returns the next effect to carry out, or nothing if the participant must wait.
     std::optional<Effect> poll(Instant now, const Condition& condition);
+
+    // Returns the first deadline after `now`.
     Instant wake_at(Instant now) const;
 
     Presence& presence() { return presence_; }
     const Presence& presence() const { return presence_; }
-    // `text` has no value if the request failed, and is empty if the quorum does not have the version.
+
+    // Ends a Fetch. `text` has no value if the request failed, and is empty if the quorum does not
+    // have the version.
     void on_text(Instant now, const VersionId& id, std::optional<std::string> text);
+
+    // Ends a Check. The lists become the members of Report with the same names, so an empty `why` means yes.
+    // The result of an outdated round is ignored.
     void on_checked(std::uint64_t round, Lines why, Lines warnings, Lines guardrails = {},
                     Lines changed_groups = {});
-    // An empty `error` or `why` means success.
+
+    // These end a Save and a Serve. An empty `error` or `why` means success.
     void on_saved(const std::string& error);
     void on_served(Instant now, const Version& version, Lines why);
-    // The sidecar's own file has changed, so all checks are void.
+
+    // Call this when the sidecar has reloaded its own file. All versions are then checked again.
     void on_reloaded();
-    // The quorum has refused this sidecar's secret or certificate.
+
+    // Call this when the quorum has refused this sidecar's secret or certificate.
     void on_denied() { denied_ = true; }
-    // Call this before the first poll(), and after each reload.
+
+    // Sets the keys of control.rollout_keys. Call this before the first poll(), and after each reload.
     void trust(Lines public_keys);
+
     // Takes the offer() of the gossip member at `from`. If this returns a SHA-256, ask that member for the
     // text. One call of on_offered_text() must follow, with "" after a failure.
     std::optional<std::string> on_offer(const std::string& from, std::string_view offered);
     void on_offered_text(const std::string& from, std::string text);
+
+    // Takes the unregistered sidecars that gossip sees, for the report.
     void on_unregistered(Unregistered sidecars) { unregistered_ = std::move(sidecars); }
-    // The report carries this comparison with the version that is served.
+
+    // Takes the comparison of the own file with the served version, for the report.
     void on_own_file(OwnFile differs) { own_file_ = std::move(differs); }
-    // Call this about once a second, and after each switch.
+
+    // Takes the present digests. Call this about once a second, and after each Serve.
     void on_digests(Instant now, FileDigests digests);
+
     // Starts a graceful shutdown, after which only SendTxn effects follow. Returns the final state to save.
     const Saved& leave();
 
-    // False until the first Serve.
+    // Returns false until a Serve has succeeded.
     bool started() const { return started_; }
+
     const Version& serving() const { return serving_; }
     const OwnFile& own_file() const { return own_file_; }
-    // True if the own file has changed without effect (own_files.h).
+
+    // Returns whether the own file has changed without effect (own_files.h).
     bool file_overridden() const;
+
     bool suspended() const { return serving_ == Version::none(); }
+
     // Returns the newest version that is known to be committed, whether or not it is served.
     const Version& committed() const { return saved_.current; }
-    // Empty, or why this sidecar does not serve committed().
+
+    // Returns the reasons why this sidecar refuses committed(), if any.
     Lines refusal() const;
+
+    // Returns whether versions need a signature.
     bool has_keys() const { return !public_keys_.empty(); }
+
     // True if the quorum's current version lacks the signature that this sidecar needs.
-    bool distrusts_quorum() const { return unusable_ == kNotSigned; }
-    // Returns committed() for other members, or "" unless it is signed and its text is at hand.
+    bool distrusts_quorum() const { return current_defect_ == Defect::kUnsigned; }
+
+    // Returns the encoded commit of committed(), for other gossip members. The result is empty unless the
+    // commit is signed and this sidecar has its text.
     std::string offer() const;
-    // True while committed() rests after its crashes.
-    bool resting() const { return resting_ && crashed_ == saved_.current.id; }
-    // Empty, or why the version that this sidecar has chosen without the quorum may be out of date.
+
+    // Returns true while the sidecar refuses committed() because of repeated crashes.
+    bool in_crash_backoff() const { return crash_backoff_ && crashed_ == saved_.current.id; }
+
+    // Says why a version that was chosen without the quorum may be out of date. Otherwise it returns "".
     std::string doubt() const;
-    // Empty, or why the last Save failed.
+
+    // Says why the last Save failed. It is empty after a success.
     const std::string& disk_error() const { return disk_error_; }
-    bool canary() const { return serving_ != home_; }
-    // A reload would void a vote.
+
+    // Returns whether this sidecar serves a version on trial.
+    bool canary() const { return serving_ != stable_; }
+
+    // Returns whether this sidecar takes part in a rollout now. A reload would then discard its vote.
     bool voting() const { return presence_.view().next && presence_.leased(); }
-    // A switch may come soon.
+
+    // Returns whether a Serve may come soon.
     bool busy() const;
-    // Empty, or why this sidecar must get no traffic.
+
+    // Says why this sidecar must get no traffic. It returns "" if the sidecar may be ready.
     std::string not_ready() const;
+
+    // Returns the report without its health, which Presence adds.
     Report report() const;
-    // Null unless this sidecar has the text.
+
+    // Returns the text with this hash, or null if this sidecar does not have it.
     std::shared_ptr<const std::string> text_of(const std::string& sha256) const;
 
   private:
+    // Says why the quorum's key `current` cannot be followed.
+    enum class Defect : std::uint8_t { kNone, kUnsigned, kDamaged };
+
     // A version that is being fetched and checked.
     struct Candidate {
         enum class Stage : std::uint8_t { kNew, kFetching, kFetched, kChecking, kChecked };
@@ -172,66 +255,109 @@ class Participant {
         Instant fetch_at{};
         std::uint64_t round = 0;
         Lines why, warnings, guardrails, changed_groups;
-        bool proposed = false;  // it is `next`
+
+        // True for the version in `next`, and false for the committed one.
+        bool proposed = false;
+
         bool good() const { return stage == Stage::kChecked && why.empty(); }
         void refuse(std::string reason);
     };
 
-    void learn(Instant now);
+    void apply_view(Instant now);
     void verify_view();
-    Current own_commit() const { return {saved_.current.id, 0, saved_.signature}; }
-    bool is_news(const Current& commit) const;
+    Current own_commit() const { return {.id = saved_.current.id, .signature = saved_.signature}; }
+    bool may_adopt(const Current& commit) const;
     void adopt(const Current& commit);
     bool has_text(const VersionId& id) const { return text_of(id.sha256) || id.sha256 == sha256_of(""); }
     void list_candidates();
     std::optional<Effect> examine(Instant now, Candidate& candidate);
     const Candidate* current() const;
     const Candidate* next() const;
-    std::optional<Version> wanted(Instant now) const;
-    void mark(Instant now, const Candidate* trial);
+    std::optional<Version> wanted_version(Instant now) const;
+    void update_crash_marker(Instant now, const Candidate* trial);
     bool may_try(Instant now);
-    std::optional<Serve> follow(Instant now);
+    std::optional<Serve> next_switch(Instant now);
     void vote();
+
+    // Returns whether the last yes may have led to a commit that this sidecar has missed.
     bool in_doubt() const { return saved_.accepted.id.number > saved_.current.id.number; }
+
     bool locked_out() const;
     bool all_saved() const { return !saving_ && disk_ == saved_; }
 
     const Settings settings_;
     Presence presence_;
     Lines public_keys_;
-    std::uint64_t verified_ = 0;  // a count of views
-    std::string_view unusable_;   // the objection to `current`
+
+    // The value of Presence::views() when the signatures were last verified.
+    std::uint64_t verified_views_ = 0;
+
+    Defect current_defect_ = Defect::kNone;
     bool next_signed_ = false;
-    std::map<std::string, Current> offers_;  // awaiting texts, by address
+
+    // Holds the offered commits whose texts are being fetched, by the member's address.
+    std::map<std::string, Current> offers_;
+
     Unregistered unregistered_;
     Meter meter_;
     OwnFile own_file_;
     FileDigests digests_;
     FileDigests reported_digests_;
+
+    // The time at which the own file on disk last changed.
     Instant deployed_at_{};
+
     std::map<VersionId, Candidate> candidates_;
-    Candidate vote_;  // the vote in the report
-    Saved saved_;     // desired state on disk
+
+    // The vote that the report carries.
+    Candidate vote_;
+
+    // The state that the disk should have, the state of the last Save that ended, and the Save in flight.
+    Saved saved_;
     Saved disk_;
     std::optional<Saved> saving_;
+
     Version serving_;
-    Version home_;    // served outside of trials
-    VersionId quit_;  // a trial not to rejoin
+
+    // The version that is served outside of trials.
+    Version stable_;
+
+    // A trial that this sidecar must not join again.
+    VersionId abandoned_trial_;
+
+    // The version with which the previous process crashed, and the number of its crashes in a row.
     VersionId crashed_;
-    unsigned crashes_ = 0;  // of crashed_, in a row
+    unsigned crashes_ = 0;
+
     std::string disk_error_;
+
+    // The ends of kStartTimeout, kLongStartTimeout, kProbation and kRetry.
     Instant start_by_;
     const Instant long_start_by_;
-    Instant proven_at_;
+    Instant probation_ends_at_;
     Instant retry_at_;
+
+    // Numbers the Check effects.
     std::uint64_t round_ = 0;
+
+    // True once the quorum has responded.
     bool informed_ = false;
+
     bool denied_ = false;
-    bool offered_ = false;  // gossip has confirmed a commit
+
+    // True once gossip has offered a valid commit.
+    bool offered_ = false;
+
     bool started_ = false;
-    bool confirmed_ = false;  // it has served the quorum's version
-    bool resting_ = false;
-    bool overdue_ = false;  // readiness needs no registration
+
+    // True once this process has served a version that the quorum or gossip named as current.
+    bool confirmed_ = false;
+
+    bool crash_backoff_ = false;
+
+    // True once readiness no longer waits for the registration.
+    bool registration_overdue_ = false;
+
     bool draining_ = false;
     bool leaving_ = false;
 };

@@ -4,8 +4,8 @@
 
 namespace outrider::rollout {
 namespace {
-constexpr Duration kAskAgain = 500ms;
-constexpr Duration kLookForFreeName = 2s;
+constexpr Duration kRetryDelay = 500ms;
+constexpr Duration kNameRecheckInterval = 2s;
 }  // namespace
 
 void Presence::on_lease(store::LeaseId lease) {
@@ -39,6 +39,7 @@ std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration&
             in_doubt_ || own_.report.lease != lease_ || text != report_text_)
             txn.success.push_back(put(report_key, std::move(text), lease_));
     }
+
     writing_ = !txn.success.empty();
     if (!writing_ && now < read_at_) return std::nullopt;
     const std::vector<store::Op> reads{get(keys_.rollouts()), get(registry_key), get(report_key)};
@@ -48,6 +49,7 @@ std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration&
                        unchanged(report_key, own_.report.modified)};
         txn.failure = reads;
     }
+
     in_flight_ = true;
     sent_ = now;
     read_at_ = Instant::max();
@@ -55,20 +57,23 @@ std::optional<store::TxnRequest> Presence::poll(Instant now, const Registration&
 }
 
 void Presence::on_response(Instant now, const TxnResult& reply) {
-    in_flight_ = last_failed_ = false;
+    in_flight_ = false;
+    last_failed_ = false;
     view_ = keys_.view_of(reply);
     ++views_;
-    view_of_ = sent_;
+    view_requested_at_ = sent_;
     own_ = view_.sidecars[name_];
     for (const store::KeyValue& entry : reply.keys) {
         if (entry.key.starts_with(keys_.registry())) registration_text_ = entry.value;
         if (entry.key.starts_with(keys_.reports())) report_text_ = entry.value;
     }
-    if (writing_) pacer_.on_written(now, true);
+
+    if (writing_) pacer_.on_written(now, /*confirmed=*/true);
     was_registered_ |= own_.registration->process == process_;
     if (writing_ || successor() != nullptr) in_doubt_ = false;
     if (!was_registered_) predecessor_ = own_.registration;
-    if (successor() != nullptr) read_at_ = std::min(read_at_, now + kLookForFreeName);
+
+    if (successor() != nullptr) read_at_ = std::min(read_at_, now + kNameRecheckInterval);
     // A watch on a stalled node is silent, so a rollout in progress must not depend on the watch.
     if (view_.next) read_at_ = std::min(read_at_, now + kReportEvery);
 }
@@ -76,9 +81,10 @@ void Presence::on_response(Instant now, const TxnResult& reply) {
 void Presence::on_failure(Instant now) {
     in_flight_ = false;
     in_doubt_ |= writing_;
-    if (writing_) pacer_.on_written(now, false);
+    if (writing_) pacer_.on_written(now, /*confirmed=*/false);
     last_failed_ = true;
-    read_at_ = not_before_ = now + kAskAgain;
+    not_before_ = now + kRetryDelay;
+    read_at_ = not_before_;
 }
 
 }  // namespace outrider::rollout

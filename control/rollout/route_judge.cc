@@ -7,19 +7,26 @@
 namespace outrider::rollout {
 namespace {
 
-constexpr std::array kRouteMargins{0.05, 0.1, 0.5};  // by Level
-// The rule for whole sidecars, which notices one point of failures, leaves guarded routes out.
+// A route is worse if its share of bad requests exceeds the usual share by this much. The index is a Level.
+constexpr std::array kRouteMargins{0.05, 0.1, 0.5};
+// Judge notices one percentage point of failures, but leaves guarded routes out. So they get
+// that margin here.
 constexpr std::array kGuardedMargins{0.01, 0.1, 0.5};
 // Without a past, the judge cannot know how many rejections are ordinary.
 constexpr std::array kMarginsWithoutPast{0.05, 0.5, 0.5};
 constexpr double kPastMin = 10;  // requests
 constexpr double kFarWorse = 0.5;
 constexpr double kNearlyAll = 0.9;
-constexpr double kWeakChance = 0.2;
-constexpr double kStrongChance = 0.05;
-constexpr double kCertainChance = 1e-4;
+
+// Each grade of Evidence needs a p-value at or below its bound.
+constexpr double kWeakPValue = 0.2;
+constexpr double kStrongPValue = 0.05;
+constexpr double kCertainPValue = 1e-4;
+
 constexpr unsigned kRoundsMin = 3;
-constexpr unsigned kWorseWindowsMin = 5;  // unless the route is far worse
+// A certain finding needs this many worse windows, unless the route is far worse.
+constexpr unsigned kWorseWindowsMin = 5;
+
 constexpr double kSmallSample = 50;
 constexpr std::size_t kRoutesKept = 4 * Counts::kRoutesMax;
 
@@ -28,20 +35,21 @@ Tally tally_in(const std::map<RouteId, Tally>& routes, RouteId id) {
     return it == routes.end() ? Tally{} : it->second;
 }
 
-// What the canaries did before the trial is not the version's doing: a client that always gets 404 may stick
-// to one of them. Their past also stands in for others that have too few requests.
+// Returns the sample with which the canaries are compared. Their failures before the trial are not the
+// version's fault: a client that always gets 404 may stick to a canary. Their past also stands in for others
+// that have too few requests.
 Sample baseline_of(Sample elsewhere, const Sample& before) {
     if (before.bad >= 2 && before.share() > elsewhere.share()) return before;
     if (elsewhere.requests < kSmallSample || elsewhere.bad == 0) elsewhere += before;
     return elsewhere;
 }
 
-RouteJudge::Evidence evidence_of(double chance, const Sample& own, unsigned worse_windows, bool far_worse) {
+RouteJudge::Evidence evidence_of(double p_value, const Sample& own, unsigned worse_windows, bool far_worse) {
     using Evidence = RouteJudge::Evidence;
-    if (chance <= kCertainChance && worse_windows >= kRoundsMin)
+    if (p_value <= kCertainPValue && worse_windows >= kRoundsMin)
         return far_worse || worse_windows >= kWorseWindowsMin ? Evidence::kCertain : Evidence::kStrong;
-    if (chance <= kStrongChance && own.bad >= 3 && own.share() >= kNearlyAll) return Evidence::kStrong;
-    return chance <= kWeakChance ? Evidence::kWeak : Evidence::kNone;
+    if (p_value <= kStrongPValue && own.bad >= 3 && own.share() >= kNearlyAll) return Evidence::kStrong;
+    return p_value <= kWeakPValue ? Evidence::kWeak : Evidence::kNone;
 }
 
 // Compares one guarded route of a canary with its past, on one level.
@@ -65,23 +73,23 @@ class PastComparison {
     RouteJudge::Finding finding(unsigned worse_windows) const {
         if (own_.bad < 2 || !is_worse(own_)) return {};
         const bool far_worse = own_.share() - past_.share() >= kFarWorse;
-        const double chance = p_value();
+        const double p_value = p_value_against_past();
         // All writes of the group are at stake, so a plain case needs no second report.
-        const bool plain = far_worse && own_.requests >= kSmallSample && chance <= kCertainChance;
+        const bool plain = far_worse && own_.requests >= kSmallSample && p_value <= kCertainPValue;
         return {.evidence = plain ? RouteJudge::Evidence::kCertain
-                                  : evidence_of(chance, own_, worse_windows, far_worse),
+                                  : evidence_of(p_value, own_, worse_windows, far_worse),
                 .text = text()};
     }
 
   private:
-    double p_value() const {
-        // A short past could never prove anything, so its share counts as if it came from as many requests.
+    double p_value_against_past() const {
+        // A short past could never prove anything, so it is scaled up to the number of requests in the trial.
         const Sample usual = past_.requests < std::min(kPastMin, own_.requests)
                                  ? Sample{.requests = own_.requests, .bad = own_.requests * past_.share()}
                                  : past_;
-        const double chance = chance_of(own_, usual);
+        const double p_value = fisher_p_value(own_, usual);
         const Sample all_before = sample_of(counts_.all_before, level_);
-        if (!counts_.rerouted || all_before.bad == 0) return chance;
+        if (!counts_.rerouted || all_before.bad == 0) return p_value;
         // The route may have lost its good requests to another route, or inherited the bad ones of a removed
         // route. So its failures must also have grown as a share of all requests.
         const Sample own_of_all{.requests = static_cast<double>(counts_.all.requests), .bad = own_.bad};
@@ -90,7 +98,7 @@ class PastComparison {
             bad_before += sample_of(tally_in(counts_.routes_before, removed), level_).bad;
         const Sample past_of_all{.requests = all_before.requests,
                                  .bad = std::min(bad_before, all_before.bad)};
-        return std::max(chance, chance_of(own_of_all, past_of_all));
+        return std::max(p_value, fisher_p_value(own_of_all, past_of_all));
     }
 
     std::string text() const {
@@ -135,17 +143,20 @@ class RouteJudge::Round {
             sample_of(sum(canaries_, &Counts::routes_before, id), level));
         for (const Tally& window : route.unjudged)
             route.worse[level] += sample_of(window, level).share() - usual.share() >= kRouteMargins[level];
+
         const double excess = own.share() - usual.share();
         if (own.bad < 2 || excess < kRouteMargins[level] || 2 * route.worse[level] <= route.windows)
             return {};
+
         // Without a comparison, the question is whether chance sent all these requests to the canaries.
-        double chance = usual.requests != 0
-                            ? chance_of(own, usual)
-                            : chance_of({static_cast<double>(all_.requests), own.bad}, {all_otherwise(), 0});
-        chance *= unsteady_routes(level);
-        if (usual.requests == 0 || (rerouted_ && (excess < kFarWorse || has_other_requests(id))))
-            chance = std::max(chance, chance_as_a_whole(level));
-        const Evidence evidence = weigh(chance, own, route.worse[level], excess >= kFarWorse);
+        double p_value = usual.requests != 0 ? fisher_p_value(own, usual)
+                                             : fisher_p_value({static_cast<double>(all_.requests), own.bad},
+                                                              {old_version_requests(), 0});
+        p_value *= unsteady_routes(level);
+        if (usual.requests == 0 || (rerouted_ && (excess < kFarWorse || traffic_has_shifted(id))))
+            p_value = std::max(p_value, p_value_of_all_routes(level));
+
+        const Evidence evidence = weigh(p_value, own, route.worse[level], excess >= kFarWorse);
         if (evidence == Evidence::kNone) return {};
         return {evidence, fmt::format("{} {} {:.0f} of {:.0f} requests at the canaries{}", name_of(id),
                                       level == kRedirects ? "redirects, perhaps in a loop," : "fails",
@@ -167,15 +178,19 @@ class RouteJudge::Round {
                             return unrouted(other.all, tally_in(other.routes, kUnrouted));
                         }),
                         unrouted(all_before_, sum(canaries_, &Counts::routes_before, kUnrouted)));
-        Sample lost{all_otherwise(), 0};
+
+        Sample lost{old_version_requests(), 0};
         for (const RouteId id : canaries_.front()->removed) {
             lost.bad += static_cast<double>(sum(others_, &Counts::routes, id).requests +
                                             sum(canaries_, &Counts::routes_before, id).requests);
         }
         const double excess = own.share() - usual.share();
-        if (own.bad < 2 || excess > 4 * lost.share() || 10 * excess < usual.share()) return {};
+        const bool exceeds_removed_routes = excess > 4 * lost.share();
+        const bool negligible = 10 * excess < usual.share();
+        if (own.bad < 2 || exceeds_removed_routes || negligible) return {};
         return {
-            weigh(chance_of(own, usual), {own.bad, own.bad}, route.windows, true),
+            weigh(fisher_p_value(own, usual), {.requests = own.bad, .bad = own.bad}, route.windows,
+                  /*far_worse=*/true),
             fmt::format("{:.0f} requests at the canaries match no route, since the version removes a route "
                         "or changes its match",
                         own.bad)};
@@ -190,7 +205,7 @@ class RouteJudge::Round {
     }
 
     // Counts the requests that the old version has served.
-    double all_otherwise() const {
+    double old_version_requests() const {
         return static_cast<double>(all_elsewhere_.requests + all_before_.requests);
     }
 
@@ -203,12 +218,13 @@ class RouteJudge::Round {
         return median_of(std::move(samples));
     }
 
-    Evidence weigh(double chance, const Sample& own, unsigned worse_windows, bool far_worse) const {
-        const Evidence evidence = evidence_of(chance, own, worse_windows, far_worse);
+    Evidence weigh(double p_value, const Sample& own, unsigned worse_windows, bool far_worse) const {
+        const Evidence evidence = evidence_of(p_value, own, worse_windows, far_worse);
         return number_ >= kRoundsMin ? evidence : std::min(evidence, Evidence::kStrong);
     }
 
-    // Each route that often fails elsewhere gives chance one more try (Bonferroni's correction).
+    // Counts the routes that often fail elsewhere, and returns at least 1. Each of them could look bad by
+    // chance, so a p-value is multiplied by this count (Bonferroni's correction).
     double unsteady_routes(Level level) {
         if (unsteady_[level] != 0) return unsteady_[level];
         std::map<RouteId, Sample> routes;
@@ -219,22 +235,23 @@ class RouteJudge::Round {
         const auto count = std::ranges::count_if(routes, [](const auto& route) {
             return route.second.bad >= 2 && route.second.share() >= kRouteMargins[kFailures];
         });
-        return unsteady_[level] = std::max(1.0, static_cast<double>(count));
+        unsteady_[level] = std::max(1.0, static_cast<double>(count));
+        return unsteady_[level];
     }
 
     // Returns whether the route's share of all requests has clearly doubled or halved.
-    bool has_other_requests(RouteId id) const {
+    bool traffic_has_shifted(RouteId id) const {
         const Sample own =
             sample_of({all_.requests, sum(canaries_, &Counts::routes, id).requests}, kFailures);
         const Sample other =
             sample_of({all_elsewhere_.requests, sum(others_, &Counts::routes, id).requests}, kFailures);
-        return (own.share() > 2 * other.share() && chance_of(own, other) < kStrongChance) ||
-               (other.share() > 2 * own.share() && chance_of(other, own) < kStrongChance);
+        return (own.share() > 2 * other.share() && fisher_p_value(own, other) < kStrongPValue) ||
+               (other.share() > 2 * own.share() && fisher_p_value(other, own) < kStrongPValue);
     }
 
-    double chance_as_a_whole(Level level) const {
+    double p_value_of_all_routes(Level level) const {
         const Sample elsewhere = median([&](const Counts& other) { return sample_of(other.all, level); });
-        return chance_of(sample_of(all_, level), baseline_of(elsewhere, sample_of(all_before_, level)));
+        return fisher_p_value(sample_of(all_, level), baseline_of(elsewhere, sample_of(all_before_, level)));
     }
 
     std::string name_of(RouteId id) const {
@@ -297,7 +314,8 @@ RouteJudge::Finding GuardedJudge::evaluate(const Counts& earlier, const Counts& 
             const bool worse_now = comparison.is_worse(sample_of(window, level));
             if (worse_now) ++windows.worse[level];
             RouteJudge::Finding finding = comparison.finding(windows.worse[level]);
-            // A minority of bad windows is a burst, unless the canary has just begun to lead. Time will tell.
+            // A minority of bad windows is a burst, unless the canary has just begun to lead. So the evidence
+            // stays weak until further reports arrive.
             if (2 * windows.worse[level] <= windows.all) {
                 if (!worse_now) continue;
                 finding.evidence = std::min(finding.evidence, RouteJudge::Evidence::kWeak);

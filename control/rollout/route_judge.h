@@ -2,7 +2,7 @@
 //
 // A rare route has few requests, and among 1,500 routes some always look bad. So a finding needs all of this:
 //   * The route is worse by a margin, also against the canaries' own last minute before the trial.
-//   * It is worse in most windows that had requests for it. A burst, or one sick canary, is not enough.
+//   * Chance does not explain the difference. The more routes fail elsewhere, the lower the p-value must be.
 //   * Chance does not explain the difference. The bar rises with the number of routes that fail elsewhere.
 //   * Its failures have not merely moved. A version that adds or removes a route moves requests between
 //     routes, and their failures with them. Then the canaries must also be worse as a whole.
@@ -17,28 +17,41 @@ namespace outrider::rollout {
 
 class RouteJudge {
   public:
+    // Says how surely a route has become worse.
     enum class Evidence : std::uint8_t {
         kNone,
-        kWeak,    // worth waiting for further reports
-        kStrong,  // enough when the time is up
+        // The trial should wait for further reports.
+        kWeak,
+        // The trial fails if it becomes overdue.
+        kStrong,
+        // The trial can fail at once.
         kCertain,
     };
+
+    // `text` describes the route and its failures for the operator.
     struct Finding {
         Evidence evidence = Evidence::kNone;
         std::string text{};
     };
+
     using Reports = std::vector<const Counts*>;
 
-    // Takes two successive reports of one canary.
+    // Records the window (judge.h) between two successive reports of one canary.
     void add_window(const Counts& earlier, const Counts& later);
-    // Takes the newest reports after each round, and returns the strongest finding.
+
+    // Takes the newest reports after each round, and returns the strongest finding. It keeps no pointer.
     Finding evaluate(Reports canaries, Reports others);
 
   private:
     struct Route {
-        unsigned windows = 0;  // that had requests
+        // Counts the windows in which the route had requests.
+        unsigned windows = 0;
+
+        // Counts the windows in which the route was worse, by Level.
         std::array<unsigned, kLevels.size()> worse{};
-        std::vector<Tally> unjudged;  // windows with a bad outcome
+
+        // Holds the windows with a bad outcome since the last round.
+        std::vector<Tally> unjudged;
     };
     class Round;
 
@@ -53,8 +66,9 @@ class GuardedJudge {
     RouteJudge::Finding evaluate(const Counts& earlier, const Counts& later);
 
   private:
+    // Counts the windows in which a route had requests, and by Level those in which it was worse.
     struct Windows {
-        unsigned all = 0;  // that had requests
+        unsigned all = 0;
         std::array<unsigned, kLevels.size()> worse{};
     };
 

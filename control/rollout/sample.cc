@@ -6,7 +6,7 @@
 namespace outrider::rollout {
 namespace {
 
-constexpr double kOutlierChance = 0.01;
+constexpr double kOutlierPValue = 0.01;
 
 double log_factorial(double n) {
     int sign = 0;
@@ -51,7 +51,7 @@ Tally operator-(const Tally& later, const Tally& earlier) {
 }
 
 // The terms of the hypergeometric tail fall faster than a geometric series, whose sum needs no loop.
-double chance_of(const Sample& own, const Sample& other) {
+double fisher_p_value(const Sample& own, const Sample& other) {
     if (other.requests == 0 || own.share() <= other.share()) return 1;
     const double first = std::exp(log_choose(own.requests, own.bad) + log_choose(other.requests, other.bad) -
                                   log_choose(own.requests + other.requests, own.bad + other.bad));
@@ -67,7 +67,8 @@ Sample median_of(std::vector<Sample> samples) {
     const Sample middle = samples[(samples.size() - 1) / 2];
     Sample out;
     for (const Sample& sample : samples) {
-        if (std::min(chance_of(sample, middle), chance_of(middle, sample)) >= kOutlierChance) out += sample;
+        if (std::min(fisher_p_value(sample, middle), fisher_p_value(middle, sample)) >= kOutlierPValue)
+            out += sample;
     }
     return out;
 }

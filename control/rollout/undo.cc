@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "base/contains.h"
 #include "control/rollout/bugs.h"
 #include "control/rollout/signatures.h"
 
@@ -17,31 +18,38 @@ constexpr Duration kStragglerTimeout = 3s;
 
 struct GuardrailWord {
     std::string_view allow;
-    const char* setting;  // a text without it lacks the guardrail
+    // A text in which this setting does not occur lacks the guardrail.
+    const char* setting;
 };
 constexpr GuardrailWord kGuardrailWords[] = {
     {"callers", "callers"}, {"keys", "idempotency"}, {"ranges", "ranges"}};
 
 Current commit_of(std::uint64_t number, const Record& record) {
-    return {{number, sha256_of(record.text)}, 0, record.signature};
+    return {.id = {number, sha256_of(record.text)}, .signature = record.signature};
 }
 
 }  // namespace
 
 void Undo::add_reads(std::vector<store::Op>& reads) {
-    reads.push_back(get(plan_.keys.versions(), true));
-    if (wanted_) reads.push_back(get(plan_.keys.version(*wanted_)));
+    reads.push_back(get(plan_.keys.versions(), /*keys_only=*/true));
+    if (record_to_read_) reads.push_back(get(plan_.keys.version(*record_to_read_)));
 }
 
 void Undo::decide() {
-    if (const auto number = std::exchange(wanted_, std::nullopt); number && view_.versions.contains(*number))
-        records_[*number] = view_.versions[*number];
+    if (record_to_read_ && view_.versions.contains(*record_to_read_))
+        records_[*record_to_read_] = view_.versions[*record_to_read_];
+    record_to_read_.reset();
+
     if (commit_sent_ && !commit_has_failed()) return;
     if (!wish_.to && !no_rollout_to_end()) return;
-    // An undo that another one overtakes must not revert that one.
+
+    // The target is chosen only once. Otherwise this undo would revert a concurrent undo that commits first.
     if (!previous_) previous_ = view_.current->previous;
     const std::optional<std::uint64_t> from = last_in_use();
-    if (!from || (!wish_.to && !choose_previous(*from)) || !key_fits(*from) || !take_text()) return;
+    if (!from) return;
+    if (!wish_.to && !choose_previous(*from)) return;
+    if (!signing_key_is_accepted(*from) || !take_text()) return;
+
     const std::optional<std::vector<Loss>> lost = losses(*from);
     if (lost && allowed(*lost)) commit();
 }
@@ -51,13 +59,16 @@ bool Undo::refuse(std::string text) {
     return false;
 }
 
-// A missing record is an empty one.
+// Returns null if the record must be read first. For a version without a record, it returns an empty one.
 const Record* Undo::record_of(std::uint64_t number) {
     const auto it = view_.versions.find(number);
     Stored<Record>& known = records_[number];
-    if (it == view_.versions.end() || number == 0) return &(known = {}).value;
+    if (it == view_.versions.end() || number == 0) {
+        known = {};
+        return &known.value;
+    }
     if (known.modified == it->second.modified) return &known.value;
-    wanted_ = number;
+    record_to_read_ = number;
     return nullptr;
 }
 
@@ -70,7 +81,7 @@ bool Undo::commit_has_failed() {
     } else if (view_.current.modified == current_before_ && !view_.versions.contains(next_.id.number)) {
         // The first write may still arrive, and a fresh start would commit twice.
         write_ = commit_;
-        wanted_ = next_.id.number;
+        record_to_read_ = next_.id.number;
     } else {
         commit_sent_ = false;
         next_ = {};
@@ -79,6 +90,7 @@ bool Undo::commit_has_failed() {
     return false;
 }
 
+// Ends a rollout in progress. Returns true if there is none, so that the undo goes on to the current version.
 bool Undo::no_rollout_to_end() {
     const Stored<Next>& next = view_.next;
     // A dry run or a leftover key is no rollout. The undo's commit removes it.
@@ -86,33 +98,37 @@ bool Undo::no_rollout_to_end() {
         next->id.number != 0 && !next->id.dry_run() && (next.lease.value != 0 || !next->canaries.empty());
     if (next && (real || wish_.abort) && ended_.value_or(next->id) == next->id) {
         ended_ = next->id;
-        write_ = {{unchanged(plan_.keys.next(), next.modified)}, {drop(plan_.keys.next())}, {}};
-        wanted_ = next->id.number;
+        write_ = store::TxnRequest{.compare = {unchanged(plan_.keys.next(), next.modified)},
+                                   .success = {drop(plan_.keys.next())},
+                                   .failure = {}};
+        record_to_read_ = next->id.number;
         return false;
     }
+
     if (!ended_) {
-        return !wish_.abort ||
-               refuse(
-                   "nothing to abort: no rollout is in progress; `rollout undo` takes back a version in use");
+        if (!wish_.abort) return true;
+        return refuse(
+            "nothing to abort: no rollout is in progress; `rollout undo` takes back a version in use");
     }
+
     const Record* const ended = record_of(ended_->number);
     if (ended == nullptr) return false;
     if (ended->result == kInUse && sha256_of(ended->text) == ended_->sha256) {
-        return !wish_.abort ||
-               refuse(fmt::format("too late: version {} is in use; `rollout undo` takes it back",
-                                  ended_->number));
+        if (!wish_.abort) return true;
+        return refuse(
+            fmt::format("too late: version {} is in use; `rollout undo` takes it back", ended_->number));
     }
     const std::string what = ended_->number == 0 || ended_->dry_run()
                                  ? "the proposal"
                                  : fmt::format("the trial of version {}", ended_->number);
-    await_return(
+    await_rollback(
         ended_->number, Outcome::kDone,
         {"done", fmt::format("{} is undone; version {} stays current", what, view_.current->id.number)});
     return false;
 }
 
-// Returns the current version, unless its key is damaged. Sidecars then keep the last version that was in
-// use.
+// Returns the current version. If its key is damaged, this returns the last version that was in use, which
+// the sidecars still serve.
 std::optional<std::uint64_t> Undo::last_in_use() {
     const VersionId& current = view_.current->id;
     const Record* found = record_of(current.number);
@@ -132,34 +148,34 @@ bool Undo::choose_previous(std::uint64_t from) {
     if (from != view_.current->id.number) {
         return refuse(
             fmt::format("the key {} or its record is missing or damaged, and version {} was the last in use; "
-                        "choose a version from "
-                        "`rollout history`, and name it with --to",
+                        "choose a version from `rollout history`, and name it with --to",
                         plan_.keys.current(), from));
     }
-    // The operator may have meant a trial that the judge ended a moment ago. A killed command leaves no
-    // result.
+
+    // The operator may have meant a trial that the judge ended a moment ago. The record of a killed command
+    // stays at kProposed.
     for (auto it = view_.versions.upper_bound(from); it != view_.versions.end(); ++it) {
         if (it->first >= kDryRunsFrom || bug(Bug::kUndoAfterTheJudge)) break;
         const Record* const later = record_of(it->first);
         if (later == nullptr) return false;
-        if (later->result != kProposed && !later->result.starts_with("undone")) continue;
+        if (later->result != kProposed && !later->result.starts_with(kUndoneStep)) continue;
         return refuse(
             fmt::format("version {} is undone already, so nothing has changed. To take back the current "
-                        "version {} as well, "
-                        "run: outrider ctl rollout undo --to {}{}",
+                        "version {} as well, run: outrider ctl rollout undo --to {}{}",
                         it->first, from, view_.current->previous, wish_.options));
     }
     wish_.to = previous_;
     return true;
 }
 
-// An undo has no votes, so the reports must show whether the sidecars will follow. A report may be false. So
-// one sidecar that follows is enough if the key stays the same, since no sidecar is worse off then.
-bool Undo::key_fits(std::uint64_t from) {
+// An undo has no votes, so the reports must show whether the sidecars accept its signing key. A report may be
+// forged. So one accepting sidecar is enough if the key stays the same, since no sidecar is worse off then.
+bool Undo::signing_key_is_accepted(std::uint64_t from) {
     const Record* const last = record_of(from);
     if (last == nullptr) return false;
     const bool same = public_key_.empty() ? last->signature.empty() && view_.current->signature.empty()
                                           : is_signed({public_key_}, plan_.keys, commit_of(from, *last));
+
     Lines refusing;
     bool followed = false;
     for (const auto& [name, sidecar] : view_.sidecars) {
@@ -171,6 +187,7 @@ bool Undo::key_fits(std::uint64_t from) {
             refusing.push_back(name);
         }
     }
+
     if (refusing.empty() ? same || followed : same && followed) return true;
     if (refusing.empty())
         return refuse(fmt::format(
@@ -187,6 +204,7 @@ bool Undo::take_text() {
         return refuse(fmt::format("no sidecar is registered below {}; check --service and --prefix",
                                   plan_.keys.registry()));
     }
+
     const Record* const target = record_of(number);
     if (target == nullptr) return false;
     if (number != 0 && target->result != kInUse) {
@@ -201,6 +219,7 @@ bool Undo::take_text() {
             "--signed-by, or review `rollout history {0}` and use `rollout apply`",
             number));
     }
+
     plan_.text = target->text;
     plan_.file = number == 0 ? "each sidecar's own file" : fmt::format("version {}", number);
     return true;
@@ -229,6 +248,7 @@ std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std:
             if (listed(sidecar.report->own_file.weaker, word)) weaker[word].push_back(name);
         }
     }
+
     std::vector<Loss> lost;
     for (const auto& [guardrail, names] : weaker)
         lost.push_back(
@@ -244,41 +264,45 @@ std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std:
     return lost;
 }
 
-// This is a dry run, but no vote: silence and other objections do not count.
+// Asks the sidecars, with a dry run, which guardrails they would lose. Silence and other objections do not
+// stop the undo.
 std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
-    if (question_.number == 0) {
-        question_ = draw_dry_run();
+    if (dry_run_.number == 0) {
+        dry_run_ = draw_dry_run();
         stage_began_ = now_;
     }
+
     std::map<std::string, Remarks> objections;
     std::vector<std::string> silent;
     for (const auto& [name, sidecar] : view_.sidecars) {
-        if (!has_voted(sidecar, question_)) {
+        if (!has_voted(sidecar, dry_run_)) {
             if (!sidecar.report->draining) silent.push_back(name);
             continue;
         }
         const Report& report = sidecar.report.value;
         for (std::size_t i = 0; i < std::min(report.why.size(), report.guardrails.size()); ++i) {
             // The word goes into a printed command, so only a known one counts.
-            if (std::ranges::count(kGuardrailWords, report.guardrails[i], &GuardrailWord::allow) != 0)
+            if (contains(kGuardrailWords, report.guardrails[i], &GuardrailWord::allow))
                 objections[report.guardrails[i]][report.why[i]].push_back(name);
         }
     }
+
     const bool all_silent = silent.size() == view_.sidecars.size();
     if (!silent.empty() && now_ - stage_began_ < (all_silent ? kSilence : kStragglerTimeout)) {
-        if (view_.next->id == question_) return std::nullopt;
+        if (view_.next->id == dry_run_) return std::nullopt;
         Next asked;
-        asked.id = question_;
+        asked.id = dry_run_;
         asked.by = plan_.by;
         asked.file = plan_.file;
         asked.allow = plan_.allow;
         const Keys& keys = plan_.keys;
-        write_ = {
-            {unchanged(keys.next(), view_.next.modified), unchanged(keys.current(), view_.current.modified)},
-            {record(question_, kProposed), put_next(asked)},
-            {}};
+        write_ = store::TxnRequest{.compare = {unchanged(keys.next(), view_.next.modified),
+                                               unchanged(keys.current(), view_.current.modified)},
+                                   .success = {record(dry_run_, kProposed), put_next(asked)},
+                                   .failure = {}};
         return std::nullopt;
     }
+
     if (all_silent) {
         say("warning", "no sidecar responds, so the safeties of the own files were not compared");
     } else if (!silent.empty()) {
@@ -299,6 +323,7 @@ bool Undo::allowed(const std::vector<Loss>& lost) {
         if (!listed(plan_.allow, loss.guardrail)) missing.insert(loss.guardrail);
     }
     if (missing.empty()) return true;
+
     std::set<std::string> all = missing;
     all.insert(plan_.allow.begin(), plan_.allow.end());
     return refuse(fmt::format(
@@ -311,16 +336,19 @@ void Undo::commit() {
     const Keys& keys = plan_.keys;
     if (commit_.success.empty())
         say("undo", (wish_.to == 0u ? "back to " : "back to the text of ") + plan_.file);
+
     next_.id = {free_number(), sha256_of(plan_.text)};
     current_before_ = view_.current.modified;
-    commit_ = {{unchanged(keys.current(), current_before_), unchanged(keys.version(next_.id.number), {})},
-               commit_writes(),
-               {}};
+    commit_ = {
+        .compare = {unchanged(keys.current(), current_before_), unchanged(keys.version(next_.id.number), {})},
+        .success = commit_writes(),
+        .failure = {}};
     if (bug(Bug::kUndoYieldsToNewcomers))
         commit_.compare.push_back(not_newer(keys.registry(), view_.revision));
     drop_old_versions(commit_.success);
+
     write_ = commit_;
-    wanted_ = next_.id.number;
+    record_to_read_ = next_.id.number;
     commit_sent_ = true;
 }
 

@@ -4,11 +4,11 @@
 // a new number and ends any rollout. That transaction compares no key that a sidecar may write.
 //
 // Invariants (tests/sim/sim_rollout.cc):
-//   * With a working quorum, no sidecar and no report can keep an undo from its commit. Only a key that
-//     sidecars do not accept can (key_fits()).
+//   * With a working quorum, no sidecar and no report can keep an undo from its commit. Only a signing key
+//     that the sidecars do not accept can do so.
 //   * An undo signs only a text whose earlier commit has a valid signature.
-//   * An undo commits once at most, only a text that was in use, and weakens only the guardrails in
-//     Plan::allow.
+//   * An undo commits at most once, and only a text that was in use. It weakens only the
+//     guardrails in Plan::allow.
 //   * `abort` never changes the current version. Nor does an undo without `to` that follows an undone trial.
 #pragma once
 
@@ -20,19 +20,31 @@ namespace outrider::rollout {
 
 class Undo final : public Command {
   public:
+    // Describes a guardrail that the undo would weaken.
     struct Loss {
         std::string guardrail;  // a word of --allow
         std::string text;
     };
+
+    // Holds the operator's arguments beyond those in Plan.
     struct Wish {
+        // True for `rollout abort`, which only ends the rollout in progress.
         bool abort = false;
-        std::optional<std::uint64_t> to{};  // nothing: the previous version
+
+        // The version whose text to restore. Without a value, it is the previous version.
+        std::optional<std::uint64_t> to{};
+
         // Returns the guardrails that the step from one stored text to another weakens.
         std::function<std::vector<Loss>(const std::string& before, const std::string& after)> compare{};
-        std::string options{};    // repeated in a printed command
-        std::string signed_by{};  // an earlier public key
+
+        // The command line options that a suggested command must repeat.
+        std::string options{};
+
+        // An earlier public key, whose signature on the restored text is also accepted.
+        std::string signed_by{};
     };
 
+    // The caller keeps `lease` alive until there is an outcome.
     Undo(Plan plan, Wish wish, store::LeaseId lease, std::uint64_t seed, Instant now)
         : Command(std::move(plan), lease, seed, now), wish_(std::move(wish)) {}
 
@@ -47,7 +59,7 @@ class Undo final : public Command {
     std::optional<std::uint64_t> last_in_use();
     bool choose_previous(std::uint64_t from);
     bool take_text();
-    bool key_fits(std::uint64_t from);
+    bool signing_key_is_accepted(std::uint64_t from);
     std::optional<std::vector<Loss>> losses(std::uint64_t from);
     std::vector<Loss> losses_to_own_files(std::uint64_t from, const std::string& text) const;
     std::optional<std::vector<Loss>> ask_sidecars();
@@ -56,12 +68,22 @@ class Undo final : public Command {
     bool refuse(std::string text);
 
     Wish wish_;
-    // Texts may be large, so each read fetches one record at most.
-    std::optional<std::uint64_t> wanted_;
+
+    // The number of the record that the next read fetches. Texts may be large, so a read fetches only one.
+    std::optional<std::uint64_t> record_to_read_;
+
     std::map<std::uint64_t, Stored<Record>> records_;
-    std::optional<VersionId> ended_;  // another command's rollout
+
+    // The version of another command's rollout that this command has tried to end.
+    std::optional<VersionId> ended_;
+
+    // Current::previous, as this command first saw it.
     std::optional<std::uint64_t> previous_;
-    VersionId question_;  // the dry run of ask_sidecars()
+
+    // The id of the dry run in ask_sidecars().
+    VersionId dry_run_;
+
+    // The commit that was sent, and the revision of `current` that it requires.
     store::TxnRequest commit_;
     store::Revision current_before_;
 };

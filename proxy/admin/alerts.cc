@@ -203,7 +203,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
 
     const rollout::Participant& participant = rollouts.participant();
     const std::string version = "version " + std::to_string(participant.committed().id.number);
-    if (participant.resting()) {
+    if (participant.in_crash_backoff()) {
         out.push_back(
             {.id = "crashes",
              .failing = true,

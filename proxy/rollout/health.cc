@@ -5,13 +5,15 @@
 
 #include <fmt/format.h>
 
+#include "base/contains.h"
+
 namespace outrider::proxy {
 namespace {
 
 rollout::Health::Application application_state(const std::vector<Readiness::Dependency>& clusters) {
     using Dependency = Readiness::Dependency;
     using enum rollout::Health::Application;
-    if (std::ranges::count(clusters, Dependency::State::kDown, &Dependency::state) != 0) return kUnhealthy;
+    if (contains(clusters, Dependency::State::kDown, &Dependency::state)) return kUnhealthy;
     const auto up = std::ranges::count(clusters, Dependency::State::kUp, &Dependency::state);
     return up != 0 && up == std::ssize(clusters) ? kHealthy : kUnknown;
 }
@@ -37,7 +39,8 @@ rollout::Health health_of(const std::vector<Readiness::Dependency>& application,
                           const std::vector<Leadership::View>& groups, const std::vector<Alert>& alerts) {
     rollout::Health out{application_state(application), groups_led(groups), {}};
     for (const Alert& alert : alerts) {
-        // A lost quorum is back when it takes a report, and its own problems are not the sidecar's.
+        // Alerts about the quorum stay out. A quorum that receives the report is reachable again, and its
+        // other problems are not the sidecar's.
         if (!alert.id.starts_with("quorum")) out.alerts.push_back({alert.id, alert.failing, alert.what});
     }
     return out;

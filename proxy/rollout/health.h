@@ -10,7 +10,8 @@
 
 namespace outrider::proxy {
 
-// An alert's details stay out: they quote requests and idempotency keys, which the quorum must not store.
+// `application` has the state of each cluster that belongs to the application. The result omits the details
+// of the alerts: they quote requests and idempotency keys, which the quorum must not store.
 rollout::Health health_of(const std::vector<Readiness::Dependency>& application,
                           const std::vector<Leadership::View>& groups, const std::vector<Alert>& alerts);
 

@@ -70,7 +70,9 @@ void RegistryWatch::save(const Instances& instances) {
     for (const auto& [address, ready] : instances) {
         if (ready) lines += address + "\n";
     }
-    if (std::exchange(saved_, lines) != lines) files_.save_endpoints(keys_, lines);
+    if (saved_ == lines) return;
+    saved_ = lines;
+    files_.save_endpoints(keys_, lines);
 }
 
 void RegistryWatch::publish_saved() {
@@ -93,7 +95,8 @@ void RegistryWatch::on_error(const std::string& reason) {
 void RegistryWatch::on_timeout(Instant) {
     if (watch_.streaming()) {
         error_.clear();
-        return publish();
+        publish();
+        return;
     }
     if (saved_ && !has_published_) publish_saved();
     discovery_.set_failure(config::DiscoverKind::kRegistry, keys_.service,

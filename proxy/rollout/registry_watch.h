@@ -13,6 +13,7 @@
 
 namespace outrider::proxy {
 
+// The inherited timer checks whether the watch works, after the start and after an error.
 class RegistryWatch final : private Timer {
   public:
     // `quorum`, `discovery` and `files` outlive this object.
@@ -31,11 +32,19 @@ class RegistryWatch final : private Timer {
     Discovery& discovery_;
     VersionFiles& files_;
     const rollout::Keys keys_;
-    std::optional<std::string> saved_;  // one address a line
+
+    // The ready instances as node.state has them, with one address on each line.
+    std::optional<std::string> saved_;
+
     bool has_published_ = false;
     std::map<std::string, rollout::Stored<rollout::Registration>> registrations_;  // by key
-    std::string error_ = "no response in 2 s";  // empty while the watch works
+
+    // Says why the watch fails. It is empty while the watch works.
+    std::string error_ = "no response in 2 s";
+
+    // The newest revision among the registrations that Discovery has received.
     store::Revision published_;
+
     client::Watch watch_;
 };
 

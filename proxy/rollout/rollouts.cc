@@ -22,7 +22,8 @@ constexpr Duration kSlowPoll = 1s;
 constexpr Duration kWatchCheck = 37s;
 // A timer may fire a little early, so this is less than kSlowPoll.
 constexpr Duration kHealthEvery = 900ms;
-// The alerts of an ordinary start would stay in the report for 5 s.
+// The first observation waits this long. Otherwise the alerts of an ordinary start would stay in the report
+// for 5 s.
 constexpr Duration kFirstHealth = 3s;
 
 }  // namespace
@@ -45,6 +46,7 @@ Result<void> Rollouts::open(const config::Settings& settings) {
     if (state.empty())
         log_warning(
             "node.state is not set, so a restart forgets the service's version, and no crashes are counted");
+
     const std::string process = fmt::format("{:016x}", uv::random_seed());
     participant_.emplace(Participant::Settings{keys_, name_, process, OUTRIDER_VERSION}, std::move(*found),
                          uv::read_clock());
@@ -79,22 +81,25 @@ void Rollouts::reloaded(const config::Settings& settings) {
 }
 
 void Rollouts::on_timeout(Instant now) {
-    if (!own_file_) look_at_own_file();
+    if (!own_file_) inspect_own_file();
     if (quorum_.was_denied()) participant_->on_denied();
     end_lookups(now);
     Participant::Condition condition = hooks_.condition();
     observe_health(now, condition.ready);
     if (gossip_ != nullptr) participant_->on_unregistered(gossip_->core().unregistered());
+
     while (const auto effect = participant_->poll(now, condition)) {
         std::visit([this](const auto& one) { carry_out(one); }, *effect);
         condition = hooks_.condition();
     }
+
     if (gossip_ != nullptr) announce(now);
     log_changes(condition.address);
     keep_seen(now, condition);
     // Renewals detect a stalled node within seconds, long before the watch's own check.
     if (watch_ && watch_->streaming() && watch_->endpoint() != quorum_.picker().pick(now).index) watch();
     if (!participant_->busy()) discovery_.forget_prepared();
+
     const Duration interval = condition.ready && lookups_.empty() ? kSlowPoll : kFastPoll;
     loop_.timers().schedule(*this, std::min(participant_->wake_at(now), now + interval));
     if (on_closed_) deregister();
@@ -102,8 +107,10 @@ void Rollouts::on_timeout(Instant now) {
 
 // A change of readiness is written anyway, so the health that explains it joins that write.
 void Rollouts::observe_health(Instant now, bool ready) {
-    if (std::exchange(health_ready_, ready) == ready && now < health_due_) return;
+    if (health_ready_ == ready && now < health_due_) return;
+    health_ready_ = ready;
     health_due_ = now + kHealthEvery;
+
     participant_->on_digests(loop_.now(), hooks_.digests());
     rollout::Health health = hooks_.health();
     for (auto& alert : health.alerts) {
@@ -113,15 +120,19 @@ void Rollouts::observe_health(Instant now, bool ready) {
     participant_->presence().on_health(now, std::move(health));
 }
 
-void Rollouts::look_at_own_file() {
+void Rollouts::inspect_own_file() {
     own_file_ = hooks_.own_file();
     participant_->on_own_file(own_file_->differs);
     participant_->on_digests(loop_.now(), hooks_.digests());
 }
 
-// A SIGKILL that ends a long drain is no vanishing, so the key goes when the drain begins.
+// The key is deleted when the drain begins, so a sidecar that is killed in a long drain is not
+// shown as vanished.
 void Rollouts::keep_seen(Instant now, const Participant::Condition& condition) {
-    if (condition.draining || on_closed_) return seen_.release();
+    if (condition.draining || on_closed_) {
+        seen_.release();
+        return;
+    }
     const rollout::Presence& presence = participant_->presence();
     seen_.keep(now, presence.registered() ? lease_->id() : store::LeaseId{},
                {presence.process(), condition.address});
@@ -187,6 +198,7 @@ void Rollouts::carry_out(const Participant::SendTxn& ask) {
         } else if (!presence.in_doubt()) {
             set_failure("", /*secret_refused=*/false);
         }
+
         if (const auto older = presence.take_predecessor(); !older->process.empty()) {
             log_info("took the name {} from an older process at {}", name_,
                      config::printable(older->address));
@@ -201,28 +213,36 @@ void Rollouts::carry_out(const Participant::SendTxn& ask) {
 
 void Rollouts::log_changes(const std::string& address) {
     const rollout::Registration* const newer = participant_->presence().successor();
-    if (!std::exchange(logged_successor_, newer != nullptr) && newer != nullptr) {
+    if (newer != nullptr && !logged_successor_) {
         log_error(
             "two sidecars are named {}: this one at {} stays out of the registry while the newer one at {} "
             "lives. Give each its own node.name",
             name_, address, config::printable(newer->address));
     }
+    logged_successor_ = newer != nullptr;
+
     const rollout::Report report = participant_->report();
-    if (const std::string how = rollout::describe(participant_->own_file());
-        !participant_->canary() && std::exchange(logged_difference_, how) != how && !how.empty()) {
-        log_warning(
-            "the own file is {} than version {}, which stays in force; see `outrider ctl rollout diff`", how,
-            report.serves);
+    if (!participant_->canary()) {
+        const std::string difference = rollout::describe(participant_->own_file());
+        if (!difference.empty() && difference != logged_difference_) {
+            log_warning(
+                "the own file is {} than version {}, which stays in force; see `outrider ctl rollout diff`",
+                difference, report.serves);
+        }
+        logged_difference_ = difference;
     }
+
     const bool overridden = participant_->file_overridden();
     if (overridden && !logged_overridden_) {
         log_warning("version {} overrides the changed routes and clusters of the own file. {}", report.serves,
                     rollout::kOverriddenAdvice);
     }
     logged_overridden_ = overridden;
+
     if (report.checked.dry_run()) return;
-    if (std::exchange(logged_refusal_, report.why) != report.why && !report.why.empty())
+    if (!report.why.empty() && report.why != logged_refusal_)
         log_warning("refused version {} of {}: {}", report.checked.number, keys_.service, report.why.front());
+    logged_refusal_ = report.why;
 }
 
 // ---- versions ----
@@ -246,17 +266,24 @@ void Rollouts::on_offer(const swim::Effects::Offer& offer) {
 }
 
 void Rollouts::carry_out(const Participant::Fetch& fetch) {
-    if (gossip_ == nullptr) return fetch_from_quorum(fetch.id);
+    if (gossip_ == nullptr) {
+        fetch_from_quorum(fetch.id);
+        return;
+    }
     gossip_->fetch_text(fetch.id.sha256, [this, id = fetch.id](Text text) {
         if (closed_) return;
-        if (!text || rollout::sha256_of(*text) != id.sha256) return fetch_from_quorum(id);
+        if (!text || rollout::sha256_of(*text) != id.sha256) {
+            fetch_from_quorum(id);
+            return;
+        }
         participant_->on_text(loop_.now(), id, std::move(text));
         refresh();
     });
 }
 
 void Rollouts::fetch_from_quorum(const rollout::VersionId& id) {
-    const store::TxnRequest read{{}, {rollout::get(keys_.version(id.number))}, {}};
+    const store::TxnRequest read{
+        .compare = {}, .success = {rollout::get(keys_.version(id.number))}, .failure = {}};
     client::transact(quorum_, read, kQuorumCallTimeout, [this, id](const Result<rollout::TxnResult>& reply) {
         participant_->on_text(loop_.now(), id,
                               reply ? Text(keys_.view_of(*reply).versions[id.number]->text) : std::nullopt);
@@ -265,15 +292,18 @@ void Rollouts::fetch_from_quorum(const rollout::VersionId& id) {
 }
 
 void Rollouts::carry_out(const Participant::Check& check) {
-    // A young sidecar must know its alerts before a trial, or the judge would blame them on the version.
+    // A sidecar that has just started must record its alerts before a trial, or the judge would blame
+    // them on the version.
     if (check.trial) health_due_ = {};
     // The commit records the file that the vote reports.
     if (check.proposed) participant_->on_digests(loop_.now(), hooks_.digests());
+
     Findings found = hooks_.check(check);
     if (found.why.empty()) discovery_.prepare(found.clusters);
-    if (!found.why.empty() || !check.look_up) {
-        return participant_->on_checked(check.round, std::move(found.why), std::move(found.warnings),
-                                        std::move(found.guardrails), std::move(found.changed_groups));
+    if (!found.why.empty() || !check.resolve_names) {
+        participant_->on_checked(check.round, std::move(found.why), std::move(found.warnings),
+                                 std::move(found.guardrails), std::move(found.changed_groups));
+        return;
     }
     lookups_.push_back({.round = check.round,
                         .warnings = std::move(found.warnings),
@@ -318,10 +348,11 @@ void Rollouts::carry_out(const Participant::Serve& serve) {
     } else {
         log_error("cannot switch to version {} of {}: {}", version.id.number, keys_.service, why.front());
     }
+
     participant_->on_served(loop_.now(), version, std::move(why));
     if (const std::string doubt = participant_->doubt(); !doubt.empty())
         log_warning("the quorum has not responded since the start, so this sidecar {}", doubt);
-    look_at_own_file();
+    inspect_own_file();
 }
 
 // ---- shutdown ----
@@ -340,14 +371,21 @@ void Rollouts::close(std::function<void()> done) {
 // Callers must see "not ready" before the keys are deleted. During a rollout the keys stay until the lease
 // expires: they tell `ctl` that this sidecar has drained, and has not crashed.
 void Rollouts::deregister() {
-    if (!connected()) return finish();
+    if (!connected()) {
+        finish();
+        return;
+    }
     if (participant_->presence().in_flight() || !lease_->held() || seen_.releasing()) return;
-    if (participant_->voting()) return finish();
+    if (participant_->voting()) {
+        finish();
+        return;
+    }
     lease_->release([this](bool) { finish(); });
 }
 
 void Rollouts::finish() {
-    if (std::exchange(closed_, true)) return;
+    if (closed_) return;
+    closed_ = true;
     loop_.cancel(*this);
     lease_.reset();
     seen_.close();

@@ -23,53 +23,90 @@
 
 namespace outrider::proxy {
 
+// The inherited timer polls the participant.
 class Rollouts final : private Timer {
   public:
     using Participant = rollout::Participant;
+
+    // The result of checking a version. rollout::Report explains the lists of lines.
     struct Findings {
         rollout::Lines why;  // empty: the version is good
         rollout::Lines warnings;
+
+        // The version's clusters, whose host names are resolved before the switch.
         std::vector<config::ClusterSettings> clusters;
-        rollout::Lines guardrails{};  // see rollout::Report
+
+        rollout::Lines guardrails{};
         rollout::Lines changed_groups{};
     };
+
+    // Holds the variables of the sidecar's own file, and says how that file differs from the served version.
     struct OwnFile {
         config::Variables variables;
-        rollout::OwnFile differs;  // from the served version
+        rollout::OwnFile differs;
     };
+
+    // The server implements these functions. All must be set.
     struct Hooks {
+        // Describes the own file. It is called at the start, and after each reload or switch.
         std::function<OwnFile()> own_file;
-        std::function<rollout::FileDigests()> digests;  // reads the own file
+
+        // Reads the own file from disk, and returns the present digests.
+        std::function<rollout::FileDigests()> digests;
+
+        // Checks whether the sidecar could serve a version, without switching to it.
         std::function<Findings(const Participant::Check&)> check;
-        std::function<rollout::Lines(const rollout::Version&)> serve;  // returns errors
+
+        // Switches to a version. It returns the errors, so an empty list means success.
+        std::function<rollout::Lines(const rollout::Version&)> serve;
+
+        // These two describe the sidecar at this moment.
         std::function<Participant::Condition()> condition;
         std::function<rollout::Health()> health;
     };
+
     using Text = std::optional<std::string>;
 
     // `settings` must have [control] and node.service.
     Rollouts(client::Client& quorum, Discovery& discovery, const config::Settings& settings, Hooks hooks);
-    // Reads the directory node.state, and starts. Call this before discovery is configured.
+
+    // Reads the directory node.state, and begins to register. It fails as VersionFiles::open() does. Call
+    // this first, and before discovery is configured.
     Result<void> open(const config::Settings& settings);
 
+    // Lets versions and their texts also travel by gossip.
     void use(Gossip& gossip) { gossip_ = &gossip; }
+
+    // Handles a commit that a gossip member offers. It requires use().
     void on_offer(const swim::Effects::Offer& offer);
+
+    // Returns the text with this hash for a gossip member, or nothing if this sidecar lacks it.
     Text text_of(const std::string& sha256) const;
 
     // Call this when the sidecar's condition has changed.
     void refresh();
+
+    // Call this after the own file was reloaded, with the new settings.
     void reloaded(const config::Settings& settings);
+
     // Records an orderly shutdown, so that the next start does not count the version as crashed.
     void leave();
+
     // Ends the registration. Calls `done` from the loop, within half a second.
     void close(std::function<void()> done);
 
     const Participant& participant() const { return *participant_; }
-    // Hides values in text for the quorum. Only the hooks `condition` and `health` may call this.
+
+    // Returns the own file's variables, whose values must be concealed in any text for the quorum. Only the
+    // hooks `condition` and `health` may call this.
     const config::Variables& variables() const { return own_file_->variables; }
+
     const std::string& service() const { return keys_.service; }
+
+    // Returns whether the sidecar has a lease, and its calls to the quorum succeed.
     bool connected() const { return participant_->presence().leased() && failure_.empty(); }
-    // Says why the quorum is unreachable; empty otherwise.
+
+    // Says why the quorum is unreachable. It is empty while the quorum responds.
     const std::string& failure() const { return failure_; }
 
   private:
@@ -92,7 +129,7 @@ class Rollouts final : private Timer {
     void end_lookups(Instant now);
     void observe_health(Instant now, bool ready);
     void keep_seen(Instant now, const Participant::Condition& condition);
-    void look_at_own_file();
+    void inspect_own_file();
     void take_lease();
     void watch();
     void set_failure(const std::string& reason, bool secret_refused);
@@ -115,14 +152,24 @@ class Rollouts final : private Timer {
     std::map<std::string, RegistryWatch> registries_;  // by service
     std::vector<Lookup> lookups_;
     Instant health_due_;
-    bool health_ready_ = false;        // when last observed
-    std::optional<OwnFile> own_file_;  // empty: out of date
-    std::string logged_difference_;
+
+    // The sidecar's readiness when its health was last observed.
+    bool health_ready_ = false;
+
+    // Caches the result of Hooks::own_file. A reload clears it.
+    std::optional<OwnFile> own_file_;
+
     std::string failure_;
-    bool secret_refused_ = false;  // the cause of failure_
+
+    // True if failure_ is the quorum's refusal of the secret.
+    bool secret_refused_ = false;
+
+    // These keep a message from being logged twice.
     rollout::Lines logged_refusal_;
+    std::string logged_difference_;
     bool logged_successor_ = false;
     bool logged_overridden_ = false;
+
     std::function<void()> on_closed_;
     bool closed_ = false;
     VersionFiles files_;

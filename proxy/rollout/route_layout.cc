@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "base/contains.h"
 #include "base/path_pattern.h"
 #include "base/random.h"
 #include "config/rules/shadowed_routes.h"
@@ -46,10 +47,10 @@ class RedirectWalk {
 
     bool loops(const config::RouteSettings& first) const {
         config::MatchSettings request = first.match;
-        if (request.methods.empty() || std::ranges::count(request.methods, "GET") != 0)
-            request.methods = {"GET"};
+        if (request.methods.empty() || contains(request.methods, "GET")) request.methods = {"GET"};
         if (request.path.empty()) request.path = below(request.path_prefix, "any");
         request.path_prefix.clear();
+
         const config::RouteSettings* route = &first;
         for (unsigned hops = 0; hops < kRedirectsMax; ++hops) {
             if (route == nullptr || !route->redirect || leaves(*route)) return false;
@@ -78,8 +79,9 @@ class RedirectWalk {
         return prefix + (rest.starts_with('/') ? "" : "/") + rest;
     }
 
-    // Behind a balancer that ends TLS, a redirect to https comes back to the same plain listener. Only a
-    // condition on a header, or a listener with TLS, shows that the next request differs.
+    // Returns whether the redirect sends the client away from these routes. Behind a balancer that terminates
+    // TLS, a redirect to https comes back to the same plain listener. Only a condition on a header, or a
+    // listener with TLS, shows that the next request differs.
     bool leaves(const config::RouteSettings& route) const {
         const config::RedirectSettings& to = *route.redirect;
         if (!to.host.empty() && (to.host != host_name(to) || !hosts_.contains(to.host))) return true;
@@ -104,10 +106,12 @@ class RedirectWalk {
         return first;
     }
 
-    // A key is the text before the pattern's first id.
-    std::multimap<std::string_view, const config::RouteSettings*> by_path_;  // in file order
+    // A key is the text before the first placeholder of a route's path. Routes with equal keys
+    // are in file order.
+    std::multimap<std::string_view, const config::RouteSettings*> by_path_;
     std::set<std::string_view> hosts_;
-    std::set<std::string_view> secure_;  // listeners
+    // Names the listeners that have TLS.
+    std::set<std::string_view> secure_;
 };
 
 // Holds the settings that only a group's leader applies.
@@ -169,6 +173,7 @@ rollout::RouteLayout layout_of(const config::Settings& settings, const config::V
         if (!route.leader_guard.empty())
             out.routes[key + std::string(kLeaderSuffix)] = {
                 .id = id, .forwards = true, .name = name, .group = route.leader_guard};
+        // The hash must fit into a report, and must not be 0, which means "no layout".
         out.hash = mix64(out.hash + id) % rollout::kNumberMax | 1;
     }
     return out;

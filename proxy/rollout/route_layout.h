@@ -1,7 +1,8 @@
-// Tells the judge of a trial which route is which, and which redirects are meant. Pure.
+// Identifies a configuration's routes for the judge of a trial (control/rollout/judge.h), and says which
+// redirects are intended. Pure.
 //
-// A version may add a redirect on purpose, so a redirect alone is no fault. It is one if the routes send the
-// client round in a loop, which shows by following it through them.
+// A version may add a redirect on purpose, so only a loop of redirects counts as a fault. To find loops, each
+// redirect is followed through the routes.
 #pragma once
 
 #include "config/settings/settings.h"
@@ -10,7 +11,8 @@
 
 namespace outrider::proxy {
 
-// Ids and names go to the quorum, so they are made from the text without the values of `variables`.
+// Returns the layout of all routes. Ids and names go to the quorum, so they conceal the
+// values of `variables`.
 rollout::RouteLayout layout_of(const config::Settings& settings, const config::Variables& variables);
 
 // Lists the groups whose leader would treat a request differently. A guarded route or one of its clusters

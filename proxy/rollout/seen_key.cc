@@ -23,15 +23,17 @@ void SeenKey::keep(Instant now, store::LeaseId registered, const rollout::Regist
     };
     if (!lease_) {
         lease_.emplace(quorum_, client::LeaseOptions{rollout::kSeenLease / 1s}, changed_,
-                       [start_over](const std::string&) { start_over(true); });
+                       [start_over](const std::string&) { start_over(/*lease_lost=*/true); });
     }
     if (!lease_->held()) return;
+
     written_for_ = registered;
     using Compare = store::Compare;
-    const store::TxnRequest txn{
-        {{{registry_key_, {}}, Compare::Target::kLease, Compare::Result::kEqual, registered.value, {}}},
-        {rollout::put(key_, rollout::encode(registration), lease_->id())},
-        {}};
+    const Compare still_registered{
+        {registry_key_, {}}, Compare::Target::kLease, Compare::Result::kEqual, registered.value, {}};
+    const store::TxnRequest txn{.compare = {still_registered},
+                                .success = {rollout::put(key_, rollout::encode(registration), lease_->id())},
+                                .failure = {}};
     client::transact(quorum_, txn, kSeenCallTimeout, [start_over](const Result<rollout::TxnResult>& reply) {
         // A restored quorum does not know the lease, and the next renewal may be 20 minutes away.
         if (!reply) start_over(reply.error().code == Error::Code::kNotFound);
@@ -39,7 +41,10 @@ void SeenKey::keep(Instant now, store::LeaseId registered, const rollout::Regist
 }
 
 void SeenKey::release() {
-    if (std::exchange(ended_, true) || !lease_) return;
+    if (ended_) return;
+    ended_ = true;
+    if (!lease_) return;
+
     releasing_ = true;
     lease_->release([this](bool) {
         releasing_ = false;

@@ -15,7 +15,8 @@ namespace outrider::proxy {
 
 class SeenKey {
   public:
-    // `changed` asks for a call of keep(), and says that releasing() may have ended.
+    // `changed` runs when the lease is granted, so that the owner calls keep() again. It also runs when a
+    // release has ended.
     SeenKey(client::Client& quorum, const rollout::Keys& keys, const std::string& name,
             std::function<void()> changed)
         : quorum_(quorum),
@@ -23,11 +24,16 @@ class SeenKey {
           registry_key_(keys.registry() + name),
           changed_(std::move(changed)) {}
 
-    // Call this about once a second. `registered` is the lease of the sidecar's registration, or 0.
+    // Writes the key if the present registration has none yet. Call this about once a second. `registered` is
+    // the lease of the sidecar's registration, or 0.
     void keep(Instant now, store::LeaseId registered, const rollout::Registration& registration);
-    // Deletes the key, because the sidecar leaves in an orderly way.
+
+    // Begins to delete the key, because the sidecar leaves in an orderly way. releasing() is true until that
+    // call to the quorum has ended.
     void release();
     bool releasing() const { return releasing_; }
+
+    // Stops renewing the lease.
     void close();
 
   private:
@@ -36,7 +42,10 @@ class SeenKey {
     const std::string registry_key_;
     const std::function<void()> changed_;
     std::optional<client::Lease> lease_;
-    store::LeaseId written_for_;  // a registration's lease
+
+    // The lease of the registration for which the key was written.
+    store::LeaseId written_for_;
+
     Instant not_before_{};
     bool releasing_ = false;
     bool ended_ = false;

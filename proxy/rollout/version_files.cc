@@ -50,6 +50,7 @@ Result<rollout::Saved> VersionFiles::read_saved() const {
                         directory_);
         return out;
     }
+
     std::istringstream lines(list.substr(owner_.size()));
     std::string role;
     for (rollout::VersionId id; lines >> role >> id.number >> id.sha256;) {
@@ -97,11 +98,13 @@ Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
     const auto put = [&](const std::string& name, const std::string& text) {
         if (auto written = write(name, text); !written && result) result = std::move(written);
     };
+
     std::set<std::string> needed;
     for (const rollout::Version* const version : {&saved.current, &saved.accepted}) {
         const std::string name = kTextFile + version->id.sha256;
         if (version->text && needed.insert(name).second) put(name, *version->text);
     }
+
     const std::string served =
         saved.never_rolled_out ? "served 0 -\n" : version_line("served", saved.current.id);
     const std::string signature =
@@ -109,6 +112,7 @@ Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
                                 : fmt::format("signed {} {}\n", saved.current.id.number, saved.signature);
     put("versions", owner_ + served + signature + version_line("accepted", saved.accepted.id));
     put("trying", version_line("trying", saved.trying, fmt::format(" {}", saved.crashes)));
+
     // A text that cannot be removed now is found again by the next save.
     std::vector<std::string> names;
     (void)wal::posix_files().list(directory_, names);
@@ -120,7 +124,10 @@ Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
 }
 
 void VersionFiles::save(rollout::Saved saved, std::function<void(std::string)> done) {
-    if (!writer_) return done("");
+    if (!writer_) {
+        done("");
+        return;
+    }
     writer_->submit([this, saved = std::move(saved), done = std::move(done)] {
         const Result<void> written = write_all(saved);
         const std::string error = written ? "" : "node.state: " + written.error().message;

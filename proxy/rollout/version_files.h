@@ -5,8 +5,7 @@
 //   endpoints.NAME   lists the last ready instances of the service NAME in the registry
 //
 // A version whose text is missing or damaged keeps its place in `versions`, so that no older one replaces it.
-// The quorum has all texts. A `versions` with any other line has another format: open() fails, and changes
-// nothing.
+// The text can be fetched from the quorum again.
 #pragma once
 
 #include <functional>
@@ -23,15 +22,20 @@ namespace outrider::proxy {
 
 class VersionFiles {
   public:
-    // Locks the directory. Files of another service are ignored. With an empty `directory`, nothing is
-    // stored.
+    // Locks the directory, and returns the stored state. Files of another service are ignored. With an empty
+    // `directory`, nothing is ever stored.
+    // Fails if the directory cannot be locked, or if `versions` has an unknown format. That file
+    // then stays untouched.
     Result<rollout::Saved> open(const std::string& directory, const rollout::Keys& keys);
-    // `done` runs on any thread, with an empty `error` on success. The destructor waits for all writes.
+
+    // Makes `saved` durable in the background. `done` runs on any thread, perhaps within this call, with an
+    // empty `error` on success. The destructor waits for all writes.
     void save(rollout::Saved saved, std::function<void(std::string error)> done);
 
     // Returns the lines of the last save_endpoints() for this service, if any.
     std::optional<std::string> saved_endpoints(const rollout::Keys& service) const;
-    // Writes in the background, and only logs a failure.
+
+    // Stores a service's addresses, one on each line. It writes in the background, and only logs a failure.
     void save_endpoints(const rollout::Keys& service, const std::string& lines);
 
   private:
@@ -41,10 +45,17 @@ class VersionFiles {
     Result<void> write_all(const rollout::Saved& saved) const;
 
     std::string directory_;
+
+    // The first line of `versions`, which names the service.
     std::string owner_;
-    std::map<std::string, std::shared_ptr<const std::string>> endpoints_;  // newest text, by file
+
+    // Maps the name of each file of endpoints to its newest text.
+    std::map<std::string, std::shared_ptr<const std::string>> endpoints_;
+
     std::unique_ptr<wal::FileLock> lock_;
-    std::unique_ptr<TaskThread> writer_;  // last: uses the other members
+
+    // The thread uses the other members, so it is declared last and stops first.
+    std::unique_ptr<TaskThread> writer_;
 };
 
 }  // namespace outrider::proxy

@@ -51,7 +51,23 @@ TEST(Meter, AnAlertIsNewIfItBeganOrBeganToFailRequests) {
     const Meter::Alerts later{{"endpoints a", true}, {"endpoints b", false}, {"keyless route-10"}, {"ready"}};
     meter.observe(kStart + 1s, {}, later, kCanary);
     meter.observe(kStart + 5s, {}, later, kCanary);
-    EXPECT_THAT(meter.counts().new_alerts, ElementsAre(Key("endpoints a!"), Key("ready")));
+    EXPECT_THAT(meter.counts().new_alerts, ElementsAre(Key(AlertId{.name = "endpoints a", .failing = true}),
+                                                       Key(AlertId{.name = "ready"})));
+}
+
+TEST(Meter, AReportMarksAFailingAlertWithAnExclamationMark) {
+    Report report;
+    report.counts.version = 7;
+    report.counts.old_alerts = {{.name = "a", .failing = true}, {.name = "b", .failing = false}};
+    report.counts.new_alerts[{.name = "c", .failing = true}] = "text";
+    const std::string text = encode(report);
+    EXPECT_THAT(text, testing::HasSubstr(R"("old_alerts":["a!","b"])"));
+    EXPECT_THAT(text, testing::HasSubstr(R"("new_alerts":{"c!":"text"})"));
+
+    Report decoded;
+    decode(text, decoded);
+    EXPECT_EQ(decoded.counts.old_alerts, report.counts.old_alerts);
+    EXPECT_EQ(decoded.counts.new_alerts, report.counts.new_alerts);
 }
 
 TEST(Meter, AnAlertOfAnUndoneTrialDoesNotExcuseTheNextOne) {

@@ -103,13 +103,13 @@ TEST_F(Shell, ThreeCrashesSuspendTheSidecarForAMinute) {
     crash_three_times();
     run(59s);
     EXPECT_TRUE(core->suspended());
-    EXPECT_TRUE(core->resting());
+    EXPECT_TRUE(core->in_crash_backoff());
     EXPECT_THAT(core->not_ready(), HasSubstr("cannot serve version 17: this sidecar crashed"));
     EXPECT_EQ(core->report().checked, id);
     EXPECT_EQ(core->wake_at(now), start + 60s);
     run(60s);
     EXPECT_EQ(core->serving().id, id);
-    EXPECT_FALSE(core->resting());
+    EXPECT_FALSE(core->in_crash_backoff());
     EXPECT_EQ(core->report().why, Lines{});
 }
 

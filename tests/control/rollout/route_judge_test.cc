@@ -172,10 +172,10 @@ TEST(RouteJudge, FindsOneBrokenRouteAmongFifteenHundred) {
 }
 
 TEST(Sample, TheChanceIsThatOfFishersExactTest) {
-    EXPECT_NEAR(chance_of({5, 5}, {5, 0}), 1.0 / 252, 1e-9);
-    EXPECT_NEAR(chance_of({4, 3}, {4, 1}), 17.0 / 70, 0.002);
-    EXPECT_EQ(chance_of({5, 1}, {5, 1}), 1);
-    EXPECT_EQ(chance_of({5, 5}, {}), 1);
+    EXPECT_NEAR(fisher_p_value({5, 5}, {5, 0}), 1.0 / 252, 1e-9);
+    EXPECT_NEAR(fisher_p_value({4, 3}, {4, 1}), 17.0 / 70, 0.002);
+    EXPECT_EQ(fisher_p_value({5, 1}, {5, 1}), 1);
+    EXPECT_EQ(fisher_p_value({5, 5}, {}), 1);
 }
 
 TEST(Sample, TheMedianIgnoresOutliersAndPoolsWhatDiffersByChance) {
