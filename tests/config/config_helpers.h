@@ -31,7 +31,7 @@ inline std::vector<std::string> lines_of(const LoadResult& result) {
     return lines;
 }
 
-// A listener, a route and a cluster; `route`, `cluster` and `listener` are lines added to each.
+// Returns a file with one listener, one route and one cluster. Each argument has further lines for its table.
 inline std::string file_with(std::string_view listener, std::string_view route, std::string_view cluster) {
     std::string out = "[[listener]]\nname = \"in\"\nlisten = \"127.0.0.1:8080\"\n";
     out.append(listener).append("\n[[route]]\nlistener = \"in\"\n").append(route);
@@ -53,11 +53,15 @@ inline std::string smallest_file() {
 
 struct Row {
     std::string lines;
-    std::string expected;  // part of the only diagnostic; "" when there is none
+
+    // A part of the only expected diagnostic, or "" if none is expected.
+    std::string expected;
 };
 
-using FileMaker = std::string (*)(std::string_view);  // the file with the lines in their place
+// Returns a whole file that contains the given lines.
+using FileMaker = std::string (*)(std::string_view);
 
+// Parses the file of each row, and expects that row's diagnostic.
 inline void check(FileMaker make, const std::vector<Row>& rows) {
     for (const Row& row : rows) {
         const std::vector<std::string> lines = lines_of(parse_text(make(row.lines)));

@@ -18,12 +18,16 @@ class OneRequest {
     config::ListenerSettings listener;
     config::RouteSettings route;
     std::optional<config::TraceSettings> tracing;
-    bool keyed = false;                    // an idempotency key was found and its store said to go on
-    std::optional<std::string_view> body;  // as after a NeedBody
+
+    // If true, the filter sees a request with an idempotency key.
+    bool keyed = false;
+
+    // The whole body, as the chain supplies it after a NeedBody.
+    std::optional<std::string_view> body;
 
     OneRequest() { route.timeout = std::chrono::seconds(15); }
 
-    // `text`: a head with or without its empty line at the end.
+    // Runs the filter on the head `text`, whose final empty line is optional.
     FilterStatus ask(const Filter& filter, std::string text) {
         if (!text.ends_with("\r\n\r\n")) text += "\r\n\r\n";
         text_ = std::move(text);
@@ -43,7 +47,8 @@ class OneRequest {
         return filter.on_request(context);
     }
 
-    Context context;  // after ask()
+    // Holds the filter's edits after ask().
+    Context context;
 
   private:
     http::ParserLimits limits_;

@@ -25,7 +25,7 @@ function(sim_program name)
   endif()
 endfunction()
 
-sim_library(sim_cluster chronicle.cc cluster.cc harm.cc history.cc kv_client.cc process.cc profile.cc
+sim_library(sim_cluster cluster.cc faults.cc history.cc kv_client.cc linearizability.cc process.cc profile.cc
             ../control/raft/describe.cc ../control/raft/disk.cc ../control/raft/invariants.cc)
 set(clients key_space.cc lease_client.cc runner.cc watch_client.cc)
 sim_library(sim_clients ${clients})

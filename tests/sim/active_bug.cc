@@ -1,4 +1,4 @@
-// The switch of the deliberate errors, in the programs that have them inside (bite.py).
+// Defines the switch of the deliberate bugs, for the programs named *_bugs (bite.py).
 namespace outrider {
 extern int active_bug;
 int active_bug = 0;

@@ -1,6 +1,5 @@
-// What runs on a simulated cluster: the clients of its nodes,
-// with the check of what they saw. A Cluster knows no more of it than this.
-//
+// The interface between a simulated Cluster (cluster.h) and its workload: the clients of the nodes, and the
+// checks of their results. KeySpace (key_space.h) implements it.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +15,7 @@ class Cluster;
 
 class Application {
   public:
-    // A timer that it has set with Cluster::wake_at.
+    // The application passes this to Cluster::wake_at(), and gets it back unchanged in timer().
     struct Timer {
         std::uint16_t kind = 0;
         std::uint32_t who = 0;
@@ -25,28 +24,39 @@ class Application {
 
     virtual ~Application() = default;
 
-    // Once, before anything happens; no node is up.
+    // Runs once, before any node is up.
     virtual void begin(Cluster& cluster) = 0;
+
     virtual void started(std::uint32_t node) = 0;
-    // It is still there, for the last time.
+
+    // Runs just before the crashed node is destroyed.
     virtual void crashed(std::uint32_t node) = 0;
+
     virtual void timer(const Timer& timer) = 0;
 
-    // Some node is about to apply it. Each entry comes in order for the first time, and again for each node.
+    // Runs before a node applies `entry`. An entry is reported once for each node, and the first reports come
+    // in the order of the log.
     virtual void committed(const raft::Entry& entry) = 0;
-    // After every turn of a node.
+
+    // Runs after each turn of a node's loop.
     virtual void settled(std::uint32_t node) = 0;
 
-    // A command that changes nothing: it makes a log long.
-    virtual store::Command idle_command() const = 0;
+    // Returns a command without an effect, with which the cluster lengthens a log.
+    virtual store::Command noop_command() const = 0;
 
-    // The harm is over: nothing new is begun. When all that was begun has ended the simulation ends.
+    // Says that all faults have ended. The application begins no new work from now on.
     virtual void healed() = 0;
-    virtual bool idle() const = 0;
-    virtual std::string waiting_for() const = 0;  // when idle() comes too late
 
-    // The first promise that was broken, as a sentence.
+    // Returns whether all work has ended. After healed(), that ends the simulation.
+    virtual bool idle() const = 0;
+
+    // Describes the unfinished work, for the message when the application never becomes idle.
+    virtual std::string waiting_for() const = 0;
+
+    // Returns the first violated invariant as a sentence, if any.
     virtual const std::optional<std::string>& violation() const = 0;
+
+    // Counts the completed requests.
     virtual std::uint64_t operations() const = 0;
 };
 

@@ -13,7 +13,8 @@ namespace outrider::sim {
 
 struct Request {
     enum class Kind : std::uint8_t {
-        kWrite,      // through the log, in the caller's session
+        // A write goes through the log, in the caller's session.
+        kWrite,
         kRead,       // linearizable
         kStaleRead,  // serializable
         kKeepAlive,
@@ -26,26 +27,40 @@ struct Request {
 
 struct Reply {
     store::Status status = store::Status::kOk;
-    store::Revision revision;         // of the header
-    store::Response response;         // kWrite
-    store::RangeResponse range;       // kRead, kStaleRead
-    std::optional<std::int64_t> ttl;  // kKeepAlive; nothing: the lease is gone
-    // When it was asked; true time. Of a write: for the first time, since it may have taken effect then.
+    store::Revision revision;
+    store::Response response;    // kWrite
+    store::RangeResponse range;  // kRead, kStaleRead
+
+    // The seconds that a kKeepAlive has granted, or nothing if the lease is gone.
+    std::optional<std::int64_t> ttl;
+
+    // The true time at which the request was sent. For a write this is the first attempt, which may be the
+    // one that took effect.
     Instant asked;
 };
 
 class Caller {
   public:
     virtual ~Caller() = default;
+
+    // Runs once at the start. `id` identifies this caller in the functions of KeySpace.
     virtual void begin(std::uint32_t id) = 0;
-    // A time that it has set with KeySpace::wake_at.
+
+    // Runs at a time that the caller has set with KeySpace::wake_at(), and gets that call's `what`.
     virtual void turn(std::uint64_t what) = 0;
+
     virtual void on_reply(const Request& request, const Reply& reply) = 0;
-    virtual void crashed(std::uint32_t) {}  // a node
-    // The one node that it asks; 0: any.
+
+    // Says that the given node has crashed.
+    virtual void crashed(std::uint32_t) {}
+
+    // Returns the only node to which this caller sends requests, or 0 if it uses any node.
     virtual std::uint32_t home() const { return 0; }
+
+    // Says that all faults have ended.
     virtual void healed() {}
-    // Nothing of its own is open, apart from a request in flight.
+
+    // Returns whether the caller awaits nothing, apart from a request in flight.
     virtual bool idle() const { return true; }
 };
 

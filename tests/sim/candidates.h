@@ -1,12 +1,12 @@
-// A group of candidates on virtual time, every choice drawn from one seed. How the processes talk is up to
-// the programs that stand on this class: sim_paxos, sim_leader_keys and sim_leader_lease.
+// Simulates a group of members that elect a leader, on virtual time. One seed decides every choice. The
+// subclasses in sim_paxos, sim_leader_keys and sim_leader_lease supply the network.
 //
-// Processes restart, stand still, drain, transfer, and have applications that are not well. Clocks differ by
-// 5 % in speed and 30 s in time. Leases start at 1 s. A disk write and three round trips take up to 60 % of
-// the lease.
+// Processes restart, pause, drain, transfer the lead, and have unhealthy applications. Clocks differ by
+// 5 % in speed and 30 s in time. The shortest lease is 1 s. A disk write and three round trips take up to
+// 60 % of the lease.
 //
-// Safety, in every seed: no two gates are open at one time, and each leader's token is higher than all
-// before.
+// A member's *gate* is open while that member may serve writes as the leader. Every seed checks that no two
+// gates are open at one time, and that each leader's token is higher than all earlier ones.
 #pragma once
 
 #include <algorithm>
@@ -18,8 +18,10 @@
 #include <utility>
 #include <vector>
 
+#include "base/contains.h"
 #include "base/random.h"
 #include "control/leadership/candidacy.h"
+#include "tests/base/draw.h"
 #include "tests/sim/hand_over_rules.h"
 #include "tests/sim/runner.h"
 
@@ -28,84 +30,155 @@ namespace outrider::sim {
 using namespace std::chrono_literals;
 using leadership::Token;
 
-template <typename Process>  // a leadership::Candidacy
+enum class GroupFault : std::uint8_t {
+    kCrashAll,
+
+    // A subclass carries these out. The "server" is the quorum, or the API server of Kubernetes.
+    kCutLink,
+    kServerOutage,
+    kTamperWithServer,
+    kSeekSuccessor,
+    kHealLinks,
+
+    // These need a process that runs.
+    kCrash,
+    kPause,
+    kRequestTransfer,
+    kTransfer,
+    kDrain,
+    kOutdatedToken,
+    kSetFailed,
+    kSetHealth,
+};
+using GroupFaults = std::vector<WeightedCase<GroupFault>>;
+
+// `Process` is a subclass of leadership::Candidacy.
+template <typename Process>
 class Candidates {
   public:
     virtual ~Candidates() = default;
 
   protected:
+    // These bound the speed of a clock, relative to true time.
     static constexpr double kSlowest = 0.976, kFastest = 1.0248;
+
     static constexpr std::size_t kNoMember = SIZE_MAX;
     static constexpr Duration kWriteEvery = 250ms;
 
-    // Says how a member is connected once the harm is over.
+    // Says how a member is connected once the random faults have ended. kPartial cuts it from
+    // one other member.
     enum class Link : std::uint8_t { kSound, kDown, kOnlySends, kOnlyReceives, kPartial };
 
     struct Event {
         Instant at;
-        std::size_t who = kNoMember;  // waits while this process stands still, and is lost while it is down
+
+        // The receiving member. The event waits while that member is paused, and is lost while it is down.
+        std::size_t who = kNoMember;
+
         std::function<void()> happens;
-        bool message = false;    // heal() loses it
-        std::uint64_t life = 0;  // of the process for which it is; 0: it finds the next one, too
+
+        // True for a message in flight, which heal() discards.
+        bool message = false;
+
+        // Only the process with this Member::incarnation gets the event. With 0, any process of the
+        // member gets it.
+        std::uint64_t incarnation = 0;
+
         std::uint64_t order = 0;
-        bool operator<(const Event& other) const {  // the first is on top of the heap
+
+        // Puts the earliest event on top of the heap.
+        bool operator<(const Event& other) const {
             return at != other.at ? at > other.at : order > other.order;
         }
     };
     struct Member {
-        std::unique_ptr<Process> process;    // none: it is down
+        std::unique_ptr<Process> process;    // null while down
         std::optional<HandOverRules> rules;  // only with has_statuses_
-        std::uint64_t life = 0;
+
+        // Counts the starts of the member's process.
+        std::uint64_t incarnation = 0;
+
         double speed = 1;
-        Duration clock{}, wall{};  // by how much they are ahead
-        Instant stopped_until{};
+
+        // The offsets of the member's monotonic clock and of its wall clock.
+        Duration clock{}, wall{};
+
+        Instant paused_until{};
         Instant wakes{};
-        Instant open_until{};  // its gate
-        Token token = 0;       // of its latest lead
-        bool quiet_comes = false;
-        leadership::Position applied;  // by its application
-        bool lags = false;             // its replication stands still
+
+        // The true time at which the member's gate closes.
+        Instant open_until{};
+
+        // The token of the member's latest lead.
+        Token token = 0;
+
+        // True while the end of a hand-over's requests in flight is scheduled.
+        bool quiesce_scheduled = false;
+
+        // The position that the member's application has reached.
+        leadership::Position applied;
+
+        // True while the application replicates nothing.
+        bool lags = false;
+
         Link link = Link::kSound;
-        std::size_t cut_from = 0;  // with kPartial
-        Duration delay{};          // one way, at most
-        Duration disk{};           // one write, at most
+
+        // The member from which Link::kPartial cuts this one.
+        std::size_t cut_from = 0;
+
+        // The longest one-way delay, and the longest disk write.
+        Duration delay{};
+        Duration disk{};
     };
 
     Candidates(std::uint64_t seed, bool calm, bool trace) : random_(seed), calm_(calm), trace_(trace) {
         lease_ = one_in(2) ? 1s * static_cast<int>(1 + random_.below(5)) : between(1s, 5s);
         members_.resize(one_in(4) ? 5 : 3);
-        delay_ = between(1ms, one_in(4) ? lease_ / 10 : one_in(4) ? 40ms : 5ms);
+        if (one_in(4)) {
+            delay_ = between(1ms, lease_ / 10);
+        } else {
+            delay_ = between(1ms, one_in(4) ? 40ms : 5ms);
+        }
         disk_ = between(0s, one_in(3) ? lease_ * 6 / 10 - delay_ * 6 : 2ms);
-        lost_ = random_.below(3) * 8;
+        loss_percent_ = random_.below(3) * 8;
         has_statuses_ = one_in(4);
         has_positions_ = has_statuses_ && seed % 2 == 0;
-        forgets_ = one_in(2);
+        loses_tokens_ = one_in(2);
         for (Member& member : members_) {
             member.speed = some_speed();
             member.clock = between(0s, 1h);
             member.delay = one_in(3) ? 1ms : delay_;
             member.disk = one_in(4) ? 0s : disk_;
-            if (!forgets_) member.wall = between(0s, 30s);
+            if (!loses_tokens_) member.wall = between(0s, 30s);
         }
     }
 
-    // ---- how the processes talk ----
+    // ---- implemented by each simulator ----
 
+    // Creates a new process for the member.
     virtual std::unique_ptr<Process> make(std::size_t who) = 0;
-    // Sends what the process has to say, `late`.
-    virtual void carry(std::size_t who, Duration late) = 0;
-    virtual void harm_network(std::size_t who, std::size_t other, std::uint64_t what) = 0;  // what: 1 to 9
+
+    // Sends the process's pending messages, with the extra delay `late`.
+    virtual void send_pending(std::size_t who, Duration late) = 0;
+
+    // Lists the faults that inject_network_fault() handles. The faults of processes weigh 11 together.
+    virtual GroupFaults network_faults() const = 0;
+    virtual void inject_network_fault(std::size_t who, std::size_t other, GroupFault fault) = 0;
     virtual void heal_network() = 0;
+
     // Returns how long a status takes to the other member, or nothing if it is lost.
     virtual std::optional<Duration> status_delay(std::size_t from, std::size_t to) = 0;
+
     // Bounds the time from a vacancy until all members know the next leader, if no message is lost.
     virtual Duration election_max() const = 0;
+
     // False while the process may not campaign after its start.
     virtual bool joined(const Member& member) const = 0;
+
     // True if the member leads with a token that may be too low.
     virtual bool doubts_token(std::size_t) const { return false; }
 
-    // ---- for both ----
+    // ---- helpers ----
 
     void fail(const std::string& what) {
         if (!summary_.violation) summary_.violation = what;
@@ -121,9 +194,11 @@ class Candidates {
         return one_way(who, other) || one_way(other, who);
     }
     double some_speed() {
-        return one_in(2) ? (one_in(2) ? kSlowest : kFastest)
-                         : kSlowest + random_.unit() * (kFastest - kSlowest);
+        if (one_in(2)) return one_in(2) ? kSlowest : kFastest;
+        return kSlowest + random_.unit() * (kFastest - kSlowest);
     }
+
+    // These two convert from true time to the member's clock, and back.
     Instant local(const Member& member) const {
         return Instant(member.clock + duration_of_nanos(nanos_of(now_.time_since_epoch()) * member.speed));
     }
@@ -138,6 +213,8 @@ class Candidates {
         return who == kNoMember ? "-" : std::string(1, static_cast<char>('a' + who));
     }
     static unsigned long long number(std::uint64_t value) { return value; }
+
+    // Prints a line of the trace.
     __attribute__((format(printf, 3, 4))) void note(std::size_t who, const char* format, ...) {
         if (!trace_) return;
         std::printf("%10.6f %s ", seconds_of(now_.time_since_epoch()) - 1, name(who).c_str());
@@ -154,56 +231,73 @@ class Candidates {
         std::push_heap(events_.begin(), events_.end());
     }
 
-    // After each input: what the process says, when it wakes, and its gate.
+    // Call this after each input to a process. It sends the messages, checks the gate, and schedules
+    // the next wakeup.
     void settle(std::size_t who) {
         Member& member = members_[who];
         ++summary_.steps;
         if (member.rules) apply_rules(who);
-        const bool late = harming_ && one_in(30);  // its socket stands still
-        carry(who, late ? between(0s, lease_ * 3) : 0s);
+        const bool late = injects_faults_ && one_in(30);  // the socket stalls
+        send_pending(who, late ? between(0s, lease_ * 3) : 0s);
         check_gate(who);
-        // A nanosecond later, for what is rounded.
+
+        // The extra nanosecond makes up for rounding between the clocks.
         const Instant due =
             std::min(member.process->wake_at(), member.rules ? member.rules->wake_at() : Instant::max());
         const Instant wakes = std::max(now_, global(member, due)) + 1ns;
-        if (wakes != member.wakes) push({wakes, who, [this, who] { wake(who); }, false, member.life});
+        if (wakes != member.wakes) push({wakes, who, [this, who] { wake(who); }, false, member.incarnation});
         member.wakes = wakes;
-        if (member.process->state() == leadership::State::kReleasing && !member.quiet_comes) {
-            member.quiet_comes = true;
-            if (!harming_ && doubts_token(who)) corrected_by_ = now_ + 1s + election_max();
-            push({now_ + between(0s, 1s), who, [this, who] { quiet(who); }, false, member.life});
+        if (member.process->state() == leadership::State::kReleasing && !member.quiesce_scheduled) {
+            member.quiesce_scheduled = true;
+            if (!injects_faults_ && doubts_token(who)) corrected_by_ = now_ + 1s + election_max();
+            push({now_ + between(0s, 1s), who, [this, who] { quiesce(who); }, false, member.incarnation});
         }
     }
 
     Random random_;
     Duration lease_{};
     std::vector<Member> members_;
-    Duration delay_{}, disk_{};   // the highest of all members
-    bool has_statuses_ = false;   // and so the rules of hand-overs
-    bool has_positions_ = false;  // applications report them
-    std::size_t voters_ = 0;      // 0: a quorum decides
-    bool lose_next_ = false;      // sim_paxos loses one message
-    std::uint64_t lost_ = 0;      // of a hundred messages
+
+    // The highest Member::delay and Member::disk that any member may have.
+    Duration delay_{}, disk_{};
+
+    // True if the members exchange statuses, and so follow HandOverRules.
+    bool has_statuses_ = false;
+
+    // True if the applications report positions.
+    bool has_positions_ = false;
+
+    // The number of members that vote, or 0 if a server decides.
+    std::size_t voters_ = 0;
+
+    // Makes sim_paxos lose its next message.
+    bool lose_next_ = false;
+
+    std::uint64_t loss_percent_ = 0;
+
     // If true, the members or the quorum lose tokens, and most clocks are right. Otherwise all clocks are
     // wrong, and applications invent tokens.
-    bool forgets_ = false;
-    // Leads up to this one are not checked before that time: an operator took their key away.
+    bool loses_tokens_ = false;
+
+    // Leads with a token up to excused_ are not checked before excused_until_, because an operator has
+    // deleted their key.
     Token excused_ = 0;
     Instant excused_until_{};
-    bool harming_ = true;
+
+    bool injects_faults_ = true;
     Instant now_{1s};
     Summary summary_;
 
-    // Starts all processes, and harms them for a while.
-    void run_harm() {
+    // Starts all processes, and injects random faults for a while.
+    void run_with_faults() {
         for (std::size_t i = 0; i < members_.size(); ++i)
             start(i);
         if (has_positions_) replicate();
         if (!calm_) {
-            push({now_ + 1s, kNoMember, [this] { harm(); }});
+            push({now_ + 1s, kNoMember, [this] { inject_fault(); }});
             run_until(now_ + between(10s, 60s));
         }
-        harming_ = false;
+        injects_faults_ = false;
     }
 
     void run_until(Instant end) {
@@ -222,18 +316,20 @@ class Candidates {
     void handle(Event event) {
         if (event.who != kNoMember) {
             const Member& member = members_[event.who];
-            if (member.process && now_ < member.stopped_until) {
-                event.at = member.stopped_until;
-                return push(std::move(event));
+            if (member.process && now_ < member.paused_until) {
+                event.at = member.paused_until;
+                push(std::move(event));
+                return;
             }
-            if (!member.process || (event.life != 0 && event.life != member.life)) return;
+            if (!member.process || (event.incarnation != 0 && event.incarnation != member.incarnation))
+                return;
         }
         event.happens();
     }
 
     void wake(std::size_t who) {
         Member& member = members_[who];
-        if (now_ < member.wakes) return;  // it was to wake later by now
+        if (now_ < member.wakes) return;  // the wakeup was postponed
         member.process->on_time(local(member), wall(member));
         settle(who);
     }
@@ -244,8 +340,9 @@ class Candidates {
             const auto to = static_cast<std::size_t>(out.to[0] - 'a');
             const std::optional<Duration> delay = status_delay(who, to);
             if (!delay) continue;
-            const auto arrives = [this, who, to, life = member.life, message = std::move(out.message)] {
-                if (members_[who].life != life) return;  // as the mesh does
+            const auto arrives = [this, who, to, incarnation = member.incarnation,
+                                  message = std::move(out.message)] {
+                if (members_[who].incarnation != incarnation) return;  // as the mesh does
                 members_[to].rules->exchange.on_message(name(who), message, local(members_[to]));
                 settle(to);
             };
@@ -257,13 +354,13 @@ class Candidates {
     void replicate() {
         push({now_ + kWriteEvery, kNoMember, [this] { replicate(); }});
         const auto runs = [this](const Member& member) {
-            return member.process && now_ >= member.stopped_until;
+            return member.process && now_ >= member.paused_until;
         };
         const std::size_t leader = leader_or_any();
         const bool leads = runs(members_[leader]) && members_[leader].open_until > now_;
         for (std::size_t i = 0; i < members_.size(); ++i) {
             Member& member = members_[i];
-            if (harming_ && one_in(20)) member.lags = one_in(2);
+            if (injects_faults_ && one_in(20)) member.lags = one_in(2);
             if (!member.lags) member.applied = std::max(member.applied, newest_);
             if (!runs(member)) continue;
             const auto known = member.process->leader(local(member));
@@ -279,10 +376,11 @@ class Candidates {
         }
     }
 
-    void quiet(std::size_t who) {
+    // Ends the requests in flight of a leader that hands over, or reports that they are stuck.
+    void quiesce(std::size_t who) {
         Member& member = members_[who];
-        member.quiet_comes = false;
-        const bool stuck = harming_ && one_in(8);
+        member.quiesce_scheduled = false;
+        const bool stuck = injects_faults_ && one_in(8);
         note(who, stuck ? "is stuck" : "is quiet");
         if (stuck) {
             member.process->on_stuck(local(member));
@@ -303,12 +401,13 @@ class Candidates {
             member.open_until = std::min(member.open_until, now_);
             return;
         }
+
         // Rounding may leave the gate open for one more nanosecond on the member's own clock.
         if (member.open_until + 1ns < now_ || lead->token != member.token) {
             note(who, "leads with token %llu", number(lead->token));
             ++summary_.leaders;
             if (keeps_writes_ && member.applied < newest_) fail(name(who) + " leads without the last write");
-            if (lead->token <= highest_ && !(forgets_ && doubts_token(who)))
+            if (lead->token <= highest_ && !(loses_tokens_ && doubts_token(who)))
                 fail("token " + std::to_string(lead->token) + " came after " + std::to_string(highest_));
             member.token = lead->token;
             highest_ = std::max(highest_, member.token);
@@ -324,9 +423,10 @@ class Candidates {
     void start(std::size_t who) {
         Member& member = members_[who];
         note(who, "starts");
-        ++member.life;
-        member.stopped_until = member.wakes = {};
-        member.quiet_comes = false;
+        ++member.incarnation;
+        member.paused_until = {};
+        member.wakes = {};
+        member.quiesce_scheduled = false;
         member.process = make(who);
         std::vector<std::string> others;
         for (std::size_t i = 0; i < members_.size(); ++i)
@@ -334,7 +434,7 @@ class Candidates {
         if (has_statuses_)
             member.rules.emplace(leadership::Succession::Settings{name(who), lease_, 2s, voters_}, others,
                                  random_.next());
-        member.process->set_healthy(true, local(member));
+        member.process->set_healthy(/*healthy=*/true, local(member));
         settle(who);
     }
 
@@ -348,49 +448,65 @@ class Candidates {
               }});
     }
 
-    void harm() {
-        if (!harming_) return;
-        push({now_ + between(10ms, one_in(3) ? lease_ : 1s), kNoMember, [this] { harm(); }});
+    GroupFault draw_fault() {
+        using enum GroupFault;
+        GroupFaults faults = network_faults();
+        faults.insert(faults.begin(), WeightedCase<GroupFault>{kCrashAll, 1});
+        faults.insert(faults.end(), {{kCrash, 3},
+                                     {kPause, 1},
+                                     {kRequestTransfer, 1},
+                                     {kTransfer, 1},
+                                     {kDrain, 1},
+                                     {kOutdatedToken, 1},
+                                     {kSetFailed, 1},
+                                     {kSetHealth, 1}});
+        return draw_case<GroupFault>(random_, faults);
+    }
+
+    void inject_fault() {
+        if (!injects_faults_) return;
+        push({now_ + between(10ms, one_in(3) ? lease_ : 1s), kNoMember, [this] { inject_fault(); }});
         const std::size_t who = leader_or_any_if(one_in(2));
         const std::size_t other = random_.below(members_.size());
         Member& member = members_[who];
         const Duration some_time = between(0s, one_in(2) ? lease_ * 2 : 500ms);
-        const std::uint64_t what = random_.below(20);
-        if (what == 0) {
+        const GroupFault fault = draw_fault();
+        if (fault == GroupFault::kCrashAll) {
             for (std::size_t i = 0; i < members_.size(); ++i)
                 stop(i, some_time);
-        } else if (what <= 9) {
-            harm_network(who, other, what);
-        } else if (!member.process || now_ < member.stopped_until) {
+        } else if (contains(network_faults(), fault, &WeightedCase<GroupFault>::value)) {
+            inject_network_fault(who, other, fault);
+        } else if (!member.process || now_ < member.paused_until) {
             return;
-        } else if (what <= 12) {
+        } else if (fault == GroupFault::kCrash) {
             stop(who, some_time);
-        } else if (what == 13) {
+        } else if (fault == GroupFault::kPause) {
             note(who, "stands still");
-            member.stopped_until = now_ + some_time;
+            member.paused_until = now_ + some_time;
         } else {
-            operate(who, what);
+            operate(who, fault);
         }
     }
 
-    void operate(std::size_t who, std::uint64_t what) {
+    // Gives the process an input from its operator or its application.
+    void operate(std::size_t who, GroupFault fault) {
         Member& member = members_[who];
         const Instant now = local(member);
-        if (what == 14 && member.rules) {
+        if (fault == GroupFault::kRequestTransfer && member.rules) {
             const std::string to = one_in(3) ? "" : name(random_.below(members_.size()));
             note(who, "requests a transfer to '%s'", to.c_str());
             member.rules->request({to, one_in(3), one_in(2)}, *member.process, now);
-        } else if (what == 18 && member.rules) {
+        } else if (fault == GroupFault::kSetFailed && member.rules) {
             const bool failed = one_in(2);
             note(who, failed ? "is failed by an operator" : "is not failed");
             member.rules->transfers.set_failed(failed);
-        } else if (what <= 15) {
+        } else if (fault == GroupFault::kRequestTransfer || fault == GroupFault::kTransfer) {
             note(who, "transfers");
             member.process->transfer(now);
-        } else if (what == 16) {
+        } else if (fault == GroupFault::kDrain) {
             note(who, "drains");
             member.process->drain(now);
-        } else if (what == 17 && !forgets_) {
+        } else if (fault == GroupFault::kOutdatedToken && !loses_tokens_) {
             note(who, "is outdated");
             member.process->outdated(highest_ + random_.below(10), now);
         } else {
@@ -410,7 +526,8 @@ class Candidates {
         return random_.below(members_.size());
     }
 
-    // From now on only these links fail, and no old message is in flight.
+    // Discards all messages in flight, and ends all faults except those in `links`, which has one entry
+    // for each member.
     void heal(const std::vector<Link>& links) {
         std::erase_if(events_, [](const Event& event) { return event.message; });
         std::make_heap(events_.begin(), events_.end());
@@ -425,10 +542,10 @@ class Candidates {
                 stop(i, 0s);
                 continue;
             }
-            const bool runs = member.process && member.stopped_until <= now_;
+            const bool runs = member.process && member.paused_until <= now_;
             const auto state = runs ? member.process->state() : leadership::State::kAside;
             if (state == leadership::State::kAside || state == leadership::State::kReleasing) start(i);
-            member.process->set_healthy(true, local(member));
+            member.process->set_healthy(/*healthy=*/true, local(member));
             if (member.rules) member.rules->transfers.set_failed(false);
             settle(i);
         }
@@ -438,8 +555,11 @@ class Candidates {
     std::vector<Event> events_;  // a heap
     Token highest_ = 0;
     leadership::Position newest_;  // the last acknowledged write
-    bool keeps_writes_ = false;    // only transfers move the lead
-    // A leader that doubted its token has stepped down. The next one leads by then.
+
+    // True while only transfers move the lead, so that each new leader must have the last write.
+    bool keeps_writes_ = false;
+
+    // After a leader that doubted its token has stepped down, its successor must lead by this time.
     Instant corrected_by_{};
 };
 

@@ -5,17 +5,19 @@
 #include <utility>
 
 #include "base/check.h"
+#include "tests/base/draw.h"
 #include "tests/control/raft/describe.h"
 
 namespace outrider::sim {
 using namespace std::chrono_literals;
 namespace {
 
-constexpr std::uint32_t kNodesMax = 12;  // that ever are, those that left included
+// Limits all nodes of a run, including those that have left.
+constexpr std::uint32_t kNodesMax = 12;
 constexpr Duration kStart = 1s;
-// After the harm: for elections, and for clients that try one node after the other.
+// After the faults, elections and the clients' retries get this much time.
 constexpr Duration kProgressTimeout = 30s;
-// A hundred times what a seed takes: messages that make more messages.
+// This is a hundred times what a seed needs. Only messages that multiply reach it.
 constexpr std::uint64_t kEventsMax = 1'000'000;
 
 bool later(Instant a, std::uint64_t a_order, Instant b, std::uint64_t b_order) {
@@ -54,10 +56,12 @@ Cluster::Cluster(std::uint64_t seed, Profile profile, Application& application, 
     founders_ = std::make_shared<const raft::Configuration>(std::move(founders));
     for (Node& node : nodes_) {
         const double error = profile_.clock_rate_error;
-        // Extremes find more than what lies between.
-        constexpr double kExtremes[] = {-1, 1, 0};
-        const std::uint64_t extreme = random_.below(4);
-        node.rate = 1 + error * (extreme < 3 ? kExtremes[extreme] : 2 * random_.unit() - 1);
+        // Extreme rates find more bugs than the rates between them.
+        enum Rate { kSlowest, kFastest, kExact, kAny };
+        const Rate rate = draw_case<Rate>(random_, {{kSlowest}, {kFastest}, {kExact}, {kAny}});
+        if (rate == kSlowest) node.rate = 1 - error;
+        if (rate == kFastest) node.rate = 1 + error;
+        if (rate == kAny) node.rate = 1 + error * (2 * random_.unit() - 1);
         node.offset = between(0s, 1000s);
     }
     application_.begin(*this);
@@ -65,7 +69,7 @@ Cluster::Cluster(std::uint64_t seed, Profile profile, Application& application, 
         nodes_[id].disk = std::make_unique<raft::Disk>(founders_);
         start(id);
     }
-    push(now_ + profile_.harm_every, Kind::kHarm, 0, 0);
+    push(now_ + profile_.fault_interval, Kind::kFault, 0, 0);
 }
 
 Cluster::~Cluster() = default;
@@ -75,14 +79,14 @@ Summary Cluster::run() {
     Event event;
     while (!summary_.violation && next(event)) {
         now_ = event.at;
-        if (harming_ && now_ >= healed) heal_all();
+        if (injects_faults_ && now_ >= healed) heal_all();
         ++summary_.events;
         const std::uint64_t what = static_cast<std::uint64_t>(event.kind) * 64 + event.who;
         summary_.digest =
             mix64(summary_.digest * 31 + static_cast<std::uint64_t>(now_.time_since_epoch().count()) + what);
         handle(event);
         check();
-        if (!harming_ && application_.idle()) break;
+        if (!injects_faults_ && application_.idle()) break;
         if (summary_.events > kEventsMax && !summary_.violation) {
             summary_.violation = "a storm of messages: " + std::to_string(kEventsMax) + " events";
         }
@@ -127,7 +131,7 @@ void Cluster::handle(const Event& event) {
             return;
         case Kind::kWake: {
             Node& node = nodes_[event.who];
-            // Behind some of the messages that have come in the meantime, perhaps.
+            // After a pause, the wakeup may come later than the messages that have waited.
             if (waits(event, node.paused_until)) return;
             if (node.armed && *node.armed <= now_) node.armed.reset();
             node.process->wake();
@@ -145,8 +149,8 @@ void Cluster::handle(const Event& event) {
         case Kind::kApplication:
             application_.timer({static_cast<std::uint16_t>(event.epoch), event.who, event.what});
             return;
-        case Kind::kHarm:
-            if (harming_) harm();
+        case Kind::kFault:
+            if (injects_faults_) inject_fault();
             return;
         case Kind::kRestart:
             if (nodes_[event.who].process == nullptr) start(event.who);
@@ -168,7 +172,7 @@ Instant Cluster::local(const Node& node, Instant at) const {
     return Instant(node.offset + Duration(static_cast<std::int64_t>(elapsed * node.rate)));
 }
 
-// The first instant at which the node's clock shows `at` or more.
+// Returns the first true instant at which the node's clock shows at least `at`.
 Instant Cluster::global(const Node& node, Instant at) const {
     const auto elapsed = static_cast<double>((at.time_since_epoch() - node.offset).count());
     Instant guess(Duration(static_cast<std::int64_t>(elapsed / node.rate)));
@@ -183,7 +187,8 @@ void Cluster::start(std::uint32_t id) {
     if (node.removed) return;
     node.syncing = false;
     node.armed.reset();
-    node.paused_until = node.hears_from = {};
+    node.paused_until = {};
+    node.peers_wait_until = {};
     node.process = std::make_unique<Process>(*this, id, *node.disk, random_.next());
     ++node.starts;
     invariants_.started(core(id));
@@ -209,10 +214,10 @@ void Cluster::crash(std::uint32_t id) {
     node.process.reset();
     node.disk->crash(random_);
     ++node.epoch;
-    // A process that dies is told by its machine, unless that is gone with it.
+    // The kernel closes the connections of a dead process, unless the whole machine has died.
     if (random_.below(4) != 0) {
         for (const std::uint32_t other : running()) {
-            tell_closed(other, id);
+            notify_closed(other, id);
         }
     }
     const Duration t = profile_.options.election_timeout;
@@ -229,7 +234,7 @@ void Cluster::propose(std::uint32_t id, store::Command command) {
     settle(id);
 }
 
-// After each turn of a node: begins a sync when something is to be synced, and sees to its next wakeup.
+// Runs after each turn of a node. It begins a sync if writes are pending, and schedules the next wakeup.
 void Cluster::settle(std::uint32_t id) {
     Node& node = nodes_[id];
     if (node.process->ended()) {
@@ -264,36 +269,36 @@ bool Cluster::waits(const Event& event, Instant until) {
 
 void Cluster::deliver(const Event& event) {
     Node& node = nodes_[event.who];
-    if (node.process != nullptr && node.hears_from > now_) {
-        push(node.hears_from, event.kind, event.who, event.what);
+    if (node.process != nullptr && node.peers_wait_until > now_) {
+        push(node.peers_wait_until, event.kind, event.who, event.what);
         return;
     }
-    Parcel parcel = std::move(parcels_[event.what]);
+    Packet packet = std::move(packets_[event.what]);
     free_slots_.push_back(event.what);
-    if (node.process == nullptr || parcel.to == 0) return;
-    if (trace_) note(event.who, "gets " + shown(parcel.from, parcel.to, parcel.frame));
-    node.process->take(parcel.from, parcel.frame);
+    if (node.process == nullptr || packet.to == 0) return;
+    if (trace_) note(event.who, "gets " + shown(packet.from, packet.to, packet.frame));
+    node.process->on_frame(packet.from, packet.frame);
     settle(event.who);
 }
 
 // The node's connection to the peer was closed, by the other end or on the way. It is reopened at once.
-void Cluster::tell_closed(std::uint32_t node, std::uint32_t peer) {
+void Cluster::notify_closed(std::uint32_t node, std::uint32_t peer) {
     if (const auto at = arrival(peer, node)) push(*at, Kind::kClosed, node, peer, nodes_[node].epoch);
 }
 
 void Cluster::connection(const Event& event) {
     Node& node = nodes_[event.who];
-    if (waits(event, node.hears_from)) return;
+    if (waits(event, node.peers_wait_until)) return;
     const auto peer = static_cast<std::uint32_t>(event.what);
     if (event.kind == Kind::kConnected) {
         const bool reached = up(peer) && !blocked_[peer][event.who] && !blocked_[event.who][peer];
-        node.process->meet(peer, reached);
+        node.process->on_connect_result(peer, reached);
         if (!reached && !nodes_[peer].removed)
             push(now_ + between(10ms, 200ms), event.kind, event.who, peer, event.epoch);
     } else {
         if (trace_) note(event.who, "loses its connection to " + std::to_string(peer));
         if (core(event.who).leader().value == peer) ++summary_.lost_leaders;
-        node.process->lose(peer);
+        node.process->on_peer_lost(peer);
     }
     settle(event.who);
 }
@@ -302,7 +307,7 @@ void Cluster::synced(const Event& event) {
     Node& node = nodes_[event.who];
     if (waits(event, node.paused_until)) return;
     node.syncing = false;
-    if (harming_ && profile_.sync_error > 0 && random_.unit() < profile_.sync_error) {
+    if (injects_faults_ && profile_.sync_error > 0 && random_.unit() < profile_.sync_error) {
         if (trace_) note(event.who, "cannot sync");
         crash(event.who);
         return;
@@ -317,12 +322,14 @@ void Cluster::save_later(std::uint32_t id, std::uint64_t save) {
 }
 
 void Cluster::heal_all() {
-    harming_ = false;
+    injects_faults_ = false;
     for (auto& from : blocked_) {
         std::fill(from.begin(), from.end(), false);
     }
     for (std::uint32_t id = 1; id < nodes_.size(); ++id) {
-        nodes_[id].paused_until = nodes_[id].hears_from = nodes_[id].stalled_until = {};
+        nodes_[id].paused_until = {};
+        nodes_[id].peers_wait_until = {};
+        nodes_[id].stalled_until = {};
         if (nodes_[id].disk != nullptr && nodes_[id].process == nullptr) start(id);
     }
     application_.healed();
@@ -334,9 +341,9 @@ void Cluster::wake_at(Instant at, Application::Timer timer) {
 
 std::optional<Instant> Cluster::arrival(std::uint64_t from, std::uint32_t to) {
     if (to >= nodes_.size() || nodes_[to].disk == nullptr || blocked_[from][to]) return std::nullopt;
-    if (harming_ && profile_.loss > 0 && random_.unit() < profile_.loss) return std::nullopt;
+    if (injects_faults_ && profile_.loss > 0 && random_.unit() < profile_.loss) return std::nullopt;
     Duration delay = between(profile_.delay_min, profile_.delay_max);
-    if (harming_ && profile_.late > 0 && random_.unit() < profile_.late) {
+    if (injects_faults_ && profile_.late > 0 && random_.unit() < profile_.late) {
         delay += between(0ms, 2 * profile_.options.election_timeout);
     }
     return now_ + delay;
@@ -349,20 +356,20 @@ void Cluster::note(std::uint32_t node, const std::string& what) {
 void Cluster::send(std::uint32_t from, std::uint32_t to, node::proto::Frame frame) {
     if (frame.has_raft()) invariants_.sent(message_of(from, to, frame));
     ++summary_.messages;
-    // Consensus bears it; the other frames rely on the connection, which repeats none.
+    // Raft tolerates duplicates. The other frames rely on TCP, which repeats nothing.
     const bool twice =
-        frame.has_raft() && harming_ && profile_.duplicate > 0 && random_.unit() < profile_.duplicate;
+        frame.has_raft() && injects_faults_ && profile_.duplicate > 0 && random_.unit() < profile_.duplicate;
     for (int copy = 0; copy < (twice ? 2 : 1); ++copy) {
         const auto at = arrival(from, to);
         if (!at) continue;
-        std::uint64_t slot = parcels_.size();
+        std::uint64_t slot = packets_.size();
         if (free_slots_.empty()) {
-            parcels_.emplace_back();
+            packets_.emplace_back();
         } else {
             slot = free_slots_.back();
             free_slots_.pop_back();
         }
-        parcels_[slot] = {from, to, frame};
+        packets_[slot] = {from, to, frame};
         push(*at, Kind::kDeliver, to, slot);
     }
 }

@@ -1,17 +1,17 @@
-// A whole cluster of production nodes (process.h) on virtual time, in one thread, every choice drawn from one
-// seed: the same seed is the same run, event by event.
+// Simulates a cluster of production nodes (process.h) on virtual time, in one thread. One seed decides every
+// choice, so the same seed gives the same run, event by event.
 //
 //   network   each message is lost, delayed (so also reordered), duplicated, or stopped by a partition, which
 //             may be one-way; a connection closes when its process dies, which the other end notices, or
 //             spontaneously, losing its messages in flight
 //   disks     a sync takes time and may fail, which stops its node; a crash loses unsynced data, except for
 //             a prefix that may end in the middle of a write
-//   clocks    each node's runs at its own rate
-//   nodes     crash, restart, pause (everything for them waits), join, leave
-//   clients   are the Application's, as is what is replicated
+//   clocks    each node's clock runs at its own rate
+//   nodes     crash, restart, pause, join and leave; the events of a paused node wait
+//   clients   belong to the Application
 //
-// After every step of a node the invariants of consensus are checked, and those of the application. When the
-// harm is over, everything that was begun must end.
+// The invariants of consensus and of the application are checked after every step of a node. Once the faults
+// have ended, all unfinished work must complete.
 #pragma once
 
 #include <cstdint>
@@ -32,10 +32,14 @@ namespace outrider::sim {
 
 class Cluster {
   public:
+    // `application` must outlive the cluster. With `trace`, each event is printed.
     Cluster(std::uint64_t seed, Profile profile, Application& application, bool trace);
+
     ~Cluster();
     Cluster(const Cluster&) = delete;
     Cluster& operator=(const Cluster&) = delete;
+
+    // Runs the seed to its end, or to its first violation.
     Summary run();
 
     // ---- for the Application ----
@@ -43,7 +47,10 @@ class Cluster {
     Instant now() const { return now_; }
     Random& random() { return random_; }
     const Profile& profile() const { return profile_; }
-    bool harming() const { return harming_; }
+
+    // Returns true in the first phase of a run, which lasts for Profile::duration.
+    bool injects_faults() const { return injects_faults_; }
+
     bool tracing() const { return trace_; }
     std::uint32_t nodes_max() const { return static_cast<std::uint32_t>(nodes_.size() - 1); }
     Duration between(Duration low, Duration high);
@@ -52,31 +59,41 @@ class Cluster {
     bool paused(std::uint32_t node) const { return nodes_[node].paused_until > now_; }
     bool responsive(std::uint32_t node) const { return up(node) && !paused(node); }
     Instant paused_until(std::uint32_t node) const { return nodes_[node].paused_until; }
+
     // Increases with every crash, which voids everything in flight for the node.
     std::uint32_t epoch(std::uint32_t node) const { return nodes_[node].epoch; }
-    // Any that is up; the first when none is.
+
+    // Returns a random node that is up, or node 1 if all are down.
     std::uint32_t some_node();
+
     node::Node& running(std::uint32_t id) const { return nodes_[id].process->node(); }
     const raft::Core& core(std::uint32_t id) const { return running(id).core(); }
-    // Something comes to a node that is up, in a turn of its own. Not from within another turn.
+
+    // Runs `event` as one turn of a node that is up. Do not call this from within another turn.
     void run(std::uint32_t node, const std::function<void(node::Node&)>& event);
+
     // Proposes a command for which no client waits.
     void propose(std::uint32_t node, store::Command command);
 
-    // On the node's own clock, and back.
+    // These two convert from true time to the node's own clock, and back.
     Instant local(std::uint32_t node) const { return local(nodes_[node], now_); }
     Instant global(std::uint32_t node, Instant at) const { return global(nodes_[node], at); }
 
+    // Calls Application::timer() at the true time `at`.
     void wake_at(Instant at, Application::Timer timer);
+
     // ---- for the Process ----
 
     const raft::ConfigurationRef& founders() const { return founders_; }
     void send(std::uint32_t from, std::uint32_t to, node::proto::Frame frame);
-    // Before anything of them is carried out.
+
+    // Checks the effects of one step of Raft. Call this before they are carried out.
     void stepped(std::uint32_t node, const raft::Effects& effects);
-    // Process::saved() follows, unless the node crashes first.
+
+    // Schedules the end of a snapshot's write. Process::saved() follows, unless the node crashes first.
     void save_later(std::uint32_t node, std::uint64_t save);
 
+    // Prints a line of the trace.
     void note(std::uint32_t node, const std::string& what);
 
   private:
@@ -86,42 +103,67 @@ class Cluster {
         kSynced,
         kSaved,
         kApplication,
-        kHarm,
+        kFault,
         kRestart,
         kClosed,
         kConnected
     };
-    struct Parcel {  // a message in flight
+
+    // A message in flight.
+    struct Packet {
         std::uint32_t from = 0;
-        std::uint32_t to = 0;  // 0: it was lost with its connection
+
+        // This becomes 0 if the message is lost with its connection.
+        std::uint32_t to = 0;
+
         node::proto::Frame frame;
     };
+
     struct Event {
         Instant at;
-        std::uint64_t order = 0;  // among those of one instant
-        std::uint64_t what =
-            0;  // a message's slot, a write, the other end of a connection, or the application's
-        std::uint32_t who = 0;    // a node's index, or the application's
-        std::uint32_t epoch = 0;  // of the node, or the kind of the application's timer
-        Kind kind = Kind::kHarm;
+
+        // Orders the events of one instant.
+        std::uint64_t order = 0;
+
+        // Depending on `kind`, this is a message's slot, a write, a peer, or Application::Timer::what.
+        std::uint64_t what = 0;
+
+        // The node, or Application::Timer::who.
+        std::uint32_t who = 0;
+
+        // The node's epoch, or Application::Timer::kind.
+        std::uint32_t epoch = 0;
+
+        Kind kind = Kind::kFault;
     };
     struct Node {
         std::unique_ptr<raft::Disk> disk;  // null: no such node yet
         std::unique_ptr<Process> process;  // null: down
-        bool removed = false;              // from the cluster: it does not start again
+
+        // True once the node was removed from the cluster. It never starts again.
+        bool removed = false;
+
         // Increases with every crash, which voids everything in flight for the node.
         std::uint32_t epoch = 0;
         std::uint64_t starts = 0;
         double rate = 1;
         Duration offset{};
         Instant paused_until{};
-        Instant hears_from{};          // peers, after a pause: clients' sockets may be read before theirs
-        Instant stalled_until{};       // its disk: no sync ends before
-        std::optional<Instant> armed;  // to wake
+
+        // Messages from peers wait until this time. After a pause, a node may read its
+        // clients' sockets first.
+        Instant peers_wait_until{};
+
+        // No sync of the disk ends before this time.
+        Instant stalled_until{};
+
+        // The time of the next kWake event.
+        std::optional<Instant> armed;
+
         bool syncing = false;
     };
 
-    // simulation.cc
+    // These functions are in cluster.cc.
     void push(Instant at, Kind kind, std::uint32_t who, std::uint64_t what, std::uint32_t epoch = 0);
     bool next(Event& event);
     void handle(const Event& event);
@@ -131,17 +173,18 @@ class Cluster {
     void crash(std::uint32_t node);
     void settle(std::uint32_t node);
     void deliver(const Event& event);
-    void tell_closed(std::uint32_t node, std::uint32_t peer);
+    void notify_closed(std::uint32_t node, std::uint32_t peer);
     void connection(const Event& event);
     bool waits(const Event& event, Instant until);
     void synced(const Event& event);
     void heal_all();
     void check();
-    // When a message that leaves now arrives; nothing when it does not.
+
+    // Returns when a message that is sent now arrives, or nothing if it is lost.
     std::optional<Instant> arrival(std::uint64_t from, std::uint32_t to);
 
-    // harm.cc
-    void harm();
+    // These functions are in faults.cc.
+    void inject_fault();
     void partition();
     void one_way();
     void pause();
@@ -162,12 +205,15 @@ class Cluster {
     Instant now_{};
     std::vector<Event> events_;  // a heap
     std::uint64_t order_ = 0;
-    std::vector<Parcel> parcels_;  // by slot
+    std::vector<Packet> packets_;  // by slot
     std::vector<std::uint64_t> free_slots_;
-    std::vector<Node> nodes_;                 // by id; 0 is none
+
+    // The index is the node's id, so entry 0 is unused.
+    std::vector<Node> nodes_;
+
     std::vector<std::vector<bool>> blocked_;  // from, to
     raft::ConfigurationRef founders_;
-    bool harming_ = true;
+    bool injects_faults_ = true;
     raft::Invariants invariants_;
     Summary summary_;
 };

@@ -25,15 +25,22 @@ class GossipNetwork {
   protected:
     struct Machine {
         std::unique_ptr<Swim> process;
-        bool lost = false;  // it does not even refuse
+
+        // True if the whole machine is gone, so that it does not even refuse connections.
+        bool lost = false;
+
+        // Says on which side of a partition the machine is.
         bool side = false;
+
         Instant paused_until{};
         Instant wakes = Instant::max();
     };
 
+    // Lets a subclass see the effects of each input to a machine's process.
     virtual void on_effects(std::size_t, const swim::Effects&) {}
 
-    void judge(std::size_t who, const swim::Effects::Note& note) {
+    // Checks that no member declares a running member on its own side dead.
+    void check_note(std::size_t who, const swim::Effects::Note& note) {
         const swim::Member& member = note.member;
         if (trace_)
             std::printf("%9.3f m%zu: note %d of %s, state %d, incarnation %llu\n",
@@ -64,6 +71,7 @@ class GossipNetwork {
                 .address = address_of(who)};
     }
 
+    // Starts a new process, which joins through the machine `seed`.
     void start(std::size_t who, std::size_t seed) {
         const swim::Member member = new_member(who, 0);
         machines_[who] = {std::make_unique<Swim>(member, random_.next(), now_)};
@@ -71,6 +79,7 @@ class GossipNetwork {
         settle(who);
     }
 
+    // Starts `count` members that already know each other.
     void start_acquainted(std::size_t count) {
         machines_.resize(count);
         swim::Ring all;
@@ -84,6 +93,7 @@ class GossipNetwork {
         });
     }
 
+    // Advances virtual time, or stops at the first violation.
     void pass(Duration time) {
         const Instant end = now_ + time;
         while (!summary_.violation && !events_.empty() && events_.begin()->first <= end) {
@@ -97,14 +107,16 @@ class GossipNetwork {
         if (!summary_.violation) now_ = end;
     }
 
-    // Gives an input to the process `id`, or to any process of the machine. After a pause the waiting inputs
-    // come in any order.
-    void give(Instant at, std::size_t who, swim::Id id, std::function<void(Swim&)> what) {
+    // Schedules an input for the process `id`. With an empty id, any process of the machine gets the input.
+    // After a pause, the waiting inputs come in any order.
+    void give_input(Instant at, std::size_t who, swim::Id id, std::function<void(Swim&)> what) {
         events_.emplace(at, [this, who, id, input = std::move(what)] {
             Machine& machine = machines_[who];
             if (!machine.process || (id != swim::Id{} && id != machine.process->self().id)) return;
-            if (now_ < machine.paused_until)
-                return give(machine.paused_until + uniform(0ms, 1ms, random_), who, id, input);
+            if (now_ < machine.paused_until) {
+                give_input(machine.paused_until + uniform(0ms, 1ms, random_), who, id, input);
+                return;
+            }
             input(*machine.process);
             settle(who);
         });
@@ -117,12 +129,13 @@ class GossipNetwork {
         return !cuts_.contains({a, b}) && !cuts_.contains({b, a}) && !machines_[b].lost;
     }
 
+    // Call this after each input. It carries out the process's effects, and schedules its next wakeup.
     void settle(std::size_t who) {
         Machine& machine = machines_[who];
         const swim::Id id = machine.process->self().id;
         const swim::Effects effects = machine.process->take_effects();
         for (const auto& note : effects.notes)
-            judge(who, note);
+            check_note(who, note);
         for (const auto& datagram : effects.send)
             send(who, id, datagram);
         for (const auto& one : effects.probe)
@@ -133,7 +146,7 @@ class GossipNetwork {
         const Instant wake = std::max(now_, machine.process->wake_at());
         if (wake >= machine.wakes) return;
         machine.wakes = wake;
-        give(wake, who, id, [this, &machine, wake](Swim& process) {
+        give_input(wake, who, id, [this, &machine, wake](Swim& process) {
             if (machine.wakes != wake) return;
             machine.wakes = Instant::max();
             process.on_time(now_);
@@ -148,7 +161,7 @@ class GossipNetwork {
         const std::size_t to = machine_of(datagram.to.address);
         if (cuts_.contains({who, to}) || random_.unit() < loss_) return;
         for (int copies = chaotic_ && random_.below(20) == 0 ? 2 : 1; copies > 0; --copies) {
-            give(arrival(), to, datagram.to.id, [=, this](Swim& process) {
+            give_input(arrival(), to, datagram.to.id, [=, this](Swim& process) {
                 process.on_message({id, address_of(who)}, swim::decode(bytes, now_).value(), now_);
             });
         }
@@ -159,11 +172,14 @@ class GossipNetwork {
         if (!connects(who, to)) return;
         bytes_ += 2 * (kSealBytes + sizeof id);
         const auto tell = [=, this](swim::ProbeResult finding) {
-            give(arrival(), who, id,
-                 [=, this](Swim& asker) { asker.on_probe(asked.to.id, asked.number, finding, now_); });
+            give_input(arrival(), who, id,
+                       [=, this](Swim& asker) { asker.on_probe(asked.to.id, asked.number, finding, now_); });
         };
-        if (!machines_[to].process) return tell(swim::ProbeResult::kRefused);
-        give(arrival(), to, {}, [=](Swim& process) {
+        if (!machines_[to].process) {
+            tell(swim::ProbeResult::kRefused);
+            return;
+        }
+        give_input(arrival(), to, {}, [=](Swim& process) {
             tell(process.self().id == asked.to.id ? swim::ProbeResult::kAcked : swim::ProbeResult::kRefused);
         });
     }
@@ -171,25 +187,32 @@ class GossipNetwork {
     void exchange(std::size_t who, swim::Id id, std::size_t to) {
         if (!connects(who, to)) return;
         ++summary_.operations;
-        give(arrival(), to, {}, [=, this, question = machines_[who].process->state()](Swim& callee) {
+        give_input(arrival(), to, {}, [=, this, question = machines_[who].process->state()](Swim& callee) {
             bytes_ += 2 * swim::encode(question, now_).size();
             callee.on_state(question, now_);
-            give(arrival(), who, id,
-                 [this, response = callee.state()](Swim& caller) { caller.on_state(response, now_); });
+            give_input(arrival(), who, id,
+                       [this, response = callee.state()](Swim& caller) { caller.on_state(response, now_); });
         });
     }
 
-    static constexpr std::size_t kSealBytes = 58;  // control/mesh adds them
+    // control/mesh adds this many bytes to each message.
+    static constexpr std::size_t kSealBytes = 58;
 
     Random random_;
     const bool trace_;
     Instant now_{1s};
+
+    // The time at which a member last learned new details of another one.
     Instant last_note_{};
+
     std::multimap<Instant, std::function<void()>> events_;
     std::vector<Machine> machines_;
     std::set<std::pair<std::size_t, std::size_t>> cuts_;  // from, to
     double loss_ = 0;
+
+    // If true, datagrams may be late or doubled, and a false death is no violation.
     bool chaotic_ = false;
+
     std::uint64_t bytes_ = 0;
     Summary summary_;
 };

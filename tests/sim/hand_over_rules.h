@@ -1,5 +1,5 @@
-// Applies the rules of hand-overs to one simulated process, as proxy/leadership/group.cc does in a
-// sidecar. Both simulators carry the statuses in datagrams.
+// Applies the rules of hand-overs to one simulated process of candidates.h, as proxy/leadership/group.cc does
+// in a sidecar. The simulator carries the members' statuses as datagrams.
 #pragma once
 
 #include <algorithm>
@@ -21,13 +21,15 @@ struct HandOverRules {
           succession(settings),
           exchange("g", others, settings.lease, seed) {}
 
+    // Begins an operator's transfer. Its outcome appears in `result`.
     void request(const leadership::TransferCommand& command, const leadership::Candidacy& process,
                  Instant now) {
         result = transfers.request(command, input(process, now), now);
     }
 
-    // Call it after each input, and at wake_at(). `joined` is false while the process may not campaign yet.
-    // `applied` is the application's position, which a health check returns at once.
+    // Returns the statuses to send. Call this after each input, and at wake_at(). `joined` is false while
+    // the process may not campaign yet. `applied` is the application's position, which a health check
+    // returns at once.
     std::vector<leadership::StatusExchange::Outgoing> step(leadership::Candidacy& process, bool joined,
                                                            leadership::Position applied, Instant now) {
         joined_ = joined;
@@ -53,14 +55,19 @@ struct HandOverRules {
         exchange.set_status(status, now);
         return exchange.take_due(now);
     }
+
     Instant wake_at() const { return std::min({wake_at_, transfers.wake_at(), exchange.wake_at()}); }
 
     leadership::Transfers transfers;
     leadership::Succession succession;
     leadership::StatusExchange exchange;
     leadership::ReportedPositions reported;
-    std::optional<leadership::TransferResult> result;  // of the latest request
-    bool quiesced = false;                             // in a hand-over
+
+    // The outcome of the latest request(), once it is known.
+    std::optional<leadership::TransferResult> result;
+
+    // True once a hand-over has no more requests in flight.
+    bool quiesced = false;
 
   private:
     leadership::Transfers::Input input(const leadership::Candidacy& process, Instant now) const {

@@ -1,205 +1,100 @@
 #include "tests/sim/history.h"
 
 #include <algorithm>
-#include <variant>
+
+#include <xxhash.h>
+
+#include "control/api/command.h"
+#include "control/store/snapshot.h"
 
 namespace outrider::sim {
 namespace {
 
-using store::Revision;
-using store::Status;
+constexpr std::uint64_t kStateEvery = 16;
 
-std::string number(Revision revision) {
-    return std::to_string(revision.value);
+std::uint64_t digest(store::Store& store) {
+    store::SnapshotWriter writer(store);
+    std::string bytes;
+    while (writer.next(bytes)) {
+    }
+    return XXH3_64bits(bytes.data(), bytes.size());
 }
-
-// Returns the expected response to a range request at a revision.
-store::RangeResponse expected(const Chronicle& chronicle, const store::RangeRequest& request, Revision at) {
-    store::RangeResponse out;
-    out.kvs = chronicle.range(request.range, at);
-    out.count = static_cast<std::int64_t>(out.kvs.size());
-    const auto limit = static_cast<std::size_t>(request.limit);
-    if (limit > 0 && out.kvs.size() > limit) {
-        out.kvs.resize(limit);
-        out.more = true;
-    }
-    for (store::KeyValue& kv : out.kvs) {
-        if (request.keys_only) kv.value.clear();
-    }
-    return out;
-}
-
-bool equal(const store::RangeResponse& a, const store::RangeResponse& b) {
-    return a.kvs == b.kvs && a.count == b.count && a.more == b.more;
-}
-
-class WriteCheck {
-  public:
-    WriteCheck(Chronicle& chronicle, const Reply& reply, Revision floor)
-        : chronicle_(chronicle), reply_(reply), at_(reply.revision), floor_(floor) {}
-
-    void operator()(const store::PutRequest& put) {
-        const auto* response = std::get_if<store::PutResponse>(&reply_.response.body);
-        changed();
-        check(response != nullptr && chronicle_.changes(at_).size() == 1, "a put is one change");
-        if (response != nullptr) check_put(put, *response, at_ + -1);
-    }
-
-    void operator()(const store::DeleteRequest& request) {
-        const auto* response = std::get_if<store::DeleteResponse>(&reply_.response.body);
-        if (response == nullptr) return check(false, "a deletion gets a deletion's response");
-        if (response->deleted == 0) {
-            unchanged();
-            check(chronicle_.range(request.range, at_).empty(), "a deletion finds what is there");
-            return;
-        }
-        changed();
-        check(chronicle_.changes(at_).size() == static_cast<std::size_t>(response->deleted),
-              "a deletion's count is that of its changes");
-        check_delete(request, *response);
-    }
-
-    void operator()(const store::TxnRequest& txn) {
-        const auto* response = std::get_if<store::TxnResponse>(&reply_.response.body);
-        if (response == nullptr) return check(false, "a transaction gets a transaction's response");
-        const auto& ops = response->succeeded ? txn.success : txn.failure;
-        check(ops.size() == response->responses.size(), "a transaction has a response for each operation");
-        const bool writes = std::any_of(response->responses.begin(), response->responses.end(), changes);
-        if (writes)
-            changed();
-        else
-            unchanged();
-        const Revision before = writes ? at_ + -1 : at_;
-        for (const store::Compare& compare : txn.compare) {
-            const store::KeyValue* kv = chronicle_.at(compare.range.key, before);
-            const std::int64_t have = kv == nullptr ? 0
-                                      : compare.target == store::Compare::Target::kCreate
-                                          ? kv->create_revision.value
-                                          : kv->mod_revision.value;
-            check((have == compare.number) == response->succeeded, "a comparison sees the state before it");
-        }
-        for (std::size_t i = 0; i < std::min(ops.size(), response->responses.size()); ++i) {
-            check_op(ops[i], response->responses[i], before);
-        }
-    }
-
-    void operator()(const store::CompactRequest&) {
-        unchanged();
-        check(reply_.status != Status::kFutureRevision, "a revision that was known is not in the future");
-    }
-    void operator()(const store::LeaseGrantRequest&) { unchanged(); }
-    void operator()(const store::LeaseRevokeRequest&) { unchanged(); }
-    void operator()(const store::SessionOpenRequest&) {}
-    void operator()(const store::SessionCloseRequest&) {}
-    void operator()(const store::SessionsAgeRequest&) {}
-
-    void check(bool holds, const std::string& what) {
-        if (!holds)
-            chronicle_.broken("not linearizable: revision " + number(at_) + ": " + what + " (it does not)");
-    }
-    void changed() {
-        if (at_ <= floor_) {
-            chronicle_.broken("not linearizable: a change got revision " + number(at_) + " though " +
-                              number(floor_) + " was known before it began");
-        }
-    }
-    void unchanged() {
-        if (at_ < floor_) {
-            chronicle_.broken("not linearizable: a response of revision " + number(at_) + " though " +
-                              number(floor_) + " was known before it was asked");
-        }
-    }
-
-  private:
-    static bool changes(const store::OpResponse& response) {
-        if (std::holds_alternative<store::PutResponse>(response.body)) return true;
-        const auto* deleted = std::get_if<store::DeleteResponse>(&response.body);
-        return deleted != nullptr && deleted->deleted > 0;
-    }
-
-    void check_put(const store::PutRequest& put, const store::PutResponse& response, Revision before) {
-        const store::KeyValue* kv = chronicle_.at(put.key, at_);
-        const store::KeyValue* old = chronicle_.at(put.key, before);
-        check(kv != nullptr && kv->mod_revision == at_ && kv->value == put.value && kv->lease == put.lease,
-              "a put's value stands at its revision");
-        check(kv != nullptr && kv->version == (old == nullptr ? 1 : old->version + 1) &&
-                  kv->create_revision == (old == nullptr ? at_ : old->create_revision),
-              "a put raises the key's version by one");
-        if (!put.prev_kv) return;
-        check(old == nullptr ? !response.prev_kv : response.prev_kv && *response.prev_kv == *old,
-              "a put returns the previous value");
-    }
-
-    void check_delete(const store::DeleteRequest& request, const store::DeleteResponse& response) {
-        const auto before = chronicle_.range(request.range, at_ + -1);
-        check(before.size() == static_cast<std::size_t>(response.deleted) &&
-                  chronicle_.range(request.range, at_).empty(),
-              "a deletion leaves nothing of what was there");
-        check(!request.prev_kv || response.prev_kvs == before, "a deletion returns the previous values");
-    }
-
-    void check_op(const store::Op& op, const store::OpResponse& response, Revision before) {
-        if (const auto* put = std::get_if<store::PutRequest>(&op.request)) {
-            const auto* body = std::get_if<store::PutResponse>(&response.body);
-            check(body != nullptr, "a put gets a put's response");
-            if (body != nullptr) check_put(*put, *body, before);
-        }
-        if (const auto* erase = std::get_if<store::DeleteRequest>(&op.request)) {
-            const auto* body = std::get_if<store::DeleteResponse>(&response.body);
-            check(body != nullptr, "a deletion gets a deletion's response");
-            if (body != nullptr && body->deleted > 0) check_delete(*erase, *body);
-        }
-        if (const auto* range = std::get_if<store::RangeRequest>(&op.request)) {
-            const auto* body = std::get_if<store::RangeResponse>(&response.body);
-            check(body != nullptr && equal(*body, expected(chronicle_, *range, at_)),
-                  "a range in a transaction sees what was written before it");
-        }
-    }
-
-    Chronicle& chronicle_;
-    const Reply& reply_;
-    const Revision at_;
-    const Revision floor_;
-};
 
 }  // namespace
 
-void check_read(KeySpace& space, const Request& request, const Reply& reply, Revision floor) {
-    Chronicle& chronicle = space.chronicle();
-    const bool linearizable = request.kind == Request::Kind::kRead;
-    const Revision asked = request.range.revision;
-    if (linearizable && reply.revision < floor) {
-        chronicle.broken("not linearizable: a read saw revision " + number(reply.revision) + " though " +
-                         number(floor) + " was known before it began");
+void History::committed(const raft::Entry& entry) {
+    const std::uint64_t index = entry.index.value;
+    if (index <= store_.applied_index()) return;
+    if (entry.type == raft::EntryType::kCommand) {
+        const auto command = api::decode_command(*entry.command.data);
+        if (!command.ok()) {
+            violate("an entry is no command: " + command.error().message);
+            return;
+        }
+        take(*command, store_.apply(index, *command));
+    } else {
+        store_.skip(index);
     }
-    chronicle.learn(reply.revision);
-    if (reply.status == Status::kCompacted) {
-        if (asked >= chronicle.compacted())
-            chronicle.broken("a read is refused as compacted, which it is not");
-        return;
-    }
-    if (reply.status == Status::kFutureRevision) {
-        if (asked <= reply.revision || linearizable) chronicle.broken("a read is refused as too early");
-        return;
-    }
-    const Revision at = asked.value > 0 ? asked : reply.revision;
-    if (reply.status != Status::kOk || !equal(reply.range, expected(chronicle, request.range, at)))
-        chronicle.broken("not linearizable: a read did not see the state of revision " + number(at));
+    revisions_.resize(index + 1, store_.revision());
+    if (index % kStateEvery == 0) states_[index] = digest(store_);
 }
 
-void check_write(KeySpace& space, const Request& request, const Reply& reply, Revision floor) {
-    Chronicle& chronicle = space.chronicle();
-    if (reply.status == Status::kSessionUnknown) return;
-    WriteCheck check(chronicle, reply, floor);
-    if (reply.status == Status::kSessionResponseGone) {
-        check.changed();
-        check.check(!chronicle.changes(reply.revision).empty(), "a command took effect at its revision");
-    } else if (reply.status != Status::kOk) {
-        check.unchanged();
-    } else {
-        std::visit(check, request.command.request);
+void History::compare(std::uint32_t node, store::Store& store) {
+    const std::uint64_t index = store.applied_index();
+    if (index >= revisions_.size()) {
+        violate("node " + std::to_string(node) + " has applied what is not committed");
+        return;
     }
-    chronicle.learn(reply.revision);
+    const bool same = store.revision() == revisions_[index];
+    const auto state = store.collecting() ? states_.end() : states_.find(index);
+    if (same && (state == states_.end() || state->second == digest(store))) return;
+    violate("node " + std::to_string(node) + " has another state after entry " + std::to_string(index) +
+            " than the log makes");
+}
+
+void History::take(const store::Command& command, const store::Store::Applied& applied) {
+    if (command.session.value != 0 && !applied.replayed &&
+        applied.response.status != store::Status::kSessionUnknown &&
+        !effective_.emplace(command.session.value, command.sequence).second) {
+        violate("command " + std::to_string(command.sequence) + " of session " +
+                std::to_string(command.session.value) + " took effect twice");
+    }
+    for (const store::Record* record : applied.events) {
+        Change change{record->key_value(), record->fields().sub};
+        if (change.kv.mod_revision != revision_ + 1) violate("a change has not the next revision");
+        keys_[change.kv.key].push_back(changes_.size());
+        changes_.push_back(std::move(change));
+    }
+    if (!applied.events.empty()) revision_ = revision_ + 1;
+    if (store_.revision() != revision_) violate("the revision does not rise with the changes, one by one");
+    compacted_ = std::max(compacted_, store_.compacted());
+}
+
+std::span<const History::Change> History::changes(store::Revision revision) const {
+    const auto below = [](const Change& change, store::Revision r) { return change.kv.mod_revision < r; };
+    const auto begin = std::lower_bound(changes_.begin(), changes_.end(), revision, below);
+    const auto end = std::lower_bound(begin, changes_.end(), revision + 1, below);
+    return {begin, end};
+}
+
+const store::KeyValue* History::at(const std::string& key, store::Revision revision) const {
+    const auto places = keys_.find(key);
+    if (places == keys_.end()) return nullptr;
+    const auto above = [this](store::Revision r, std::size_t place) {
+        return r < changes_[place].kv.mod_revision;
+    };
+    const auto it = std::upper_bound(places->second.begin(), places->second.end(), revision, above);
+    if (it == places->second.begin()) return nullptr;
+    const store::KeyValue& kv = changes_[*std::prev(it)].kv;
+    return kv.version == 0 ? nullptr : &kv;
+}
+
+std::vector<store::KeyValue> History::range(const store::KeyRange& range, store::Revision revision) const {
+    std::vector<store::KeyValue> found;
+    for (auto it = keys_.lower_bound(range.key); it != keys_.end() && range.contains(it->first); ++it) {
+        if (const store::KeyValue* kv = at(it->first, revision)) found.push_back(*kv);
+    }
+    return found;
 }
 
 }  // namespace outrider::sim

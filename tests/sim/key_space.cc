@@ -13,7 +13,7 @@ namespace outrider::sim {
 using namespace std::chrono_literals;
 using store::Bug;
 
-// A request, for as long as the caller waits for this node.
+// One attempt of a request. It lives as long as the caller waits for this node.
 class KeySpace::Attempt final : public node::Request {
   public:
     Attempt(KeySpace& space, std::uint32_t caller) : space_(space), caller_(caller) {}
@@ -59,7 +59,7 @@ void KeySpace::begin(Cluster& cluster) {
     if (profile().watchers > 0) cluster.wake_at(now() + profile().progress_every, {kProgress, 0, 0});
 }
 
-store::Command KeySpace::idle_command() const {
+store::Command KeySpace::noop_command() const {
     store::Command nothing;
     nothing.request = store::DeleteRequest{{"none", {}}, false};
     return nothing;
@@ -92,10 +92,11 @@ void KeySpace::wake_at(std::uint32_t caller, Instant at, std::uint64_t what) {
 }
 
 void KeySpace::timer(const Timer& timer) {
-    over_.clear();
+    abandoned_.clear();
     switch (timer.kind) {
         case kTurn:
-            return callers_[timer.who]->turn(timer.what);
+            callers_[timer.who]->turn(timer.what);
+            return;
         case kAsk:
             if (calls_[timer.who].busy && calls_[timer.who].attempt == timer.what) ask(timer.who);
             return;
@@ -106,7 +107,8 @@ void KeySpace::timer(const Timer& timer) {
             if (calls_[timer.who].busy && calls_[timer.who].attempt == timer.what) ask_again(timer.who);
             return;
         case kPump:
-            return pump(timer.who);
+            pump(timer.who);
+            return;
         case kProgress:
             cluster_->wake_at(now() + profile().progress_every, {kProgress, 0, 0});
             for (std::uint32_t node = 1; node < streams_.size(); ++node) {
@@ -127,10 +129,11 @@ void KeySpace::call(std::uint32_t id, Request request) {
     call.request = std::move(request);
     if (call.request.kind == Request::Kind::kWrite) ++call.sequence;
     call.attempt = ++attempts_;
-    cluster_->wake_at(now(), {kAsk, id, call.attempt});  // it may be called from within a node's turn
+    // The attempt is deferred, because this function may run within a node's turn.
+    cluster_->wake_at(now(), {kAsk, id, call.attempt});
 }
 
-void KeySpace::hang_up(std::uint32_t id) {
+void KeySpace::cancel_call(std::uint32_t id) {
     Call& call = calls_[id];
     if (!call.busy) return;
     abandon(call);
@@ -139,11 +142,11 @@ void KeySpace::hang_up(std::uint32_t id) {
     --busy_;
 }
 
-// Its node does not look for the caller any more; a command may take effect nevertheless.
+// Makes the node forget the attempt. A command may still take effect.
 void KeySpace::abandon(Call& call) {
     if (call.waiting == nullptr) return;
     if (call.waiting->waiting()) streams_[call.node].node->forget(*call.waiting);
-    over_.push_back(std::move(call.waiting));
+    abandoned_.push_back(std::move(call.waiting));
 }
 
 // Makes one attempt, which is later refused, completed or lost.
@@ -165,30 +168,39 @@ void KeySpace::ask(std::uint32_t id) {
     send(id);
 }
 
-// The request reaches the node. While that one pauses it waits in a socket; the client asks elsewhere after
-// its timeout.
+// Delivers the request to the node. While the node is paused, the request waits in its socket, and the client
+// may time out.
 void KeySpace::send(std::uint32_t id) {
     Call& call = calls_[id];
     if (!cluster_->up(call.node)) return;
-    if (cluster_->paused(call.node))
-        return cluster_->wake_at(cluster_->paused_until(call.node), {kSend, id, call.attempt});
+    if (cluster_->paused(call.node)) {
+        cluster_->wake_at(cluster_->paused_until(call.node), {kSend, id, call.attempt});
+        return;
+    }
     const Request::Kind kind = call.request.kind;
     const bool linearizable = kind == Request::Kind::kRead && !bug(Bug::kReadWithoutIndex);
-    if (kind == Request::Kind::kWrite) return write(id);
-    if (kind != Request::Kind::kKeepAlive && !linearizable) return reply_to_read(id);
+    if (kind == Request::Kind::kWrite) {
+        write(id);
+        return;
+    }
+    if (kind != Request::Kind::kKeepAlive && !linearizable) {
+        reply_to_read(id);
+        return;
+    }
     call.waiting = std::make_unique<Attempt>(*this, id);
     cluster_->run(call.node, [&](node::Node& node) {
         if (linearizable)
             node.read(*call.waiting);
         else
-            node.ask_lease(*call.waiting, call.request.lease, true);
+            node.ask_lease(*call.waiting, call.request.lease, /*renew=*/true);
     });
 }
 
 void KeySpace::ask_again(std::uint32_t id) {
     Call& call = calls_[id];
     abandon(call);
-    call.attempt = ++attempts_;  // what the last attempt brings later is not looked at
+    // The new number makes the timers of the last attempt obsolete.
+    call.attempt = ++attempts_;
     call.node = cluster_->some_node();
     cluster_->wake_at(now() + cluster_->between(1ms, 20ms), {kAsk, id, call.attempt});
 }
@@ -204,7 +216,7 @@ void KeySpace::write(std::uint32_t id) {
         command.session = call.session;
         command.sequence = call.sequence;
     }
-    if (profile().sessions_age && harming() && one_in(300)) {
+    if (profile().sessions_age && injects_faults() && one_in(300)) {
         store::Command age;
         age.request = store::SessionsAgeRequest{store::kSessionIdleMillis / 2 + 1};
         cluster_->propose(call.node, age);
@@ -229,7 +241,7 @@ void KeySpace::reply_to_read(std::uint32_t id) {
 void KeySpace::reply_to_write(std::uint32_t id, const store::Response& response) {
     Call& call = calls_[id];
     if (call.opening) {
-        if (response.status != store::Status::kOk) chronicle_.broken("a session is not opened");
+        if (response.status != store::Status::kOk) history_.violate("a session is not opened");
         call.session = response.session;
         call.sequence = 1;
         abandon(call);
@@ -239,23 +251,23 @@ void KeySpace::reply_to_write(std::uint32_t id, const store::Response& response)
     }
     if (response.status == store::Status::kSessionUnknown) {
         call.session = {};
-        if (!profile().sessions_age) chronicle_.broken("a session is forgotten");
+        if (!profile().sessions_age) history_.violate("a session is forgotten");
     }
     if (response.status == store::Status::kSessionStale) {
-        chronicle_.broken("a session's last command is called stale");
+        history_.violate("a session's last command is called stale");
     }
     reply(id, {response.status, response.revision, response, {}, {}, {}});
 }
 
 void KeySpace::reply(std::uint32_t id, Reply out) {
     Call& call = calls_[id];
-    if (harming() && profile().reply_loss > 0 && random().unit() < profile().reply_loss) return;
+    if (injects_faults() && profile().reply_loss > 0 && random().unit() < profile().reply_loss) return;
     out.asked = call.asked;
-    hang_up(id);
+    cancel_call(id);
     ++operations_;
-    // Mostly the same node again.
+    // The next request mostly goes to the same node.
     if (one_in(4)) call.node = 0;
-    // A copy: the caller may ask on at once.
+    // The request is moved out, because the caller may send its next one at once.
     const Request request = std::move(call.request);
     callers_[id]->on_reply(request, out);
 }
@@ -280,7 +292,7 @@ void KeySpace::crashed(std::uint32_t node) {
 }
 
 void KeySpace::committed(const raft::Entry& entry) {
-    chronicle_.committed(entry);
+    history_.committed(entry);
     check_holders();
 }
 
@@ -288,20 +300,20 @@ void KeySpace::settled(std::uint32_t node) {
     store::Store& store = streams_[node].node->store();
     if (store.applied_index() == streams_[node].checked) return;
     streams_[node].checked = store.applied_index();
-    chronicle_.compare(node, store);
+    history_.compare(node, store);
 }
 
 // While a holder relies on its guarded key, at any true time, only that holder changes or deletes it.
 void KeySpace::check_holders() {
-    const auto& changes = chronicle_.changes();
-    for (; changes_looked_at_ < changes.size(); ++changes_looked_at_) {
-        const store::KeyValue& kv = changes[changes_looked_at_].kv;
+    const auto& changes = history_.changes();
+    for (; changes_checked_ < changes.size(); ++changes_checked_) {
+        const store::KeyValue& kv = changes[changes_checked_].kv;
         if (kv.key != LeaseClient::kGuarded) continue;
         for (const LeaseClient* holder : holders_) {
             if (!holder->holds()) continue;
-            chronicle_.broken("the guarded key is " + (kv.version == 0 ? "deleted" : "given to " + kv.value) +
-                              " at revision " + std::to_string(kv.mod_revision.value) + " while " +
-                              holder->name() + " holds it");
+            history_.violate("the guarded key is " + (kv.version == 0 ? "deleted" : "given to " + kv.value) +
+                             " at revision " + std::to_string(kv.mod_revision.value) + " while " +
+                             holder->name() + " holds it");
         }
     }
 }
@@ -344,7 +356,7 @@ bool KeySpace::Streams::on_watch(store::WatchId id) {
     const auto stream = watchers.find(id.value);
     if (stream == watchers.end()) return true;
     WatchClient& watcher = *stream->second;
-    if (!watcher.takes_more()) return false;  // it resumes
+    if (!watcher.accepts_batches()) return false;  // until resume_stream()
     const store::WatchBatch batch = node->watches().poll(node->store(), id);
     if (batch.kind == store::WatchBatch::Kind::kCancelled) watchers.erase(id.value);
     if (batch.kind != store::WatchBatch::Kind::kNothing) watcher.receive(batch, node->store());

@@ -3,15 +3,16 @@
 #include <algorithm>
 #include <utility>
 
-#include "tests/sim/history.h"
+#include "tests/base/draw.h"
 #include "tests/sim/key_space.h"
+#include "tests/sim/linearizability.h"
 
 namespace outrider::sim {
 using namespace std::chrono_literals;
 
 namespace {
 
-// Set afterwards: g++ 12 takes a moved temporary's other alternatives for uninitialized memory.
+// Assigns the request afterwards, because g++ 12 falsely warns about a moved temporary variant.
 template <typename Request>
 void add(std::vector<store::Op>& ops, Request request) {
     ops.emplace_back().request = std::move(request);
@@ -25,8 +26,8 @@ void KvClient::begin(std::uint32_t id) {
 }
 
 void KvClient::turn(std::uint64_t) {
-    if (!space_.harming()) return;
-    floor_ = space_.chronicle().known();
+    if (!space_.injects_faults()) return;
+    floor_ = space_.history().latest_seen_revision();
     space_.call(id_, draw());
 }
 
@@ -47,21 +48,22 @@ Request KvClient::draw() {
         command = draw_compaction();
         return request;
     }
-    switch (random.below(8)) {
-        case 0:
+    enum Write { kDeleteKey, kDeleteRange, kSwap, kBatch, kPut };
+    switch (
+        draw_case<Write>(random, {{kDeleteKey, 1}, {kDeleteRange, 1}, {kSwap, 2}, {kBatch, 1}, {kPut, 3}})) {
+        case kDeleteKey:
             command = store::DeleteRequest{{key(random.below(kKeys)), {}}, space_.one_in(2)};
             break;
-        case 1:
+        case kDeleteRange:
             command = store::DeleteRequest{draw_range(), space_.one_in(2)};
             break;
-        case 2:
-        case 3:
+        case kSwap:
             command = draw_swap();
             break;
-        case 4:
+        case kBatch:
             command = draw_batch();
             break;
-        default:
+        case kPut:
             command = draw_put();
     }
     return request;
@@ -74,9 +76,9 @@ Request KvClient::draw_read() {
     request.range.keys_only = space_.one_in(4);
     if (space_.one_in(4)) request.range.limit = static_cast<std::int64_t>(1 + space_.random().below(3));
     if (space_.one_in(3)) {
-        // Not before the compaction by much.
-        const std::int64_t low = std::max<std::int64_t>(1, space_.chronicle().compacted().value - 2);
-        const std::int64_t span = space_.chronicle().known().value - low + 1;
+        // Reads an old revision, which lies at most two below the compacted one.
+        const std::int64_t low = std::max<std::int64_t>(1, space_.history().compacted().value - 2);
+        const std::int64_t span = space_.history().latest_seen_revision().value - low + 1;
         if (span > 0) {
             request.range.revision = {
                 low + static_cast<std::int64_t>(space_.random().below(static_cast<std::uint64_t>(span)))};
@@ -87,14 +89,11 @@ Request KvClient::draw_read() {
 
 store::KeyRange KvClient::draw_range() {
     Random& random = space_.random();
-    switch (random.below(4)) {
-        case 0:
-            return prefix();
-        case 1:
-            return {key(random.below(3)), key(3 + random.below(3))};
-        default:
-            return {key(random.below(kKeys)), {}};
-    }
+    enum Range { kAllKeys, kSomeKeys, kOneKey };
+    const Range range = draw_case<Range>(random, {{kAllKeys, 1}, {kSomeKeys, 1}, {kOneKey, 2}});
+    if (range == kAllKeys) return prefix();
+    if (range == kSomeKeys) return {key(random.below(3)), key(3 + random.below(3))};
+    return {key(random.below(kKeys)), {}};
 }
 
 std::string KvClient::value() {
@@ -112,11 +111,11 @@ store::PutRequest KvClient::draw_put() {
     return put;
 }
 
-// Compare and swap, from the newest version that anybody knows of.
+// Returns a compare-and-swap that expects the newest version that any client has seen.
 store::TxnRequest KvClient::draw_swap() {
     store::TxnRequest txn;
     store::PutRequest put = draw_put();
-    const store::KeyValue* now = space_.chronicle().at(put.key, space_.chronicle().known());
+    const store::KeyValue* now = space_.history().at(put.key, space_.history().latest_seen_revision());
     store::Compare compare;
     compare.range = {put.key, {}};
     compare.target = store::Compare::Target::kMod;
@@ -129,7 +128,7 @@ store::TxnRequest KvClient::draw_swap() {
     return txn;
 }
 
-// Several changes in one revision, and a look at them.
+// Returns a transaction that changes several keys, and then reads all keys.
 store::TxnRequest KvClient::draw_batch() {
     store::TxnRequest txn;
     const std::uint64_t first = space_.random().below(kKeys);
@@ -151,9 +150,9 @@ store::TxnRequest KvClient::draw_batch() {
 }
 
 store::CompactRequest KvClient::draw_compaction() {
-    const std::int64_t known = space_.chronicle().known().value;
-    const std::int64_t low = space_.chronicle().compacted().value;
-    // Mostly near the newest: there watchers are.
+    const std::int64_t known = space_.history().latest_seen_revision().value;
+    const std::int64_t low = space_.history().compacted().value;
+    // Most compactions come close to the newest revision, where they can overtake a watcher.
     const auto back = static_cast<std::int64_t>(space_.random().below(space_.one_in(2) ? 3 : 30));
     return {{std::clamp(known - back, std::min(low + 1, known), known)}};
 }

@@ -1,4 +1,5 @@
-// A client that puts, deletes, compares and swaps, reads and compacts: a few keys, so that clients meet.
+// A simulated client that sends random puts, deletions, transactions, reads and compactions. All such clients
+// share a few keys, so that their requests conflict.
 #pragma once
 
 #include "tests/sim/caller.h"
@@ -32,7 +33,9 @@ class KvClient : public Caller {
     KeySpace& space_;
     std::uint32_t id_ = 0;
     std::uint64_t values_ = 0;
-    store::Revision floor_;  // known when the request began
+
+    // History::latest_seen_revision() at the start of the present request.
+    store::Revision floor_;
 };
 
 }  // namespace outrider::sim

@@ -3,8 +3,9 @@
 #include <utility>
 
 #include "control/store/bugs.h"
-#include "tests/sim/history.h"
+#include "tests/base/draw.h"
 #include "tests/sim/key_space.h"
+#include "tests/sim/linearizability.h"
 
 namespace outrider::sim {
 using namespace std::chrono_literals;
@@ -23,10 +24,10 @@ void LeaseClient::begin(std::uint32_t id) {
         home_ = 1 + static_cast<std::uint32_t>(space_.random().below(space_.profile().founders));
     if (space_.profile().home_silence > Duration{})
         home_ = 1 + id % static_cast<std::uint32_t>(space_.profile().founders);
-    again(0s, 1s);
+    wake_between(0s, 1s);
 }
 
-void LeaseClient::again(Duration low, Duration high) {
+void LeaseClient::wake_between(Duration low, Duration high) {
     space_.wake_at(id_, space_.now() + space_.cluster().between(low, high));
 }
 
@@ -34,7 +35,7 @@ bool LeaseClient::holds() const {
     return owns_ && valid_until_ > space_.now();
 }
 
-// The last moment in true time at which it counts on the lease.
+// Sets the true time until which this client relies on its lease.
 void LeaseClient::extend(Instant asked, std::int64_t ttl_seconds) {
     const double u = space_.profile().clock_rate_error;
     const Instant from = bug(store::Bug::kHolderCountsFromResponse) ? space_.now() : asked;
@@ -44,26 +45,48 @@ void LeaseClient::extend(Instant asked, std::int64_t ttl_seconds) {
 
 void LeaseClient::turn(std::uint64_t) {
     if (space_.calling(id_)) return;
-    if (!space_.harming()) return drop();
-    floor_ = space_.chronicle().known();
+    if (!space_.injects_faults()) {
+        drop();
+        return;
+    }
+    floor_ = space_.history().latest_seen_revision();
     if (lease_.value != 0 && valid_until_ <= space_.now()) {
-        if (space_.one_in(4)) return revoke();
+        if (space_.one_in(4)) {
+            revoke();
+            return;
+        }
         drop();
     }
-    if (lease_.value == 0) return grant();
-    const std::uint64_t dice = space_.random().below(20);
-    if (dice == 0) return revoke();
-    if (dice == 1) {  // it is gone, and comes back as another
-        drop();
-        return again(0s, 4s);
+    if (lease_.value == 0) {
+        grant();
+        return;
     }
-    if (!owns_ && dice < 12) return acquire();
-    if (dice == 19) return read();
+
+    enum Action { kRevoke, kVanish, kAcquire, kKeepAlive, kRead };
+    const Action action = draw_case<Action>(
+        space_.random(), {{kRevoke, 1}, {kVanish, 1}, {kAcquire, 10}, {kKeepAlive, 7}, {kRead, 1}});
+    if (action == kRevoke) {
+        revoke();
+        return;
+    }
+    if (action == kVanish) {
+        drop();
+        wake_between(0s, 4s);
+        return;
+    }
+    if (action == kAcquire && !owns_) {
+        acquire();
+        return;
+    }
+    if (action == kRead) {
+        read();
+        return;
+    }
     keep_alive();
 }
 
 void LeaseClient::grant() {
-    doing_ = Doing::kGranting;
+    operation_ = Operation::kGranting;
     Request request;
     request.command.request =
         store::LeaseGrantRequest{{own_id_ ? static_cast<std::int64_t>(id_) + 1 : 0}, kTtlSeconds};
@@ -71,7 +94,7 @@ void LeaseClient::grant() {
 }
 
 void LeaseClient::acquire() {
-    doing_ = Doing::kAcquiring;
+    operation_ = Operation::kAcquiring;
     store::TxnRequest txn;
     store::Compare compare;
     compare.range = {kGuarded, {}};
@@ -90,7 +113,7 @@ void LeaseClient::acquire() {
 }
 
 void LeaseClient::keep_alive() {
-    doing_ = Doing::kKeepingAlive;
+    operation_ = Operation::kKeepingAlive;
     Request request;
     request.kind = Request::Kind::kKeepAlive;
     request.lease = lease_;
@@ -98,7 +121,7 @@ void LeaseClient::keep_alive() {
 }
 
 void LeaseClient::revoke() {
-    doing_ = Doing::kRevoking;
+    operation_ = Operation::kRevoking;
     Request request;
     request.command.request = store::LeaseRevokeRequest{lease_, false};
     drop();
@@ -106,7 +129,7 @@ void LeaseClient::revoke() {
 }
 
 void LeaseClient::read() {
-    doing_ = Doing::kReading;
+    operation_ = Operation::kReading;
     Request request;
     request.kind = Request::Kind::kRead;
     request.range.range = {kGuarded, {}};
@@ -114,29 +137,34 @@ void LeaseClient::read() {
 }
 
 void LeaseClient::on_reply(const Request& request, const Reply& reply) {
-    const Doing done = std::exchange(doing_, Doing::kNothing);
+    const Operation done = std::exchange(operation_, Operation::kNothing);
     if (request.kind == Request::Kind::kWrite) check_write(space_, request, reply, floor_);
     if (request.kind == Request::Kind::kRead) check_read(space_, request, reply, floor_);
-    if (done == Doing::kGranting) granted(reply);
-    if (done == Doing::kAcquiring) acquired(reply);
-    if (done == Doing::kKeepingAlive) {
+    if (done == Operation::kGranting) granted(reply);
+    if (done == Operation::kAcquiring) acquired(reply);
+    if (done == Operation::kKeepingAlive) {
         if (reply.ttl)
             extend(reply.asked, *reply.ttl);
         else
             drop();
     }
-    // One that asks its sidecar has been seen to be late.
     const Duration silence = space_.profile().home_silence;
-    if (silence > Duration{} && lease_.value != 0) {
-        // It holds as soon as it can, and is silent only when nothing but the lease is to be kept.
-        return done == Doing::kKeepingAlive ? again(silence, 1900ms) : again(10ms, 300ms);
+    if (lease_.value == 0) {
+        wake_between(10ms, 300ms);
+    } else if (silence <= Duration{}) {
+        // A holder with a home may renew just before its lease ends.
+        wake_between(10ms, home_ != 0 ? 1900ms : 700ms);
+    } else if (done == Operation::kKeepingAlive) {
+        wake_between(silence, 1900ms);
+    } else {
+        // The holder takes the key as soon as it can, and is silent only after a renewal.
+        wake_between(10ms, 300ms);
     }
-    again(10ms, lease_.value == 0 ? 300ms : home_ != 0 ? 1900ms : 700ms);
 }
 
 void LeaseClient::granted(const Reply& reply) {
     const auto* granted = std::get_if<store::LeaseGrantResponse>(&reply.response.body);
-    // Its last one is still there: it waits for its end, or sees to it.
+    // The client's previous lease still exists. The client waits for its end, or sometimes takes it up again.
     if (reply.status == store::Status::kLeaseExists && space_.one_in(3))
         lease_ = {static_cast<std::int64_t>(id_) + 1};
     if (reply.status != store::Status::kOk || granted == nullptr) return;

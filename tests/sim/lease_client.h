@@ -1,9 +1,9 @@
 // A client that holds a guarded key under a lease, like a service's leader. It gets a lease, puts the key if
 // it is free, renews the lease, and then releases it or falls silent.
 //
-// It counts its lease from before the request, on its own clock, for ttl * (1 - u) / (1 + u). Its clock may
-// be slow and the quorum leader's fast, by u each. While it relies on the lease, no other client may get the
-// key.
+// With u as Profile::clock_rate_error, the client's clock may be slow and the quorum leader's fast, each by
+// u. So the client relies on its lease for ttl * (1 - u) / (1 + u), counted from before its request. During
+// that time no other client may get the key.
 #pragma once
 
 #include "tests/sim/key_space.h"
@@ -19,13 +19,22 @@ class LeaseClient : public Caller {
     void begin(std::uint32_t id) override;
     void turn(std::uint64_t what) override;
     void on_reply(const Request& request, const Reply& reply) override;
-    std::uint32_t home() const override { return space_.harming() ? home_ : 0; }
+    std::uint32_t home() const override { return space_.injects_faults() ? home_ : 0; }
 
+    // Returns whether this client relies on having the key now.
     bool holds() const;
+
     std::string name() const { return "holder " + std::to_string(id_); }
 
   private:
-    enum class Doing : std::uint8_t { kNothing, kGranting, kAcquiring, kKeepingAlive, kRevoking, kReading };
+    enum class Operation : std::uint8_t {
+        kNothing,
+        kGranting,
+        kAcquiring,
+        kKeepingAlive,
+        kRevoking,
+        kReading
+    };
 
     void grant();
     void acquire();
@@ -33,20 +42,33 @@ class LeaseClient : public Caller {
     void revoke();
     void read();
     void extend(Instant asked, std::int64_t ttl_seconds);
-    void drop() { lease_ = {}, owns_ = false; }
-    void again(Duration low, Duration high);
+    void drop() {
+        lease_ = {};
+        owns_ = false;
+    }
+    void wake_between(Duration low, Duration high);
     void granted(const Reply& reply);
     void acquired(const Reply& reply);
 
     KeySpace& space_;
     std::uint32_t id_ = 0;
-    double rate_ = 1;  // of its clock
+
+    // The speed of this client's clock.
+    double rate_ = 1;
+
     std::uint32_t home_ = 0;
-    bool own_id_ = false;  // it names its leases itself, always the same
-    Doing doing_ = Doing::kNothing;
+
+    // True if the client chooses the id of its leases, and always the same one.
+    bool own_id_ = false;
+
+    Operation operation_ = Operation::kNothing;
     store::LeaseId lease_;
     Instant valid_until_{};  // true time
-    bool owns_ = false;      // it has put the key under this lease
+
+    // True once the client has put the key under lease_.
+    bool owns_ = false;
+
+    // History::latest_seen_revision() at the start of the present request.
     store::Revision floor_;
 };
 

@@ -9,8 +9,7 @@
 
 namespace outrider::sim {
 
-// Connected with every node that is up. What a partition stops, and what is lost with a connection, is the
-// cluster's.
+// Reports a connection to every node that is up. The Cluster decides which messages are lost.
 class Process::Peers final : public node::NodePeers {
   public:
     Peers(Cluster& cluster, std::uint32_t id) : cluster_(cluster), id_(id) {}
@@ -81,7 +80,7 @@ class Process::Storage final : public node::NodeStorage {
         return true;
     }
 
-    // The state is read when it is written, some time later: until then the store goes on.
+    // The snapshot is serialised later, in saved(). The store keeps changing until then.
     void save(store::Store& store, raft::SnapshotMeta meta) override {
         writer_ = std::make_unique<store::SnapshotWriter>(store);
         meta_ = std::move(meta);
@@ -207,17 +206,20 @@ void Process::run(const std::function<void(node::Node&)>& event) {
     turn([&] { event(*node_); });
 }
 
-void Process::take(std::uint32_t from, node::proto::Frame& frame) {
+void Process::on_frame(std::uint32_t from, node::proto::Frame& frame) {
     turn([&] { peers_->handler->on_frame({from}, frame); });
 }
 
-void Process::lose(std::uint32_t peer) {
-    turn([&] { peers_->handler->on_peer_lost({peer}, false); });
+void Process::on_peer_lost(std::uint32_t peer) {
+    turn([&] { peers_->handler->on_peer_lost({peer}, /*replaced=*/false); });
 }
 
-void Process::meet(std::uint32_t peer, bool reached) {
+void Process::on_connect_result(std::uint32_t peer, bool reached) {
     turn([&] {
-        if (!reached) return peers_->handler->on_peer_unreachable({peer});
+        if (!reached) {
+            peers_->handler->on_peer_unreachable({peer});
+            return;
+        }
         peers_->handler->on_peer_accepted({peer});
         peers_->handler->on_peer_connected({peer});
     });

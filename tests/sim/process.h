@@ -1,8 +1,7 @@
-// One node of a simulated cluster: the production node (control/node/node.h), on a loop, peers and a disk of
-// the simulated world.
+// Runs one production node (control/node/node.h) with a simulated loop, network and disk, for cluster.h.
 //
-// Everything that happens to it is a turn of its loop: the event, then what follows from it at the turn's
-// end. Time passes between turns only.
+// Each input is one *turn* of the loop: the event itself, and then the work that the node defers to the
+// turn's end. Time passes only between turns.
 #pragma once
 
 #include <cstdint>
@@ -22,25 +21,27 @@ class Cluster;
 
 class Process final : private node::NodeLoop {
   public:
-    // Goes on with what the disk holds.
+    // Restores the node from `disk`, which must outlive the process.
     Process(Cluster& cluster, std::uint32_t id, raft::Disk& disk, std::uint64_t seed);
+
     ~Process() override;
 
     node::Node& node() const { return *node_; }
-    // It was removed from the cluster, and has ended for good.
+
+    // Returns true once the node has stopped because it was removed from the cluster.
     bool ended() const { return ended_; }
 
-    // The turns.
+    // Each of these functions runs one turn.
     void start();
     void run(const std::function<void(node::Node&)>& event);
-    void take(std::uint32_t from, node::proto::Frame& frame);
-    void lose(std::uint32_t peer);
-    // Or has tried to in vain.
-    void meet(std::uint32_t peer, bool reached);
+    void on_frame(std::uint32_t from, node::proto::Frame& frame);
+    void on_peer_lost(std::uint32_t peer);
+    void on_connect_result(std::uint32_t peer, bool reached);
     void synced(raft::WriteId last);
     void saved(std::uint64_t save);
     void wake();
-    // When to call wake(), on the node's clock.
+
+    // Returns when to call wake(), on the node's clock, or nothing if no timer is set.
     std::optional<Instant> next_wakeup();
 
     // Proposes a command for which no client waits.
@@ -67,8 +68,8 @@ class Process final : private node::NodeLoop {
     TimerWheel timers_;
     std::vector<std::function<void()>> tasks_;
     node::TurnHandler* turn_end_ = nullptr;
-    Peers* peers_ = nullptr;      // the node's
-    Storage* storage_ = nullptr;  // the node's
+    Peers* peers_ = nullptr;      // owned by node_
+    Storage* storage_ = nullptr;  // owned by node_
     std::deque<FireAndForget> fire_and_forget_;
     bool ended_ = false;
     std::unique_ptr<node::Node> node_;

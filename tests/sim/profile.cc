@@ -61,18 +61,20 @@ void focus_on_holders(Profile& profile, Random& random) {
     profile.clients = random.below(2);
     profile.watchers = random.below(2);
     profile.think_max = 500ms;
-    profile.harm_every = between(random, 100ms, 1s);
+    profile.fault_interval = between(random, 100ms, 1s);
     profile.pause_max = 2500ms;
     profile.duration = 12s;
     profile.stall = 1 + random.below(4);
     if (one_in(random, 2)) return;
     profile.holders_at_home = true;
-    profile.founders = profile.members_max = 3;
+    profile.founders = 3;
+    profile.members_max = 3;
     profile.clock_rate_error = one_in(random, 4) ? 0.25 : 0;
-    profile.harm_every = between(random, 400ms, 1500ms);
+    profile.fault_interval = between(random, 400ms, 1500ms);
     profile.sync_max = one_in(random, 2) ? Duration(5ms) : profile.options.election_timeout / 2;
     profile.sync_min = 50us;
-    profile.late = profile.loss = 0;
+    profile.late = 0;
+    profile.loss = 0;
     profile.options.election_timeout = 100ms;
     profile.options.heartbeat = 20ms;
     profile.pause = 8;
@@ -80,21 +82,27 @@ void focus_on_holders(Profile& profile, Random& random) {
     profile.heal = 4;
     profile.stall = random.below(2);
     profile.transfer = random.below(2);
-    profile.one_way = profile.crash = profile.crash_all = profile.membership = profile.burst = profile.reset =
-        0;
+    profile.one_way = 0;
+    profile.crash = 0;
+    profile.crash_all = 0;
+    profile.membership = 0;
+    profile.burst = 0;
+    profile.reset = 0;
     profile.snapshot_entries = kNoSnapshots;
     if (!one_in(random, 2)) return;
-    // A leader sleeps until another has begun, is asked by a holder before it hears of that, and the holder
-    // is silent then.
+    // In this scene a leader pauses until another one is elected. A holder renews at the old leader before
+    // that node learns of the election, and then falls silent.
     profile.home_silence = between(random, 200ms, 1s);
     profile.holders = 3;
     profile.sync_max = 5ms;
     profile.sync_error = 0;
-    profile.harm_every = between(random, 1000ms, 2s);
+    profile.fault_interval = between(random, 1000ms, 2s);
     profile.pause_leaders = true;
     profile.pause_min = 600ms;
     profile.pause_max = 1900ms;
-    profile.partition = profile.stall = profile.transfer = 0;
+    profile.partition = 0;
+    profile.stall = 0;
+    profile.transfer = 0;
     profile.heal = 2;
 }
 
@@ -105,9 +113,9 @@ Profile Profile::drawn(Random& random) {
     draw_cluster(profile, random);
     draw_world(profile, random);
     profile.duration = 4s;
-    profile.harm_every = between(random, 20ms, 400ms);
+    profile.fault_interval = between(random, 20ms, 400ms);
     profile.pause_max = 3 * profile.options.election_timeout;
-    // Each seed leaves about half of the kinds of harm out, so that they do not hide each other.
+    // Each seed leaves out about half of the kinds of fault, so that they do not hide each other.
     const auto weight = [&random](std::uint64_t weight_max) {
         return one_in(random, 2) ? 0 : 1 + random.below(weight_max);
     };
@@ -158,7 +166,9 @@ Profile Profile::calm() {
     profile.sync_max = 2ms;
     profile.clients = 2;
     profile.think_max = 200ms;
-    profile.harm_every = 10s;
+    profile.fault_interval = 10s;
+    // Some kind of fault must have a weight, and healing an intact network does nothing.
+    profile.heal = 1;
     profile.snapshot_entries = 1000;
     profile.watchers = 2;
     profile.value_bytes = 100;

@@ -1,5 +1,5 @@
-// What one seed simulates: the cluster, its clocks, network and disks, and who harms it how often. Drawn from
-// the seed, so that a thousand seeds are a thousand different bad days.
+// The parameters of one simulated run of cluster.h: its nodes, clocks, network, disks, clients and faults.
+// They are drawn from the seed, so each seed tests a different mix.
 #pragma once
 
 #include <cstdint>
@@ -14,53 +14,87 @@ struct Profile {
     std::uint64_t founders = 3;
     std::uint64_t members_max = 3;
     raft::Options options;
-    Duration duration{};  // of the harm; then everything heals, and all that was begun must end
 
-    // Each clock runs within 1 -/+ this of the true rate.
+    // Faults are injected for this long. Then everything heals, and all unfinished work must complete.
+    Duration duration{};
+
+    // The rate of each clock differs from the true rate by at most this share.
     double clock_rate_error = 0;
 
     Duration delay_min{}, delay_max{};
-    double late = 0;  // probability of a delay of up to an election timeout
+
+    // The probabilities that a message is delayed by up to two election timeouts, lost, or duplicated.
+    double late = 0;
     double loss = 0, duplicate = 0;
 
     Duration sync_min{}, sync_max{};
-    double sync_error = 0;  // per sync: the node stops
+
+    // The probability that a sync fails, which stops its node.
+    double sync_error = 0;
 
     std::uint64_t clients = 3;
+
+    // The longest pause between two requests of a client.
     Duration think_max{};
+
     std::uint64_t read_percent = 50;
     std::size_t chunk_bytes = 64;
-    Duration history = std::chrono::hours(1);  // is kept so long
-    std::uint64_t snapshot_entries = 0;        // after so many a node makes a snapshot
 
-    // Of the key space only.
+    // A node keeps old revisions for this long.
+    Duration history = std::chrono::hours(1);
+
+    // A node makes a snapshot after this many entries.
+    std::uint64_t snapshot_entries = 0;
+
+    // The numbers of WatchClient and LeaseClient objects. Profile::drawn() has none.
     std::uint64_t watchers = 0;
-    std::uint64_t holders = 0;  // of leases
-    bool holders_at_home =
-        false;  // each asks one node only, as a process asks its sidecar, and waits longer for it
-    Duration home_silence{};  // at least so long between what a holder at home asks; each has another home
+    std::uint64_t holders = 0;
+
+    // If true, each lease holder uses only one node, its home, and waits longer for that node.
+    bool holders_at_home = false;
+
+    // If this is above 0, each holder has a different home, and waits at least this long after a renewal.
+    Duration home_silence{};
+
     std::uint64_t value_bytes = 0;
-    std::uint64_t compact_per_mille = 0;  // of the writes
+
+    // This many of a thousand writes are compactions.
+    std::uint64_t compact_per_mille = 0;
+
     // The probability that a reply or a watch's batch is lost with its connection.
     double reply_loss = 0;
-    Duration watch_break{};  // at most so long a watch is not disconnected
-    double watch_slow = 0;   // probability that a watcher takes no more for a while
-    Duration progress_every{};
-    std::size_t batch_bytes = 0, scan_max = 0;  // of the watch hub
-    bool sessions_age = false;                  // hours go by at once, so that sessions are forgotten
 
-    // Harm: every so often one of these, by weight.
-    Duration harm_every{};
+    // A watch is disconnected after at most this time.
+    Duration watch_break{};
+
+    // The probability that a watcher stops reading for a while after a batch.
+    double watch_slow = 0;
+
+    Duration progress_every{};
+
+    // The limits of each node's store::WatchHub.
+    std::size_t batch_bytes = 0, scan_max = 0;
+
+    // If true, sessions sometimes age at once, so that the store forgets them.
+    bool sessions_age = false;
+
+    // The mean time between two faults.
+    Duration fault_interval{};
+
     Duration pause_min{}, pause_max{};
     bool pause_leaders = false;
+
+    // The weights with which the kinds of fault are drawn (faults.cc).
     std::uint64_t partition = 0, one_way = 0, heal = 0, crash = 0, crash_all = 0, pause = 0, transfer = 0,
                   membership = 0, burst = 0, stall = 0, reset = 0;
 
+    // Returns a random profile that stresses consensus.
     static Profile drawn(Random& random);
-    // The same for a key space.
+
+    // Returns a random profile that also has watchers, lease holders and compactions.
     static Profile drawn_key_space(Random& random);
-    // Three nodes with the timeouts of production and nothing that goes wrong: for the speed of the
-    // simulation.
+
+    // Returns three nodes with production's timeouts and no faults, to measure the simulator's speed.
     static Profile calm();
 };
 

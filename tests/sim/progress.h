@@ -1,4 +1,4 @@
-// Checks that a group of candidates (candidates.h) makes progress once the harm is over:
+// Checks that a group of candidates (candidates.h) makes progress once the random faults have ended:
 //   * While a majority is connected, all its members know one leader within a bounded time, and that leader
 //     stays. Each other member is down, only sends, only receives, or is cut from one member. A member that
 //     is cut from the leader need not know it.
@@ -9,6 +9,7 @@
 //   * A leader follows within a few round trips after a release, and after a dead leader's lease.
 #pragma once
 
+#include "tests/base/draw.h"
 #include "tests/sim/candidates.h"
 
 namespace outrider::sim {
@@ -16,8 +17,9 @@ namespace outrider::sim {
 template <typename Process>
 class Progress : public Candidates<Process> {
   public:
+    // Runs one seed: first the random faults, and then each check.
     Summary run() {
-        run_harm();
+        run_with_faults();
         if (!calm_) check_majority();
         heal(std::vector(members_.size(), Link::kSound));
         await_leader("a calm group", recovery_max());
@@ -40,17 +42,20 @@ class Progress : public Candidates<Process> {
         Base::election_max, Base::fail, Base::has_statuses_, Base::has_positions_, Base::keeps_writes_,
         Base::kWriteEvery, Base::heal, Base::leader_or_any, Base::leader_or_any_if, Base::lease_, Base::local,
         Base::lose_next_, Base::members_, Base::name, Base::note, Base::now_, Base::one_in, Base::random_,
-        Base::receives, Base::run_harm, Base::run_until, Base::sends, Base::settle, Base::stop,
+        Base::receives, Base::run_with_faults, Base::run_until, Base::sends, Base::settle, Base::stop,
         Base::summary_;
     using typename Base::Link, typename Base::Member;
 
     // Bounds the time from a leader's last renewal until the others may take its place.
     virtual Duration expiry_max() const = 0;
-    // Stops what the processes depend on for that long. Returns how much longer than an election it may then
-    // take to have a leader.
+
+    // Begins an outage of the network or the server that lasts for `time`. Returns how much longer than an
+    // election the group may then need to have a leader.
     virtual Duration interrupt(Duration time) = 0;
+
     // False if an election takes longer than the others wait for a named successor.
     virtual bool successor_is_in_time() const { return true; }
+
     // Checks that a calm group's leader would outlast the loss of any other member.
     virtual void check_redundancy() {}
 
@@ -59,18 +64,24 @@ class Progress : public Candidates<Process> {
     void check_majority() {
         std::vector<Link> links(members_.size(), Link::kSound);
         for (std::size_t i = 0; i < members_.size() / 2; ++i)
-            links[leader_or_any_if(one_in(2))] = static_cast<Link>(random_.below(5));
+            links[leader_or_any_if(one_in(2))] = draw_case<Link>(
+                random_,
+                {{Link::kSound}, {Link::kDown}, {Link::kOnlySends}, {Link::kOnlyReceives}, {Link::kPartial}});
         for (Member& member : members_)
             member.cut_from = random_.below(members_.size());
         heal(links);
-        bool candidate = false;
+        bool has_healthy_member = false;
         for (std::size_t i = 0; i < members_.size(); ++i) {
-            if (links[i] != Link::kSound || !std::exchange(candidate, true) || !one_in(3)) continue;
+            if (links[i] != Link::kSound) continue;
+            const bool stays_healthy = !has_healthy_member || !one_in(3);
+            has_healthy_member = true;
+            if (stays_healthy) continue;
             if (members_[i].open_until > now_) continue;
             note(i, "is not well");
-            members_[i].process->set_healthy(false, local(members_[i]));
+            members_[i].process->set_healthy(/*healthy=*/false, local(members_[i]));
             settle(i);
         }
+
         // A leader outside the majority may still renew once, or a member there may win once.
         const bool all = std::count(links.begin(), links.end(), Link::kSound) == std::ssize(links);
         await_leader("a connected majority", recovery_max() + (all ? 0s : lease_));
@@ -79,6 +90,7 @@ class Progress : public Candidates<Process> {
 
     void check_outage() {
         const Duration time = between(lease_, 2 * lease_) + lease_;
+
         // Members with positions first need each other's statuses, which come four times in a lease.
         const Duration recovery = interrupt(time) + (has_positions_ ? lease_ / 4 : 0s);
         await_leader("after an outage, the group", time + recovery + election_max());
@@ -104,10 +116,10 @@ class Progress : public Candidates<Process> {
             set_failed(i, i != spared);
         await_leader("with failed members, the group", 1s + hand_over_max);
         if (members_[spared].open_until <= now_) fail("a failed member leads, although another one may");
-        set_failed(spared, true);
+        set_failed(spared, /*failed=*/true);
         expect_same_leader("a group of failed members");
         for (std::size_t i = 0; i < members_.size(); ++i)
-            set_failed(i, false);
+            set_failed(i, /*failed=*/false);
         run_until(now_ + lease_);
     }
 
@@ -160,13 +172,13 @@ class Progress : public Candidates<Process> {
         if (agreed_token() == 0) await_leader("after its leader's death, the group", 0s);
     }
 
-    // A round that began during the harm may have to time out first. So may a transfer, or the wait for its
-    // target.
+    // A round that began during the faults may have to time out first. So may a transfer, or the wait
+    // for its target.
     Duration recovery_max() const {
         return expiry_max() + 2 * election_max() + 400ms + (has_statuses_ ? 3s + election_max() : 0s);
     }
 
-    // The members exchange their positions before one stands.
+    // The members exchange their positions before one of them campaigns.
     Duration comparison_max() const {
         return has_positions_ ? lease_ / 10 + 2 * kWriteEvery + 4 * delay_ + 2 * disk_ : 0s;
     }
@@ -187,11 +199,15 @@ class Progress : public Candidates<Process> {
         }
         lose_next_ = false;
         run_until(now_ + lease_ / 2);
-        if (corrected_by_ > began) return await_leader(who, 0s);
+        if (corrected_by_ > began) {
+            await_leader(who, 0s);
+            return;
+        }
         if (agreed_token() != token) fail(who + " changed its leader");
     }
 
-    // Returns the token of a connected leader that all members know which are connected to it. Otherwise 0.
+    // Returns the token of a connected leader, if every member that reaches this leader knows it. Otherwise
+    // it returns 0.
     Token agreed_token() const {
         for (std::size_t leader = 0; leader < members_.size(); ++leader) {
             if (members_[leader].open_until <= now_ || !sends(leader) || !receives(leader)) continue;

@@ -24,7 +24,7 @@ struct Arguments {
 
 using Clock = std::chrono::steady_clock;
 
-// For the handler of what ends the process.
+// The signal handler prints this message if the process crashes.
 char running_seed[128];
 
 void on_abort(int) {
@@ -54,14 +54,14 @@ void add(Summary& sum, Duration& virtual_time, const Summary& one) {
         sum.counts[i] = {one.counts[i].first, sum.counts[i].second + one.counts[i].second};
 }
 
-// Whether the seed kept every promise.
+// Returns whether the seed has passed, and prints its violation otherwise.
 bool judge(std::uint64_t seed, const Summary& one, const char* program, const Arguments& arguments,
            const Mode& mode) {
     if (one.violation) {
         std::printf("seed %llu: after %.6f s: %s\n", number(seed),
                     seconds_of(one.ended.time_since_epoch()) - 1, one.violation->c_str());
         std::printf("again, with every event: %s --seed %llu --trace\n", program, number(seed));
-    } else if (arguments.twice && mode.simulate(seed, arguments.calm, false).digest != one.digest) {
+    } else if (arguments.twice && mode.simulate(seed, arguments.calm, /*trace=*/false).digest != one.digest) {
         std::printf("seed %llu: the second run differs from the first\n", number(seed));
     } else {
         return true;
@@ -112,7 +112,7 @@ int run(const Arguments& arguments, const char* program, const Mode& mode) {
         ++seeds;
         add(sum, virtual_time, one);
     }
-    // Of the processor's time: what others do on the machine is not the simulator's speed.
+    // The speed is measured in CPU time, so that other programs on the machine do not count.
     const double cpu = static_cast<double>(std::clock() - cpu_begun) / CLOCKS_PER_SEC;
     print(sum, seeds, cpu, virtual_time);
     if (failed > 0) std::printf("%llu seeds broke a promise\n", number(failed));

@@ -1,13 +1,15 @@
-// The command line of a simulator.
+// Implements the command line that all simulators share.
 //
-//   --seeds A..B     simulates each seed; the first that breaks a promise is printed, and ends it with 1
-//   --seed N         one seed; with --trace every event of it
-//   --seconds S      begins no seed after that time; how many were simulated is printed
-//   --keep-going     prints every seed that breaks a promise, and goes on; in the end 1 if there was one
-//   --calm           nothing goes wrong, and a quorum has three nodes, for the speed
-//   --twice          each seed a second time, which must be the same run
-//   --bug N          with that deliberate error (only the programs named *_bugs)
-// Prints seeds a second and how much faster than real time virtual time went.
+//   --seeds A..B     simulates each seed, and stops at the first one that violates an invariant
+//   --seed N         simulates one seed
+//   --trace          prints every event
+//   --seconds S      begins no further seed after that time
+//   --keep-going     prints every failing seed instead of stopping at the first
+//   --calm           injects no faults, to measure the simulator's speed
+//   --twice          runs each seed twice, and fails if the two runs differ
+//   --bug N          switches a deliberate bug on; only the programs named *_bugs have this option
+//
+// At the end it prints the seeds per second, and the ratio of virtual time to real time.
 #pragma once
 
 #include <functional>
@@ -17,13 +19,16 @@
 namespace outrider::sim {
 
 struct Mode {
-    const char* name;  // how the command line selects it, when a program has several; else of the program
+    // The program's name, for messages.
+    const char* name;
+
     std::function<Summary(std::uint64_t seed, bool calm, bool trace)> simulate;
 };
 
+// Returns the exit status: 0 if all seeds pass, 1 if a seed fails, and 2 for invalid arguments.
 int run(int argc, char** argv, const Mode& mode);
 
-// The modes.
+// These run one seed of sim_raft and of sim_store.
 Summary simulate_consensus(std::uint64_t seed, bool calm, bool trace);
 Summary simulate_key_space(std::uint64_t seed, bool calm, bool trace);
 

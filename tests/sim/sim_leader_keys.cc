@@ -39,7 +39,7 @@ class Claimants final : public Progress<KeyElection> {
                                              random_.next(), local(members_[who]));
     }
 
-    void carry(std::size_t who, Duration late) override {
+    void send_pending(std::size_t who, Duration late) override {
         for (const Request& request : members_[who].process->take_requests())
             ask(who, request, late);
     }
@@ -47,8 +47,10 @@ class Claimants final : public Progress<KeyElection> {
     // The process gets exactly one reply: the quorum's, or a timeout.
     void ask(std::size_t who, const Request& request, Duration late) {
         const auto waits = std::make_shared<bool>(true);
-        const Teller tell = [this, who, waits, life = members_[who].life](const Reply& reply) {
-            if (std::exchange(*waits, false) && life == members_[who].life) give(who, reply);
+        const Teller tell = [this, who, waits, incarnation = members_[who].incarnation](const Reply& reply) {
+            if (!*waits) return;
+            *waits = false;
+            if (incarnation == members_[who].incarnation) give_input(who, reply);
         };
         send(who, kNoMember, late, [=, this] { arrive(who, request, tell); });
         if (request.kind == Request::Kind::kRevoke) return;
@@ -56,37 +58,39 @@ class Claimants final : public Progress<KeyElection> {
             tell([round](KeyElection& to, Instant now, WallTime) { to.on_failed(round, now); });
         };
         const Duration timeout = request.timeout;
-        push({now_ + (harming_ && one_in(20) ? between(0s, timeout) : timeout), who, fails});
+        push({now_ + (injects_faults_ && one_in(20) ? between(0s, timeout) : timeout), who, fails});
     }
 
-    void give(std::size_t who, const Reply& reply) {
+    void give_input(std::size_t who, const Reply& reply) {
         Member& member = members_[who];
         reply(*member.process, local(member), wall(member));
         settle(who);
     }
 
-    // Between a process and the quorum, which is kNoMember.
+    // Sends a message between a process and the quorum. `to` is that process, or kNoMember for the quorum.
     void send(std::size_t process, std::size_t to, Duration late, std::function<void()> arrives) {
         if (!(to == kNoMember ? sends(process) : receives(process))) return;
-        if (harming_ && (cut_.count({process, to}) != 0 || random_.below(100) < lost_)) return;
-        if (harming_ && one_in(20)) late += between(0s, one_in(4) ? lease_ * 2 : 400ms);
+        if (injects_faults_ && (cut_.count({process, to}) != 0 || random_.below(100) < loss_percent_)) return;
+        if (injects_faults_ && one_in(20)) late += between(0s, one_in(4) ? lease_ * 2 : 400ms);
         const Duration delay = members_[process].delay;
         push({now_ + late + between(delay / 2, delay), to, std::move(arrives), true,
-              to == kNoMember ? 0 : members_[to].life});
+              to == kNoMember ? 0 : members_[to].incarnation});
     }
 
     // ---- the quorum ----
 
     void arrive(std::size_t who, const Request& request, const Teller& tell) {
-        if (request.kind == Request::Kind::kRead || request.kind == Request::Kind::kRenew)
-            return serve(who, request, tell);
+        if (request.kind == Request::Kind::kRead || request.kind == Request::Kind::kRenew) {
+            serve(who, request, tell);
+            return;
+        }
         push({now_ + between(disk_ / 2, disk_), kNoMember, [=, this] { serve(who, request, tell); }, true});
     }
 
     void serve(std::size_t who, const Request& request, const Teller& tell) {
-        if (now_ < away_until_) {
-            if (harming_ && one_in(2))
-                push({away_until_, kNoMember, [=, this] { serve(who, request, tell); }, true});
+        if (now_ < outage_until_) {
+            if (injects_faults_ && one_in(2))
+                push({outage_until_, kNoMember, [=, this] { serve(who, request, tell); }, true});
             return;
         }
         ++summary_.messages;
@@ -109,7 +113,7 @@ class Claimants final : public Progress<KeyElection> {
             case Request::Kind::kRenew:
             case Request::Kind::kGrant:
                 if (held || request.kind == Request::Kind::kGrant) {
-                    end_at(lease, some_end(harming_ && one_in(4) ? lease_ : ends_within_));
+                    end_at(lease, some_end(injects_faults_ && one_in(4) ? lease_ : ends_within_));
                 } else {
                     yes = confirms_gone_ && one_in(2);
                 }
@@ -125,7 +129,11 @@ class Claimants final : public Progress<KeyElection> {
                      yes);
                 if (yes) change({request.leader, lease, request.leader.token, ++revision_});
                 return [round, yes, held](KeyElection& to, Instant now, WallTime) {
-                    held ? to.on_taken(round, yes, now) : to.on_failed(round, now);
+                    if (held) {
+                        to.on_taken(round, yes, now);
+                    } else {
+                        to.on_failed(round, now);
+                    }
                 };
             case Request::Kind::kRevoke:
                 note(who, "revokes lease %llx", number(lease));
@@ -148,7 +156,7 @@ class Claimants final : public Progress<KeyElection> {
     }
 
     void end_leases() {
-        if (now_ < away_until_) return;
+        if (now_ < outage_until_) return;
         std::erase_if(leases_, [this](const auto& lease) { return lease.second <= now_; });
         if (keys_.leader && leases_.count(keys_.lease) == 0)
             change({{}, 0, keys_.token, keys_.token_revision});
@@ -157,9 +165,9 @@ class Claimants final : public Progress<KeyElection> {
     void change(const leadership::Keys& keys) {
         keys_ = keys;
         for (std::size_t i = 0; i < members_.size(); ++i) {
-            if (harming_ && one_in(4)) continue;
+            if (injects_faults_ && one_in(4)) continue;
             send(i, i, 0s, [this, i, keys] {
-                give(i, [&](KeyElection& to, Instant now, WallTime) {
+                give_input(i, [&](KeyElection& to, Instant now, WallTime) {
                     to.on_watch_event(keys.leader, keys.lease, now);
                 });
             });
@@ -175,35 +183,44 @@ class Claimants final : public Progress<KeyElection> {
 
     // ---- what goes wrong ----
 
-    void harm_network(std::size_t who, std::size_t other, std::uint64_t what) override {
-        if (what <= 4) {
+    GroupFaults network_faults() const override {
+        using enum GroupFault;
+        return {{kCutLink, 4}, {kServerOutage, 1}, {kTamperWithServer, 1}, {kHealLinks, 3}};
+    }
+
+    void inject_network_fault(std::size_t who, std::size_t other, GroupFault fault) override {
+        if (fault == GroupFault::kCutLink) {
             cut_.emplace(who, other == who ? who : kNoMember);
-        } else if (what == 5 && now_ >= away_until_) {
+        } else if (fault == GroupFault::kServerOutage && now_ >= outage_until_) {
             const Duration time = between(0s, one_in(2) ? lease_ * 2 : 500ms);
             note(kNoMember, "is away");
-            away_until_ = now_ + time;
-            push({away_until_, kNoMember, [this, back = one_in(2) ? time : 0s] { come_back(back); }, true});
-        } else if (what == 6 && keys_.leader) {
-            const bool restores = forgets_;
+            outage_until_ = now_ + time;
+            push({outage_until_, kNoMember, [this, back = one_in(2) ? time : 0s] { come_back(back); }, true});
+        } else if (fault == GroupFault::kTamperWithServer && keys_.leader) {
+            const bool restores = loses_tokens_;
             note(kNoMember, restores ? "is restored from a backup" : "loses `leader`");
             excused_ = keys_.leader->token;
             excused_until_ = now_ + lease_;
-            restores ? change({{}, 0, 0, ++revision_}) : change({{}, 0, keys_.token, keys_.token_revision});
-        } else if (what > 6) {
+            if (restores) {
+                change({{}, 0, 0, ++revision_});
+            } else {
+                change({{}, 0, keys_.token, keys_.token_revision});
+            }
+        } else if (fault == GroupFault::kHealLinks) {
             cut_.clear();
         }
     }
 
     void heal_network() override {
         cut_.clear();
-        away_until_ = now_;
+        outage_until_ = now_;
         for (const auto& [lease, end] : std::map(leases_))
             end_at(lease, std::min(end, some_end(ends_within_)));
     }
 
     // A status is a write to the quorum, and then a watch event.
     std::optional<Duration> status_delay(std::size_t from, std::size_t to) override {
-        if (now_ < away_until_ || !sends(from) || !receives(to)) return std::nullopt;
+        if (now_ < outage_until_ || !sends(from) || !receives(to)) return std::nullopt;
         if (cut_.count({from, kNoMember}) != 0 || cut_.count({to, to}) != 0) return std::nullopt;
         const Duration delay = members_[from].delay + disk_ + members_[to].delay;
         return between(delay / 2, delay);
@@ -218,8 +235,8 @@ class Claimants final : public Progress<KeyElection> {
     // The quorum restarts, and gives each lease its time back. A read may have to time out and back off.
     Duration interrupt(Duration time) override {
         note(kNoMember, "is away");
-        away_until_ = now_ + time;
-        push({away_until_, kNoMember, [this, time] { come_back(time); }});
+        outage_until_ = now_ + time;
+        push({outage_until_, kNoMember, [this, time] { come_back(time); }});
         return lease_ / 2;
     }
 
@@ -230,8 +247,9 @@ class Claimants final : public Progress<KeyElection> {
     leadership::Keys keys_;
     std::map<LeaseId, Instant> leases_;  // when they end
     std::int64_t revision_ = 0;
-    Instant away_until_{};
-    std::set<std::pair<std::size_t, std::size_t>> cut_;  // from a process or to it
+    Instant outage_until_{};
+    // Holds the arguments `process` and `to` of send() for each cut direction.
+    std::set<std::pair<std::size_t, std::size_t>> cut_;
 };
 
 Summary simulate_keys(std::uint64_t seed, bool calm, bool trace) {

@@ -13,6 +13,7 @@
 
 #include "control/leadership/bugs.h"
 #include "control/leadership/lease_election.h"
+#include "tests/base/draw.h"
 #include "tests/sim/progress.h"
 
 namespace outrider::sim {
@@ -25,14 +26,15 @@ using leadership::LeaseRequest;
 class Holders final : public Progress<LeaseElection> {
   public:
     Holders(std::uint64_t seed, bool calm, bool trace) : Progress(seed, calm, trace) {
-        has_statuses_ = has_positions_ = false;
+        has_statuses_ = false;
+        has_positions_ = false;
         if (one_in(2)) members_.resize(2);
         // A request takes at most a quarter of the lease, so a renewal can be repeated after a conflict.
         disk_ = std::min(disk_, lease_ / 4 - 2 * delay_);
         // A new process cannot know the lease that a deleted Lease recorded.
-        longest_ = !forgets_ && one_in(3) ? 2 * lease_ : lease_;
+        longest_ = !loses_tokens_ && one_in(3) ? 2 * lease_ : lease_;
         // A time before 1970 is written as 1970, so this clock seems to stand still.
-        if (!forgets_ && one_in(4)) members_[1].wall = -24h;
+        if (!loses_tokens_ && one_in(4)) members_[1].wall = -24h;
     }
 
   private:
@@ -45,7 +47,7 @@ class Holders final : public Progress<LeaseElection> {
             random_.next(), local(members_[who]));
     }
 
-    void carry(std::size_t who, Duration late) override {
+    void send_pending(std::size_t who, Duration late) override {
         if (const std::optional<LeaseRequest> request = members_[who].process->take_request())
             ask(who, *request, late);
     }
@@ -53,35 +55,42 @@ class Holders final : public Progress<LeaseElection> {
     // The process gets exactly one result: the server's, or a timeout.
     void ask(std::size_t who, const LeaseRequest& request, Duration late) {
         const auto tell = [this, who, waits = std::make_shared<bool>(true),
-                           life = members_[who].life](const Result& result) {
+                           incarnation = members_[who].incarnation](const Result& result) {
             Member& member = members_[who];
-            if (!std::exchange(*waits, false) || life != member.life) return;
-            result ? member.process->on_response(*result, local(member))
-                   : member.process->on_failed(local(member));
+            if (!*waits) return;
+            *waits = false;
+            if (incarnation != member.incarnation) return;
+            if (result) {
+                member.process->on_response(*result, local(member));
+            } else {
+                member.process->on_failed(local(member));
+            }
             settle(who);
         };
         const Duration disk = request.write ? between(disk_ / 2, disk_) : 0s;
         send(who, kNoMember, late + disk, [=, this] { serve(who, request, tell); });
         const Duration timeout = request.timeout;
-        push({now_ + (harming_ && one_in(20) ? between(0s, timeout) : timeout), who, [tell] { tell({}); }});
+        push({now_ + (injects_faults_ && one_in(20) ? between(0s, timeout) : timeout), who,
+              [tell] { tell({}); }});
     }
 
-    // Between a process and the API server, which is kNoMember.
+    // Sends a message between a process and the API server. `to` is that process, or kNoMember
+    // for the server.
     void send(std::size_t process, std::size_t to, Duration late, std::function<void()> arrives) {
         if (!(to == kNoMember ? sends(process) : receives(process))) return;
-        if (harming_ && (cut_.count({process, to}) != 0 || random_.below(100) < lost_)) return;
-        if (harming_ && one_in(20)) late += between(0s, one_in(4) ? lease_ * 2 : 400ms);
+        if (injects_faults_ && (cut_.count({process, to}) != 0 || random_.below(100) < loss_percent_)) return;
+        if (injects_faults_ && one_in(20)) late += between(0s, one_in(4) ? lease_ * 2 : 400ms);
         const Duration delay = members_[process].delay;
         push({now_ + late + between(delay / 2, delay), to, std::move(arrives), true,
-              to == kNoMember ? 0 : members_[to].life});
+              to == kNoMember ? 0 : members_[to].incarnation});
     }
 
     // ---- the API server ----
 
     void serve(std::size_t who, const LeaseRequest& request, const std::function<void(const Result&)>& tell) {
-        if (now_ < away_until_) {
-            if (harming_ && one_in(2))
-                push({away_until_, kNoMember, [=, this] { serve(who, request, tell); }, true});
+        if (now_ < outage_until_) {
+            if (injects_faults_ && one_in(2))
+                push({outage_until_, kNoMember, [=, this] { serve(who, request, tell); }, true});
             return;
         }
         ++summary_.messages;
@@ -118,8 +127,8 @@ class Holders final : public Progress<LeaseElection> {
         if (!record.uid.empty()) record.version = std::to_string(++revision_);
         stored_ = std::move(record);
         for (std::size_t i = 0; i < members_.size(); ++i) {
-            if (harming_ && one_in(20)) push({now_, i, [this, i] { end_watch(i); }, true});
-            if (harming_ && one_in(4)) continue;
+            if (injects_faults_ && one_in(20)) push({now_, i, [this, i] { end_watch(i); }, true});
+            if (injects_faults_ && one_in(4)) continue;
             send(i, i, 0s, [this, i, event = stored_] {
                 members_[i].process->on_watch_event(event, local(members_[i]));
                 settle(i);
@@ -134,15 +143,21 @@ class Holders final : public Progress<LeaseElection> {
         settle(who);
     }
 
-    void harm_network(std::size_t who, std::size_t other, std::uint64_t what) override {
-        if (what <= 3) {
+    GroupFaults network_faults() const override {
+        using enum GroupFault;
+        return {
+            {kCutLink, 3}, {kServerOutage, 1}, {kTamperWithServer, 2}, {kSeekSuccessor, 1}, {kHealLinks, 2}};
+    }
+
+    void inject_network_fault(std::size_t who, std::size_t other, GroupFault fault) override {
+        if (fault == GroupFault::kCutLink) {
             cut_.emplace(who, other == who ? who : kNoMember);
-        } else if (what == 4 && now_ >= away_until_) {
+        } else if (fault == GroupFault::kServerOutage && now_ >= outage_until_) {
             note(kNoMember, "is away");
-            away_until_ = now_ + between(0s, one_in(2) ? lease_ * 2 : 500ms);
-        } else if (what <= 6) {
+            outage_until_ = now_ + between(0s, one_in(2) ? lease_ * 2 : 500ms);
+        } else if (fault == GroupFault::kServerOutage || fault == GroupFault::kTamperWithServer) {
             if (!stored_.uid.empty()) interfere();
-        } else if (what == 7 && members_[who].process) {
+        } else if (fault == GroupFault::kSeekSuccessor && members_[who].process) {
             seek_successor(who, !one_in(3));
         } else {
             cut_.clear();
@@ -157,16 +172,20 @@ class Holders final : public Progress<LeaseElection> {
 
     // Tokens outlast a deletion only with clocks that are right.
     void interfere() {
-        const std::uint64_t what = random_.below(forgets_ ? 5 : 2);
+        enum Edit { kLabel, kRemoveHolder, kDelete, kRecreate, kCopy };
+        const Edit edit =
+            loses_tokens_
+                ? draw_case<Edit>(random_, {{kLabel}, {kRemoveHolder}, {kDelete}, {kRecreate}, {kCopy}})
+                : draw_case<Edit>(random_, {{kLabel}, {kRemoveHolder}});
         LeaseRecord record = stored_;
-        if (what <= 1) {
-            note(kNoMember, what == 0 ? "gets a label" : "loses its holder");
-            if (what == 1) record.holder.clear();
+        if (edit == kLabel || edit == kRemoveHolder) {
+            note(kNoMember, edit == kLabel ? "gets a label" : "loses its holder");
+            if (edit == kRemoveHolder) record.holder.clear();
             change(record);
-        } else if (what == 2) {
+        } else if (edit == kDelete) {
             note(kNoMember, "is deleted");
             change({});
-        } else if (what == 3 && !copy_.uid.empty()) {
+        } else if (edit == kRecreate && !copy_.uid.empty()) {
             note(kNoMember, "is created again from version %s", copy_.version.c_str());
             change({});
             create(copy_);
@@ -177,7 +196,7 @@ class Holders final : public Progress<LeaseElection> {
 
     void heal_network() override {
         cut_.clear();
-        away_until_ = now_;
+        outage_until_ = now_;
     }
 
     std::optional<Duration> status_delay(std::size_t, std::size_t) override { return std::nullopt; }
@@ -193,7 +212,7 @@ class Holders final : public Progress<LeaseElection> {
     // The holder may have stopped renewing, and a request may have to time out and back off.
     Duration interrupt(Duration time) override {
         note(kNoMember, "is away");
-        away_until_ = now_ + time;
+        outage_until_ = now_ + time;
         return timeout_max() + longest_ / 10;
     }
     // The group is calm by now.
@@ -214,8 +233,9 @@ class Holders final : public Progress<LeaseElection> {
     bool watch_was_sound_ = false;
     LeaseRecord stored_, copy_;
     std::uint64_t revision_ = 0;
-    Instant away_until_{};
-    std::set<std::pair<std::size_t, std::size_t>> cut_;  // from a process or to it
+    Instant outage_until_{};
+    // Holds the arguments `process` and `to` of send() for each cut direction.
+    std::set<std::pair<std::size_t, std::size_t>> cut_;
 };
 
 Summary simulate_lease(std::uint64_t seed, bool calm, bool trace) {

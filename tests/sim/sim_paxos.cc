@@ -31,13 +31,13 @@ class Voters final : public Progress<Election> {
         for (std::size_t i = 0; i < members_.size(); ++i)
             settings_.members.push_back(name(i));
         heal_network();
-        for (std::size_t i = 0; forgets_ && i < members_.size(); ++i)
+        for (std::size_t i = 0; loses_tokens_ && i < members_.size(); ++i)
             set_clock(i);
     }
 
   private:
     void set_clock(std::size_t who) {
-        if (!harming_) return;
+        if (!injects_faults_) return;
         members_[who].wall = clocks_.draw(who);
         push({now_ + between(0s, lease_ * 4), kNoMember, [this, who] { set_clock(who); }});
     }
@@ -52,7 +52,8 @@ class Voters final : public Progress<Election> {
             if (const auto wrong = clocks_.on_proposed(who, out.message.token, now_)) fail(*wrong);
         }
         const auto partial = [](const Member& member) { return member.link == Link::kPartial; };
-        if (harming_ || now_ < silent_until_ || !clocks_agree() || std::ranges::any_of(members_, partial))
+        if (injects_faults_ || now_ < silent_until_ || !clocks_agree() ||
+            std::ranges::any_of(members_, partial))
             agreed_since_ = now_;
         const auto lead = members_[who].process->lead(local(members_[who]));
         if (!lead) return;
@@ -66,7 +67,7 @@ class Voters final : public Progress<Election> {
     }
 
     std::unique_ptr<Election> make(std::size_t who) override {
-        if (forgets_ && !one_in(4)) states_[who] = 0;
+        if (loses_tokens_ && !one_in(4)) states_[who] = 0;
         disks_[who] = {};
         leadership::Settings settings = settings_;
         settings.self = name(who);
@@ -75,42 +76,50 @@ class Voters final : public Progress<Election> {
         return std::make_unique<Election>(settings, random_.next(), states_[who], seed, local(members_[who]));
     }
 
-    void carry(std::size_t who, Duration late) override {
+    void send_pending(std::size_t who, Duration late) override {
         const std::vector<Outgoing> sent = members_[who].process->take_effects().send;
-        if (forgets_) check_token(who, sent);
+        if (loses_tokens_) check_token(who, sent);
         for (const Outgoing& out : sent)
             persist_and_send(who, out, late);
     }
 
     // As in the sidecar, one write runs at a time, and only the latest Accept waits for it.
     void persist_and_send(std::size_t who, const Outgoing& out, Duration late) {
-        if (!out.durable || *out.durable <= states_[who])
-            return send(who, static_cast<std::size_t>(out.to[0] - 'a'), out.message, late);
-        if (std::exchange(disks_[who], out)) return;
+        if (!out.durable || *out.durable <= states_[who]) {
+            send(who, static_cast<std::size_t>(out.to[0] - 'a'), out.message, late);
+            return;
+        }
+        const bool write_runs = disks_[who].has_value();
+        disks_[who] = out;
+        if (write_runs) return;
         const auto written = [this, who, late, token = *out.durable] {
             states_[who] = token;
-            persist_and_send(who, *std::exchange(disks_[who], std::nullopt), harming_ ? late : 0s);
+            persist_and_send(who, *std::exchange(disks_[who], std::nullopt), injects_faults_ ? late : 0s);
         };
         const Duration disk = members_[who].disk;
-        push({now_ + between(disk / 2, disk), who, written, false, members_[who].life});
+        push({now_ + between(disk / 2, disk), who, written, false, members_[who].incarnation});
     }
 
     void send(std::size_t from, std::size_t to, const Message& message, Duration late) {
         if (message.kind == Message::Kind::kAccept) accepted_at_[from] = now_;
-        if (from == to) return deliver(to, message, between(0s, 1ms));
+        if (from == to) {
+            deliver(to, message, between(0s, 1ms));
+            return;
+        }
         if (is_lost(from, to)) return;
-        if (harming_ && one_in(50)) deliver(to, message, between(0s, one_in(2) ? lease_ * 2 : 100ms));
+        if (injects_faults_ && one_in(50)) deliver(to, message, between(0s, one_in(2) ? lease_ * 2 : 100ms));
         deliver(to, message, late + some_delay(from, to));
     }
 
     bool is_lost(std::size_t from, std::size_t to) {
         if (now_ < silent_until_ || cut(from, to) || !sends(from) || !receives(to)) return true;
-        return harming_ ? cut_[from][to] || random_.below(100) < lost_ : std::exchange(lose_next_, false);
+        return injects_faults_ ? cut_[from][to] || random_.below(100) < loss_percent_
+                               : std::exchange(lose_next_, false);
     }
 
     Duration some_delay(std::size_t from, std::size_t to) {
         const Duration delay = std::max(members_[from].delay, members_[to].delay);
-        const Duration late = harming_ && one_in(20) ? between(0s, 400ms) : 0s;
+        const Duration late = injects_faults_ && one_in(20) ? between(0s, 400ms) : 0s;
         return between(delay / 2, delay) + late;
     }
 
@@ -125,8 +134,15 @@ class Voters final : public Progress<Election> {
         push({now_ + after, to, arrives, true});
     }
 
-    void harm_network(std::size_t who, std::size_t other, std::uint64_t what) override {
-        what <= 6 ? void(cut_[who][other] = true) : heal_network();
+    GroupFaults network_faults() const override {
+        return {{GroupFault::kCutLink, 6}, {GroupFault::kHealLinks, 3}};
+    }
+    void inject_network_fault(std::size_t who, std::size_t other, GroupFault fault) override {
+        if (fault == GroupFault::kCutLink) {
+            cut_[who][other] = true;
+        } else {
+            heal_network();
+        }
     }
     void heal_network() override { cut_.assign(members_.size(), std::vector<bool>(members_.size())); }
     std::optional<Duration> status_delay(std::size_t from, std::size_t to) override {
@@ -147,7 +163,7 @@ class Voters final : public Progress<Election> {
         std::size_t right = 0;
         for (std::size_t i = 0; i < members_.size(); ++i)
             if (members_[i].link == Link::kSound && clocks_.is_right(i)) ++right;
-        return forgets_ && right > members_.size() / 2 && 2 * delay_ + 10ms < lease_ / 9;
+        return loses_tokens_ && right > members_.size() / 2 && 2 * delay_ + 10ms < lease_ / 9;
     }
     // The next resend finds the other members, and its round may time out just then.
     Duration interrupt(Duration time) override {

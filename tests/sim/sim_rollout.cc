@@ -14,7 +14,7 @@
 //   * Without the quorum, a start waits 30 s before it serves the own file, or passes over its last yes.
 //   * A committed version crashes a sidecar three times in a minute at most.
 //   * An operator hears the truth about the commit.
-//   * When the harm is over, a good version reaches everybody.
+//   * Once the faults have ended, a good version reaches every sidecar.
 //   * An undo then commits within a second, in spite of a dead sidecar, new sidecars and a false report.
 //   * An undo commits once, only a text that was in use, and loses no safety unasked. Without --to it commits
 //     nothing after an undone trial. `abort` commits nothing, and a dry run leaves nothing.
@@ -32,6 +32,7 @@
 #include "control/rollout/participant.h"
 #include "control/rollout/undo.h"
 #include "control/store/store.h"
+#include "tests/base/draw.h"
 #include "tests/sim/runner.h"
 
 namespace outrider::sim {
@@ -43,7 +44,7 @@ class Service {
   public:
     Service(std::uint64_t seed, bool calm, bool trace)
         : random_(seed),
-          harming_(!calm),
+          injects_faults_(!calm),
           trace_(trace),
           private_key_(seed % 6 == 0 ? "ed25519-private:" + std::string(64, '1') : "") {}
 
@@ -53,9 +54,9 @@ class Service {
             if (!one_in(3)) start(sidecars_.back());
         }
         tick();
-        harm();
+        inject_fault();
         run_for(between(20s, 70s));
-        harming_ = false;
+        injects_faults_ = false;
         for (Operator& one : operators_)
             one.stop(now_);
         run_for(kLateMax + kLease + 2s);
@@ -84,17 +85,44 @@ class Service {
   private:
     static constexpr Duration kLateMax = 6s;
 
+    enum class Fault : std::uint8_t {
+        kNone,
+
+        // An operator runs a command, which is `apply` in three of four cases.
+        kApplyOrAbort,
+        kApplyOrUndo,
+        kApplyOrUndoTo,
+
+        // These hit one sidecar. A sidecar that is down starts instead; see start_damaged().
+        kCrash,
+        kCutOff,
+        kDrain,
+        kReload,
+        kToggleReadiness,
+        kStart,
+
+        // These hit the quorum.
+        kRestore,
+        kForgedReport,
+
+        // These hit all running commands.
+        kKillCommands,
+        kCutOffCommands,
+        kInterruptCommands,
+    };
+
     struct Client {
         std::string name;
         bool up = false;
-        std::uint64_t life = 0;
+        std::uint64_t incarnation = 0;
         store::LeaseId lease;
         Instant renewed{}, cut_until{}, wakes{};
         Instant ended = Instant::max();
         void stop(Instant now) {
-            if (std::exchange(up, false)) ended = now;
+            if (up) ended = now;
+            up = false;
             lease = {};
-            ++life;
+            ++incarnation;
         }
     };
     struct Sidecar : Client {
@@ -103,8 +131,10 @@ class Service {
         Saved disk;
         VersionId last_yes;
         Instant started{};
-        std::uint64_t floor = 0;       // the newest commit that it must remember
-        std::vector<Instant> crashes;  // by disk.trying
+        // The number of the newest commit that the sidecar must remember.
+        std::uint64_t floor = 0;
+        // The times of the crashes with the version in disk.trying.
+        std::vector<Instant> crashes;
     };
     struct Operator : Client {
         std::unique_ptr<Command> core;
@@ -117,8 +147,11 @@ class Service {
 
     bool one_in(std::uint64_t n) { return random_.below(n) == 0; }
     Duration between(Duration low, Duration high) { return uniform(low, high, random_); }
-    Duration delay() { return between(1ms, !harming_ || !one_in(5) ? 10ms : one_in(10) ? kLateMax : 400ms); }
-    bool cut(const Client& client) const { return harming_ && now_ < client.cut_until; }
+    Duration delay() {
+        if (!injects_faults_ || !one_in(5)) return between(1ms, 10ms);
+        return between(1ms, one_in(10) ? kLateMax : 400ms);
+    }
+    bool cut(const Client& client) const { return injects_faults_ && now_ < client.cut_until; }
     void expect(bool holds, const std::string& otherwise) {
         if (!holds && !summary_.violation) summary_.violation = otherwise;
     }
@@ -130,9 +163,9 @@ class Service {
     }
     // Gives a process an input, unless it has ended meanwhile.
     template <typename Who>
-    void give(Who& who, Duration time, std::function<void()> input) {
-        after(time, [this, &who, life = who.life, input = std::move(input)] {
-            if (!who.up || who.life != life) return;
+    void give_input(Who& who, Duration time, std::function<void()> input) {
+        after(time, [this, &who, incarnation = who.incarnation, input = std::move(input)] {
+            if (!who.up || who.incarnation != incarnation) return;
             input();
             ++summary_.steps;
             if (who.up) step(who);
@@ -142,7 +175,7 @@ class Service {
     void wake(Who& who, Instant at) {
         if (at == Instant::max() || (who.wakes > now_ && who.wakes <= at)) return;
         who.wakes = at;
-        give(who, at - now_, [] {});
+        give_input(who, at - now_, [] {});
     }
     void run_for(Duration time) {
         for (const Instant end = now_ + time; now_ < end && !summary_.violation;) {
@@ -191,8 +224,8 @@ class Service {
                 !known.report->draining)
                 expect(!refuses(sidecar, view.versions[id.number]->text),
                        "a version is used that the registered " + sidecar.name + " refuses");
-            if (!cut(sidecar) && !(harming_ && one_in(20)))
-                give(sidecar, delay(), [&sidecar] { sidecar.core->presence().on_changed(); });
+            if (!cut(sidecar) && !(injects_faults_ && one_in(20)))
+                give_input(sidecar, delay(), [&sidecar] { sidecar.core->presence().on_changed(); });
         }
         for (Operator& one : operators_) {
             if (one.name != by) continue;
@@ -201,11 +234,14 @@ class Service {
                 trials_[{id, canary}] = &one;
         }
         for (Sidecar& sidecar : sidecars_) {
-            if (listed(view.next->canaries, sidecar.name) && one_in(4))
-                after(between(0s, 4s), [this, &sidecar] { harm(sidecar, random_.below(3)); });
+            if (!listed(view.next->canaries, sidecar.name) || !one_in(4)) continue;
+            after(between(0s, 4s), [this, &sidecar] {
+                inject_fault(sidecar,
+                             draw_case<Fault>(random_, {{Fault::kCrash}, {Fault::kCutOff}, {Fault::kDrain}}));
+            });
         }
         if (commit) committed_.insert(id);
-        if (commit && harming_ && one_in(4)) miss_commit(some_sidecar());
+        if (commit && injects_faults_ && one_in(4)) miss_commit(some_sidecar());
         if (commit) texts_in_use_.push_back(view.versions[id.number]->text);
         tried_ = !commit && (tried_ || !view.next->canaries.empty());
         trial_undone_ = !commit && (trial_undone_ || (tried_ && !view.next));
@@ -220,13 +256,16 @@ class Service {
     void send(Who& who, const store::TxnRequest& txn, const std::function<void(const TxnResult*)>& done) {
         ++summary_.messages;
         const auto waits = std::make_shared<bool>(true);
-        const auto tell = [this, &who, life = who.life, waits, done](const std::optional<TxnResult>& reply) {
-            if (who.life == life && std::exchange(*waits, false))
-                give(who, 0s, [done, reply] { done(reply ? &*reply : nullptr); });
+        const auto tell = [this, &who, incarnation = who.incarnation, waits,
+                           done](const std::optional<TxnResult>& reply) {
+            if (who.incarnation != incarnation || !*waits) return;
+            *waits = false;
+            give_input(who, 0s, [done, reply] { done(reply ? &*reply : nullptr); });
         };
-        const auto lost = [this, &who] { return cut(who) || (harming_ && one_in(50)); };
+        const auto lost = [this, &who] { return cut(who) || (injects_faults_ && one_in(50)); };
         after(2s, [tell] { tell(std::nullopt); });
-        for (int copies = lost() ? 0 : harming_ && one_in(20) ? 2 : 1; copies > 0; --copies) {
+        if (lost()) return;
+        for (int copies = injects_faults_ && one_in(20) ? 2 : 1; copies > 0; --copies) {
             after(delay(), [this, &who, txn, tell, lost] {
                 const store::Response response =
                     store::Store::read_only(txn) ? store_->read(txn) : apply(txn, who.name);
@@ -239,13 +278,15 @@ class Service {
     void grant(Client& client) {
         client.lease = {++last_lease_};
         apply(store::LeaseGrantRequest{client.lease, kLease / 1s});
-        client.renewed = renewed_[client.lease] = now_;
+        client.renewed = now_;
+        renewed_[client.lease] = now_;
     }
     // Returns false once the client knows that its lease is lost.
     bool renew(Client& client) {
         if (cut(client)) return now_ < client.renewed + kLease;
         if (!renewed_.contains(client.lease)) return false;
-        client.renewed = renewed_[client.lease] = now_;
+        client.renewed = now_;
+        renewed_[client.lease] = now_;
         return true;
     }
     void revoke(store::LeaseId lease) {
@@ -265,7 +306,7 @@ class Service {
         for (const auto& [id, lease] : store_->leases().all())
             renewed_[id] = now_;
         for (Sidecar& sidecar : sidecars_)
-            give(sidecar, delay(), [&sidecar] { sidecar.core->presence().on_changed(); });
+            give_input(sidecar, delay(), [&sidecar] { sidecar.core->presence().on_changed(); });
     }
 
     void tick() {
@@ -273,9 +314,10 @@ class Service {
             if (now_ >= at + kLease) revoke(lease);
         }
         for (Sidecar& sidecar : sidecars_)
-            give(sidecar, 0s, [this, &sidecar] { live(sidecar); });
+            give_input(sidecar, 0s, [this, &sidecar] { live(sidecar); });
         for (Operator& one : operators_) {
-            if (one.up && !renew(one)) give(one, 0s, [this, &one] { one.core->abort(now_, "lease lost"); });
+            if (one.up && !renew(one))
+                give_input(one, 0s, [this, &one] { one.core->abort(now_, "lease lost"); });
         }
         after(1s, [this] { tick(); });
     }
@@ -288,7 +330,8 @@ class Service {
     static std::string text_of(const Version& version) { return version.text ? *version.text : ""; }
 
     void start(Sidecar& sidecar) {
-        if (std::exchange(sidecar.up, true)) return;
+        if (sidecar.up) return;
+        sidecar.up = true;
         note(sidecar.name, "starts");
         sidecar.core.emplace(Participant::Settings{keys_, sidecar.name, std::to_string(random_.next()), "0"},
                              sidecar.disk, now_);
@@ -296,7 +339,7 @@ class Service {
         sidecar.condition = {"address", true, false, {}};
         sidecar.wakes = {};
         sidecar.started = now_;
-        give(sidecar, 0s, [this, &sidecar] { live(sidecar); });
+        give_input(sidecar, 0s, [this, &sidecar] { live(sidecar); });
     }
 
     void crash(Sidecar& sidecar) {
@@ -308,14 +351,15 @@ class Service {
 
     void gossip(const Sidecar& from, Sidecar& to) {
         if (!from.up || !to.core->on_offer(from.name, from.core->offer())) return;
-        give(to, delay(), [&from, &to, text = text_of(from.core->committed())] {
+        give_input(to, delay(), [&from, &to, text = text_of(from.core->committed())] {
             to.core->on_offered_text(from.name, text);
         });
     }
 
     void live(Sidecar& sidecar) {
         if (sidecar.lease.value != 0 && !renew(sidecar)) {
-            sidecar.core->presence().on_lease(sidecar.lease = {});
+            sidecar.lease = {};
+            sidecar.core->presence().on_lease(sidecar.lease);
         } else if (sidecar.lease.value == 0 && !cut(sidecar)) {
             grant(sidecar);
             sidecar.core->presence().on_lease(sidecar.lease);
@@ -335,16 +379,19 @@ class Service {
         wake(sidecar, sidecar.core->wake_at(now_));
         const Report report = sidecar.core->report();
         expect(!sidecar.disk.accepted.id.dry_run(), sidecar.name + " stores a dry run");
-        if (report.why.empty() && report.checked.number != 0 && !report.checked.dry_run() &&
-            std::exchange(sidecar.last_yes, report.checked) != report.checked)
+        const bool says_yes = report.why.empty() && report.checked.number != 0 && !report.checked.dry_run();
+        if (says_yes && sidecar.last_yes != report.checked) {
+            sidecar.last_yes = report.checked;
             expect(sidecar.disk.accepted.id == report.checked,
                    sidecar.name + " says yes before the text is on its disk");
+        }
         const VersionId& id = sidecar.core->serving().id;
         if (committed_.contains(id) || sidecar.core->suspended()) return;
         const auto trial = trials_.find({id, sidecar.name});
-        if (trial == trials_.end())
-            return expect(false,
-                          sidecar.name + " serves a version that is neither committed nor tried on it");
+        if (trial == trials_.end()) {
+            expect(false, sidecar.name + " serves a version that is neither committed nor tried on it");
+            return;
+        }
         expect(sidecar.lease.value != 0, "the canary " + sidecar.name + " outlives its own lease");
         // A canary whose reads are lost needs a lease of time to notice that `next` has expired.
         const Instant ended = std::max(trial->second->ended, restored_at_);
@@ -353,24 +400,31 @@ class Service {
 
     void carry_out(Sidecar& sidecar, const Participant::SendTxn& ask) {
         send(sidecar, ask.txn, [this, &presence = sidecar.core->presence()](const TxnResult* reply) {
-            reply != nullptr ? presence.on_response(now_, *reply) : presence.on_failure(now_);
+            if (reply != nullptr) {
+                presence.on_response(now_, *reply);
+            } else {
+                presence.on_failure(now_);
+            }
         });
     }
     void carry_out(Sidecar& sidecar, const Participant::Fetch& fetch) {
         send(sidecar, {{}, {get(keys_.version(fetch.id.number))}, {}},
              [this, &sidecar, id = fetch.id](const TxnResult* reply) {
-                 if (reply == nullptr) return sidecar.core->on_text(now_, id, std::nullopt);
+                 if (reply == nullptr) {
+                     sidecar.core->on_text(now_, id, std::nullopt);
+                     return;
+                 }
                  sidecar.core->on_text(now_, id, keys_.view_of(*reply).versions[id.number]->text);
              });
     }
     void carry_out(Sidecar& sidecar, const Participant::Check& check) {
-        give(sidecar, delay(), [&sidecar, check] {
+        give_input(sidecar, delay(), [&sidecar, check] {
             sidecar.core->on_checked(check.round,
                                      refuses(sidecar, text_of(check.version)) ? Lines{"no"} : Lines{}, {});
         });
     }
     void carry_out(Sidecar& sidecar, const Participant::Save& save) {
-        give(sidecar, delay(), [this, &sidecar, save] {
+        give_input(sidecar, delay(), [this, &sidecar, save] {
             store(sidecar, save.saved);
             sidecar.core->on_saved("");
         });
@@ -380,7 +434,10 @@ class Service {
         note(sidecar.name, fmt::format("serves {}: {}", serve.version.id.number, text));
         expect(!refuses(sidecar, text), sidecar.name + " serves a version that it refuses");
         if (serve.version != Version::none()) check_age(sidecar, serve.version.id);
-        if (!text.starts_with("crashes")) return sidecar.core->on_served(now_, serve.version, {});
+        if (!text.starts_with("crashes")) {
+            sidecar.core->on_served(now_, serve.version, {});
+            return;
+        }
         const bool counts = now_ - sidecar.started < 60s && !sidecar.condition.draining;
         expect(!counts || sidecar.disk.trying == serve.version.id,
                "a crash of " + sidecar.name + " leaves no trace");
@@ -438,10 +495,10 @@ class Service {
         plan.by = one.name;
         plan.at = fmt::format("{:020}", now_.time_since_epoch().count());
         plan.private_key = private_key_;
-        plan.text = kinds[harming_ ? random_.below(std::size(kinds)) : 0] + " by " + one.name;
-        if (harming_ && one_in(3)) plan.text += " with callers";
+        plan.text = kinds[injects_faults_ ? random_.below(std::size(kinds)) : 0] + " by " + one.name;
+        if (injects_faults_ && one_in(3)) plan.text += " with callers";
         if (one_in(2)) plan.allow = {"callers"};
-        plan.dry_run = harming_ && !wish && one_in(8);
+        plan.dry_run = injects_faults_ && !wish && one_in(8);
         plan.trial = one_in(2);
         plan.canary_share = random_.unit();
         plan.watch = between(0s, 8s);
@@ -454,7 +511,7 @@ class Service {
             one.core = std::make_unique<Coordinator>(plan, one.lease, random_.next(), now_);
         }
         one.wish = std::move(wish);
-        give(one, 0s, [] {});
+        give_input(one, 0s, [] {});
         latecomer_ = &picky;
         return one;
     }
@@ -466,14 +523,18 @@ class Service {
         }
         if (one.core->outcome()) {
             if (!cut(one)) revoke(one.lease);
-            return one.stop(now_);
+            one.stop(now_);
+            return;
         }
         if (const auto txn = one.core->poll(now_)) {
             // A sidecar that registers between the votes and the write is the hard case.
             if (one.voted && !store::Store::read_only(*txn) && one_in(2)) start(*latecomer_);
             send(one, *txn, [this, &one](const TxnResult* reply) {
-                reply != nullptr ? one.core->on_response(now_, *reply)
-                                 : one.core->on_failure(now_, "no response");
+                if (reply != nullptr) {
+                    one.core->on_response(now_, *reply);
+                } else {
+                    one.core->on_failure(now_, "no response");
+                }
             });
         }
         wake(one, one.core->wake_at());
@@ -514,7 +575,7 @@ class Service {
         while (bad.up && !summary_.violation)
             run_for(1s);
         sidecars_.front().stop(now_);
-        lie();
+        forge_report();
         const Operator& undo = operate(Undo::Wish{});
         for (int i = 0; i < 1000 && !undo.committed; ++i) {
             apply(store::PutRequest{keys_.registry() + "new", std::to_string(i), undo.lease});
@@ -531,26 +592,79 @@ class Service {
 
     // ---- what goes wrong ----
 
-    void harm() {
-        if (!harming_) return;
-        after(between(0s, one_in(3) ? 100ms : pause_), [this] { harm(); });
-        const std::uint64_t what = random_.below(20);
-        if (what < 7) {
-            const std::optional<std::uint64_t> to[] = {std::nullopt, random_.below(committed_.size() + 2)};
-            one_in(4) ? operate(Undo::Wish{.abort = what == 0, .to = to[what / 5]}) : operate();
-        } else if (what < 14) {
-            harm(some_sidecar(), what - 7);
-        } else if (what == 14 && one_in(4) && restored_at_ == Instant{}) {
-            restore();
-        } else if (what == 15 && one_in(2)) {
-            lie();
+    void inject_fault() {
+        if (!injects_faults_) return;
+        after(between(0s, one_in(3) ? 100ms : pause_), [this] { inject_fault(); });
+
+        using enum Fault;
+        const Fault fault = draw_case<Fault>(random_, {{kApplyOrAbort, 1},
+                                                       {kApplyOrUndo, 4},
+                                                       {kApplyOrUndoTo, 2},
+                                                       {kCrash, 1},
+                                                       {kCutOff, 1},
+                                                       {kDrain, 1},
+                                                       {kReload, 1},
+                                                       {kToggleReadiness, 1},
+                                                       {kStart, 2},
+                                                       {kRestore, 1},
+                                                       {kForgedReport, 1},
+                                                       {kNone, 1},
+                                                       {kKillCommands, 1},
+                                                       {kCutOffCommands, 1},
+                                                       {kInterruptCommands, 1}});
+        switch (fault) {
+            case kApplyOrAbort:
+            case kApplyOrUndo:
+            case kApplyOrUndoTo:
+                run_some_command(fault);
+                break;
+            case kCrash:
+            case kCutOff:
+            case kDrain:
+            case kReload:
+            case kToggleReadiness:
+            case kStart:
+                inject_fault(some_sidecar(), fault);
+                break;
+            case kRestore:
+                if (one_in(4) && restored_at_ == Instant{}) restore();
+                break;
+            case kForgedReport:
+                if (one_in(2)) forge_report();
+                break;
+            case kKillCommands:
+            case kCutOffCommands:
+            case kInterruptCommands:
+                for (Operator& one : operators_) {
+                    if (one.up) inject_fault(one, fault);
+                }
+                break;
+            case kNone:
+                break;
         }
-        for (Operator& one : operators_) {
-            if (!one.up || what < 17) continue;
-            note(one.name, fmt::format("suffers {}", what));
-            if (what == 17) one.stop(now_);
-            if (what == 18) one.cut_until = now_ + between(0s, 15s);
-            if (what == 19) give(one, 0s, [this, &one] { one.core->abort(now_, "Ctrl-C"); });
+    }
+
+    void run_some_command(Fault fault) {
+        const std::uint64_t some_version = random_.below(committed_.size() + 2);
+        if (!one_in(4)) {
+            operate();
+            return;
+        }
+        Undo::Wish wish{.abort = fault == Fault::kApplyOrAbort};
+        if (fault == Fault::kApplyOrUndoTo) wish.to = some_version;
+        operate(std::move(wish));
+    }
+
+    void inject_fault(Operator& one, Fault fault) {
+        if (fault == Fault::kKillCommands) {
+            note(one.name, "is killed");
+            one.stop(now_);
+        } else if (fault == Fault::kCutOffCommands) {
+            note(one.name, "is cut off");
+            one.cut_until = now_ + between(0s, 15s);
+        } else {
+            note(one.name, "gets Ctrl-C");
+            give_input(one, 0s, [this, &one] { one.core->abort(now_, "Ctrl-C"); });
         }
     }
 
@@ -559,7 +673,7 @@ class Service {
         if (sidecar.up) crash(sidecar);
     }
 
-    void lie() {
+    void forge_report() {
         Client liar;
         if (one_in(2)) grant(liar);
         Report report;
@@ -574,41 +688,57 @@ class Service {
                                 {}});
     }
 
-    void harm(Sidecar& sidecar, std::uint64_t what) {
-        if (!harming_) return;
-        note(sidecar.name, fmt::format("suffers {}", what));
+    // A sidecar that is down cannot crash, drain or reload. These faults damage its next start instead.
+    void start_damaged(Sidecar& sidecar, Fault fault) {
+        if (fault == Fault::kCrash) {
+            note(sidecar.name, "loses its disk");
+            store(sidecar, {});
+            sidecar.floor = 0;
+            sidecar.last_yes = {};
+        }
+        if (fault == Fault::kCutOff || fault == Fault::kDrain) {
+            note(sidecar.name, "is cut off");
+            sidecar.cut_until = now_ + between(0s, 40s);
+        }
+        if (fault == Fault::kDrain || fault == Fault::kReload) {
+            note(sidecar.name, "loses its stored text");
+            sidecar.disk.current.text = nullptr;
+        }
+        start(sidecar);
+    }
+
+    void inject_fault(Sidecar& sidecar, Fault fault) {
+        if (!injects_faults_) return;
         if (!sidecar.up) {
-            if (what == 0) {
-                store(sidecar, {});
-                sidecar.floor = 0;
-                sidecar.last_yes = {};
-            }
-            if (what == 1 || what == 2) sidecar.cut_until = now_ + between(0s, 40s);
-            if (what == 2 || what == 3) sidecar.disk.current.text = nullptr;
-            start(sidecar);
-        } else if (what == 0) {
+            start_damaged(sidecar, fault);
+        } else if (fault == Fault::kCrash) {
             crash(sidecar);
-        } else if (what == 1) {
+        } else if (fault == Fault::kCutOff) {
+            note(sidecar.name, "is cut off");
             sidecar.cut_until = now_ + between(0s, 20s);
-        } else if (what == 2) {
-            give(sidecar, 0s, [&sidecar] { sidecar.condition.draining = true; });
-            give(sidecar, between(0s, 3s), [this, &sidecar] {
+        } else if (fault == Fault::kDrain) {
+            note(sidecar.name, "drains");
+            give_input(sidecar, 0s, [&sidecar] { sidecar.condition.draining = true; });
+            give_input(sidecar, between(0s, 3s), [this, &sidecar] {
                 store(sidecar, sidecar.core->leave());
                 if (!sidecar.core->voting()) revoke(sidecar.lease);
                 crash(sidecar);
             });
-        } else if (what == 3) {
-            give(sidecar, 0s, [&core = *sidecar.core] {
+        } else if (fault == Fault::kReload) {
+            note(sidecar.name, "reloads");
+            give_input(sidecar, 0s, [&core = *sidecar.core] {
                 if (core.started() && !core.voting()) core.on_reloaded();
             });
-        } else if (what == 4) {
-            give(sidecar, 0s, [&sidecar] { sidecar.condition.ready = !sidecar.condition.ready; });
+        } else if (fault == Fault::kToggleReadiness) {
+            note(sidecar.name, "changes its readiness");
+            give_input(sidecar, 0s, [&sidecar] { sidecar.condition.ready = !sidecar.condition.ready; });
         }
     }
 
     Random random_;
-    const Duration pause_ = between(2s, 10s);  // between harms, at most
-    bool harming_;
+    // The longest time between two faults.
+    const Duration pause_ = between(2s, 10s);
+    bool injects_faults_;
     const bool trace_;
     const std::string private_key_;
     const Keys keys_{"outrider/", "ledger"};

@@ -12,6 +12,7 @@
 #include <cstdio>
 #include <cstdlib>
 
+#include "tests/base/draw.h"
 #include "tests/sim/gossip_network.h"
 #include "tests/sim/runner.h"
 
@@ -28,12 +29,14 @@ class Members : public GossipNetwork {
             start(i, 0);
         expect_agreement();
         loss_ = calm ? 0 : 0.01;
-        const std::uint64_t story = calm ? 5 : random_.below(5);
-        if (story == 0) cut_pair();
-        if (story == 1) pause_some();
-        if (story == 2) split();
-        if (story == 3) chaos();
-        if (story == 4) deafen_one();
+        enum Story { kPair, kPauses, kSplit, kChaos, kDeaf, kCalm };
+        const Story story =
+            calm ? kCalm : draw_case<Story>(random_, {{kPair}, {kPauses}, {kSplit}, {kChaos}, {kDeaf}});
+        if (story == kPair) cut_pair();
+        if (story == kPauses) pause_some();
+        if (story == kSplit) split();
+        if (story == kChaos) chaos();
+        if (story == kDeaf) deafen_one();
         cuts_.clear();
         loss_ = 0;
         expect_agreement();
@@ -41,7 +44,7 @@ class Members : public GossipNetwork {
         return summary_;
     }
 
-    // Returns whether all knew the news in 3 s.
+    // Prints the figures, and returns whether one member's change reached all others within 3 s.
     bool measure(std::size_t count) {
         loss_ = 0.01;
         start_acquainted(count);
@@ -53,7 +56,7 @@ class Members : public GossipNetwork {
         };
         const double idle = rate(3s);
         const Instant told = now_;
-        machines_[1].process->advertise("10.0.0.1:8080", true);
+        machines_[1].process->advertise("10.0.0.1:8080", /*ready=*/true);
         settle(1);
         const double busy = rate(1s);
         pass(4s);
@@ -66,6 +69,19 @@ class Members : public GossipNetwork {
     }
 
   private:
+    enum Fault : std::uint8_t {
+        kLeave,
+        kLoseMachine,
+        kRestart,
+        kKill,
+        kPause,
+        kCutLinks,
+        kHealLinks,
+        kAdvertise,
+        kMark,
+        kUnmark
+    };
+
     // ---- stories ----
 
     void cut_pair() {
@@ -94,7 +110,8 @@ class Members : public GossipNetwork {
                 if (machines_[i].side != machines_[k].side) cuts_.insert({{i, k}, {k, i}});
             }
         }
-        // Without the seed only the dead lead to the other side.
+        // Without the seed, a member can find the other side only by contacting the members that it
+        // takes for dead.
         if (random_.below(2) == 0) machines_[0].process.reset();
         pass(30s);
     }
@@ -103,33 +120,51 @@ class Members : public GossipNetwork {
         chaotic_ = true;
         loss_ = random_.unit() * 0.3;
         for (int i = 0; i < 30; ++i) {
-            harm(any(), random_.below(10));
+            inject_fault(any(), draw_fault());
             pass(uniform(0s, 2s, random_));
         }
     }
 
-    void harm(std::size_t who, std::uint64_t what) {
+    Fault draw_fault() {
+        return draw_case<Fault>(random_, {{kLeave},
+                                          {kLoseMachine},
+                                          {kRestart},
+                                          {kKill},
+                                          {kPause},
+                                          {kCutLinks},
+                                          {kHealLinks},
+                                          {kAdvertise},
+                                          {kMark},
+                                          {kUnmark}});
+    }
+
+    void inject_fault(std::size_t who, Fault fault) {
         Machine& machine = machines_[who];
-        if (!machine.process) return start(who, 1);
-        if (now_ < machine.paused_until) return;
-        const std::string endpoint = "10.0.0.9:" + std::to_string(random_.below(2));
-        // Machine 1 stays, so that each newcomer has a seed.
-        if (what <= 3 && who != 1) {
-            if (what == 0) machine.process->leave();
-            settle(who);
-            machine.process.reset();
-            machine.lost = what == 1;
-            ++summary_.crashes;
-            if (what == 2) start(who, 1);
+        if (!machine.process) {
+            start(who, 1);
             return;
         }
-        if (what == 4) machine.paused_until = now_ + uniform(0s, 12s, random_);
-        for (std::size_t i = 0; what == 5 && i < machines_.size(); ++i)
+        if (now_ < machine.paused_until) return;
+        const std::string endpoint = "10.0.0.9:" + std::to_string(random_.below(2));
+        const bool ends_process =
+            fault == kLeave || fault == kLoseMachine || fault == kRestart || fault == kKill;
+        // Machine 1 stays, so that each newcomer has a seed.
+        if (ends_process && who != 1) {
+            if (fault == kLeave) machine.process->leave();
+            settle(who);
+            machine.process.reset();
+            machine.lost = fault == kLoseMachine;
+            ++summary_.crashes;
+            if (fault == kRestart) start(who, 1);
+            return;
+        }
+        if (fault == kPause) machine.paused_until = now_ + uniform(0s, 12s, random_);
+        for (std::size_t i = 0; fault == kCutLinks && i < machines_.size(); ++i)
             cuts_.insert({who, any()});
-        if (what == 6) cuts_.clear();
-        if (what == 7) machine.process->advertise(endpoint, random_.below(2) == 0);
-        if (what == 8) machine.process->mark(endpoint, 1h, now_);
-        if (what == 9) machine.process->mark(endpoint, std::nullopt, now_);
+        if (fault == kHealLinks) cuts_.clear();
+        if (fault == kAdvertise) machine.process->advertise(endpoint, random_.below(2) == 0);
+        if (fault == kMark) machine.process->mark(endpoint, 1h, now_);
+        if (fault == kUnmark) machine.process->mark(endpoint, std::nullopt, now_);
         settle(who);
     }
 
@@ -175,7 +210,7 @@ int main(int argc, char** argv) {
     if (argc == 3 && std::string_view(argv[1]) == "--figures") {
         const std::size_t count =
             std::clamp(std::strtoul(argv[2], nullptr, 10), 3ul, outrider::swim::kLivingMax);
-        return Members(1, false).measure(100) && Members(1, false).measure(count) ? 0 : 1;
+        return Members(1, /*trace=*/false).measure(100) && Members(1, /*trace=*/false).measure(count) ? 0 : 1;
     }
     return outrider::sim::run(argc, argv, {"sim_swim", outrider::sim::simulate_members});
 }

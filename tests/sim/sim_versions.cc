@@ -10,6 +10,7 @@
 
 #include "base/ed25519.h"
 #include "control/rollout/participant.h"
+#include "tests/base/draw.h"
 #include "tests/sim/gossip_network.h"
 #include "tests/sim/runner.h"
 
@@ -107,24 +108,43 @@ class SignedService : public GossipNetwork {
         const Current& real = commits_[random_.below(commits_.size())];
         Next trial;
         trial.id = {number, sha256_of("evil")};
-        switch (random_.below(8)) {
-            case 0:
+        enum Forgery {
+            kUnsigned,
+            kTrialSignature,
+            kOtherNumber,
+            kOtherText,
+            kOtherKey,
+            kOtherService,
+            kOtherPrefix,
+            kReplay
+        };
+        const Forgery forgery = draw_case<Forgery>(random_, {{kUnsigned},
+                                                             {kTrialSignature},
+                                                             {kOtherNumber},
+                                                             {kOtherText},
+                                                             {kOtherKey},
+                                                             {kOtherService},
+                                                             {kOtherPrefix},
+                                                             {kReplay}});
+        switch (forgery) {
+            case kUnsigned:
                 return {trial.id};
-            case 1:
+            case kTrialSignature:
                 return {trial.id, 0, "/" + sign_trial(private_key_, keys_, trial)};
-            case 2:
+            case kOtherNumber:
                 return {{number, real.id.sha256}, 0, real.signature};
-            case 3:
+            case kOtherText:
                 return {{real.id.number, trial.id.sha256}, 0, real.signature};
-            case 4:
+            case kOtherKey:
                 return signed_by("ed25519-private:" + std::string(64, '2'), keys_, number, "evil");
-            case 5:
+            case kOtherService:
                 return signed_by(private_key_, {keys_.prefix, "orders"}, number, "evil");
-            case 6:
+            case kOtherPrefix:
                 return signed_by(private_key_, {"staging/", keys_.service}, number, "evil");
-            default:
-                return real;
+            case kReplay:
+                break;
         }
+        return real;
     }
 
     // ---- the shell of each sidecar ----
@@ -138,14 +158,14 @@ class SignedService : public GossipNetwork {
     }
 
     void tick(std::size_t who, Instant at) {
-        give(at, who, {}, [this, who](Swim&) {
+        give_input(at, who, {}, [this, who](Swim&) {
             step(who);
             tick(who, now_ + (who == kAttacker ? 200ms : 1s));
         });
     }
 
     void later(std::size_t who, Duration time, const std::function<void(Participant&)>& input) {
-        give(now_ + time, who, {}, [=, this](Swim&) {
+        give_input(now_ + time, who, {}, [=, this](Swim&) {
             input(*sidecars_[who]);
             step(who);
         });
@@ -153,7 +173,10 @@ class SignedService : public GossipNetwork {
 
     void step(std::size_t who) {
         Swim& member = *machines_[who].process;
-        if (who == kAttacker) return member.announce({0, false, encode(false_offer())}, true);
+        if (who == kAttacker) {
+            member.announce({0, false, encode(false_offer())}, /*spreads=*/true);
+            return;
+        }
         Participant& sidecar = *sidecars_[who];
         while (const auto effect = sidecar.poll(now_, {}))
             std::visit([&](const auto& one) { this->carry_out(who, one); }, *effect);
@@ -191,13 +214,14 @@ class SignedService : public GossipNetwork {
     void on_effects(std::size_t who, const swim::Effects& effects) override {
         const Swim& caller = *machines_[who].process;
         for (const swim::Peer& peer : effects.version_calls) {
-            give(arrival(), machine_of(peer.address), {},
-                 [=, this, id = caller.self().id, request = caller.version_response()](Swim& callee) {
-                     callee.on_version(id, request.version);
-                     give(arrival(), who, id, [peer, response = callee.version_response()](Swim& one) {
-                         one.on_version(peer.id, response.version);
-                     });
-                 });
+            give_input(arrival(), machine_of(peer.address), {},
+                       [=, this, id = caller.self().id, request = caller.version_response()](Swim& callee) {
+                           callee.on_version(id, request.version);
+                           give_input(arrival(), who, id,
+                                      [peer, response = callee.version_response()](Swim& one) {
+                                          one.on_version(peer.id, response.version);
+                                      });
+                       });
         }
         for (const swim::Effects::Offer& offer : effects.offers) {
             if (who != kAttacker) take(who, offer);
@@ -237,7 +261,7 @@ int main(int argc, char** argv) {
     using namespace outrider;
     if (argc == 3 && std::string_view(argv[1]) == "--figures") {
         const std::size_t count = std::clamp(std::strtoul(argv[2], nullptr, 10), 4ul, swim::kLivingMax);
-        return sim::SignedService(1, false).measure(count) ? 0 : 1;
+        return sim::SignedService(1, /*trace=*/false).measure(count) ? 0 : 1;
     }
     return sim::run(argc, argv, {"sim_versions", sim::simulate_versions});
 }

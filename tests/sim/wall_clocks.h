@@ -1,4 +1,4 @@
-// Wall clocks for sim_paxos, and what control/leadership/hybrid_clock.h promises with them.
+// Simulates the wall clocks of sim_paxos, and checks the guarantees of control/leadership/hybrid_clock.h.
 //
 // Most clocks are right: within an eighth of the lease of true time, and often at that limit. The others show
 // anything. All of them jump.
@@ -33,7 +33,8 @@ class WallClocks {
         return kEpoch + (random_.below(2) == 0 ? error : -error);
     }
 
-    // Checks each token that a member proposes. Failed rounds must not drive tokens ahead of the time.
+    // Checks a token that a member proposes, and returns the violation, if any. Failed rounds must not drive
+    // tokens ahead of true time.
     std::optional<std::string> on_proposed(std::size_t who, leadership::Token token, Instant now) {
         if (proposals_[who].token != token) proposals_[who] = {token, now};
         const Duration ahead = time_of(token) - now;
@@ -41,7 +42,8 @@ class WallClocks {
         return describe(token, ahead, "ahead of");
     }
 
-    // Checks a leader that has no doubt. Its clock has drifted since the election.
+    // Checks that a leader which does not doubt its token has no token far behind true time. Returns the
+    // violation, if any. The bound allows for the clock's drift since the election.
     std::optional<std::string> on_certain(std::size_t who, Instant now) {
         const Proposal& proposal = proposals_[who];
         const Duration behind = proposal.at - time_of(proposal.token);

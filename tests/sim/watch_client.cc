@@ -3,9 +3,10 @@
 #include <algorithm>
 
 #include "control/store/bugs.h"
-#include "tests/sim/history.h"
+#include "tests/base/draw.h"
 #include "tests/sim/key_space.h"
 #include "tests/sim/kv_client.h"
+#include "tests/sim/linearizability.h"
 
 namespace outrider::sim {
 using namespace std::chrono_literals;
@@ -14,17 +15,18 @@ using Kind = store::WatchBatch::Kind;
 void WatchClient::begin(std::uint32_t id) {
     id_ = id;
     Random& random = space_.random();
-    switch (random.below(4)) {
-        case 0:
+    enum Range { kOneKey, kWholeStore, kSomeKeys, kPrefix };
+    switch (draw_case<Range>(random, {{kOneKey}, {kWholeStore}, {kSomeKeys}, {kPrefix}})) {
+        case kOneKey:
             request_.range = {KvClient::key(random.below(KvClient::kKeys)), {}};
             break;
-        case 1:
+        case kWholeStore:
             request_.range = {std::string(1, '\0'), std::string(1, '\0')};
             break;
-        case 2:
+        case kSomeKeys:
             request_.range = {KvClient::key(random.below(3)), KvClient::key(3 + random.below(3))};
             break;
-        default:
+        case kPrefix:
             request_.range = KvClient::prefix();
     }
     request_.prev_kv = space_.one_in(2);
@@ -38,37 +40,37 @@ void WatchClient::begin(std::uint32_t id) {
 }
 
 void WatchClient::turn(std::uint64_t what) {
-    switch (what % 8) {
+    switch (what % kTurnKinds) {
         case kOpen:
             if (node_ == 0 && !space_.calling(id_)) open();
             return;
         case kBreak:
-            // Once all is well a connection is kept, unless nothing comes through it: its node may have been
-            // removed.
-            if (node_ != 0 && (space_.harming() || !idle())) {
+            // After the faults, the client reconnects only while it lacks a change: its node may have been
+            // removed from the cluster.
+            if (node_ != 0 && (space_.injects_faults() || !idle())) {
                 disconnect();
                 open_soon();
             }
-            space_.wake_at(
-                id_,
-                space_.now() +
-                    (space_.harming() ? space_.cluster().between(1ms, space_.profile().watch_break) : 300ms),
-                kBreak);
+            space_.wake_at(id_,
+                           space_.now() + (space_.injects_faults()
+                                               ? space_.cluster().between(1ms, space_.profile().watch_break)
+                                               : 300ms),
+                           kBreak);
             return;
         case kAskProgress:
             if (node_ != 0 && space_.cluster().responsive(node_)) space_.ask_progress(node_, stream_);
             space_.wake_at(id_, space_.now() + space_.cluster().between(1ms, 1s), kAskProgress);
             return;
-        default:
-            if (what / 8 != resumes_ || !slow_) return;
+        case kResume:
+            if (what / kTurnKinds != resumes_ || !slow_) return;
             slow_ = false;
             if (node_ != 0 && space_.cluster().up(node_)) space_.resume_stream(node_, stream_);
     }
 }
 
-// What it lacks is gone: it reads everything, and watches from there.
+// The missing changes are compacted, so the client reads its whole range, and watches from that revision.
 void WatchClient::reread() {
-    floor_ = space_.chronicle().known();
+    floor_ = space_.history().latest_seen_revision();
     Request request;
     request.kind = Request::Kind::kRead;
     request.range.range = request_.range;
@@ -76,14 +78,20 @@ void WatchClient::reread() {
 }
 
 void WatchClient::open() {
-    if (gone_) return reread();
+    if (compacted_) {
+        reread();
+        return;
+    }
     const std::uint32_t node = space_.cluster().some_node();
-    if (!space_.cluster().responsive(node)) return open_soon();
+    if (!space_.cluster().responsive(node)) {
+        open_soon();
+        return;
+    }
     const store::Revision now = space_.cluster().running(node).store().revision();
     store::WatchRequest request = request_;
     if (!started_) {
         started_ = true;
-        // From now on, from a revision that was, or from one to come.
+        // The watch starts now, in the past, or in the future.
         constexpr std::int64_t kAhead = 5;
         const auto revision_max = static_cast<std::uint64_t>(now.value + kAhead);
         next_ = space_.one_in(3)
@@ -97,7 +105,10 @@ void WatchClient::open() {
     start_ = next_;
     skip_to(next_);
     const auto id = space_.open_stream(node, *this, std::move(request));
-    if (!id) return open_soon();
+    if (!id) {
+        open_soon();
+        return;
+    }
     node_ = node;
     stream_ = *id;
     slow_ = false;
@@ -115,7 +126,7 @@ void WatchClient::disconnect() {
     if (space_.cluster().up(node_)) space_.close_stream(node_, stream_);
     node_ = 0;
     slow_ = false;
-    // What came of a revision in fragments is thrown away with the connection.
+    // The fragments of an incomplete revision are discarded with the connection.
     skip_to(next_);
 }
 
@@ -134,14 +145,14 @@ void WatchClient::healed() {
 }
 
 bool WatchClient::idle() const {
-    return started_ && !gone_ && next_wanted(place_) == space_.chronicle().changes().size();
+    return started_ && !compacted_ && next_wanted(place_) == space_.history().changes().size();
 }
 
 void WatchClient::skip_to(store::Revision next) {
-    const auto& changes = space_.chronicle().changes();
+    const auto& changes = space_.history().changes();
     const auto it = std::lower_bound(
         changes.begin(), changes.end(), next,
-        [](const Chronicle::Change& change, store::Revision r) { return change.kv.mod_revision < r; });
+        [](const History::Change& change, store::Revision r) { return change.kv.mod_revision < r; });
     place_ = static_cast<std::size_t>(it - changes.begin());
 }
 
@@ -151,7 +162,7 @@ bool WatchClient::wants(const store::KeyValue& kv) const {
 }
 
 std::size_t WatchClient::next_wanted(std::size_t place) const {
-    const auto& changes = space_.chronicle().changes();
+    const auto& changes = space_.history().changes();
     while (place < changes.size() && !wants(changes[place].kv))
         ++place;
     return place;
@@ -159,7 +170,7 @@ std::size_t WatchClient::next_wanted(std::size_t place) const {
 
 void WatchClient::receive(const store::WatchBatch& batch, const store::Store& store) {
     Cluster& cluster = space_.cluster();
-    if (space_.harming() && space_.profile().reply_loss > 0 &&
+    if (space_.injects_faults() && space_.profile().reply_loss > 0 &&
         space_.random().unit() < space_.profile().reply_loss) {
         // The connection broke with the batch in it.
         if (batch.kind != Kind::kCancelled) space_.close_stream(node_, stream_);
@@ -170,31 +181,32 @@ void WatchClient::receive(const store::WatchBatch& batch, const store::Store& st
     }
     if (batch.kind == Kind::kCancelled) {
         node_ = 0;
-        if (next_ >= batch.compacted) broken("is cancelled though nothing that it lacks is gone");
+        if (next_ >= batch.compacted) violate("is cancelled though nothing that it lacks is gone");
         skip_to(next_);
         if (cluster.tracing()) cluster.note(node_, "watcher " + std::to_string(id_) + " is cancelled");
-        gone_ = true;
+        compacted_ = true;
         open_soon();
         return;
     }
     take(batch, store);
-    if (space_.harming() && space_.random().unit() < space_.profile().watch_slow) {
+    if (space_.injects_faults() && space_.random().unit() < space_.profile().watch_slow) {
         slow_ = true;
-        space_.wake_at(id_, space_.now() + cluster.between(1ms, 500ms), kResume + ++resumes_ * 8);
+        ++resumes_;
+        space_.wake_at(id_, space_.now() + cluster.between(1ms, 500ms), kResume + resumes_ * kTurnKinds);
     }
 }
 
 void WatchClient::take(const store::WatchBatch& batch, const store::Store& store) {
     if (batch.kind == Kind::kProgress) {
         const std::size_t next = next_wanted(place_);
-        const auto& changes = space_.chronicle().changes();
+        const auto& changes = space_.history().changes();
         if (next < changes.size() && changes[next].kv.mod_revision <= batch.revision)
-            broken("is told that all up to " + std::to_string(batch.revision.value) +
-                   " was delivered, but it lacks " + std::to_string(changes[next].kv.mod_revision.value));
+            violate("is told that all up to " + std::to_string(batch.revision.value) +
+                    " was delivered, but it lacks " + std::to_string(changes[next].kv.mod_revision.value));
         // etcd's clients resume after this revision, even if they have seen a later one.
         if (batch.revision + 1 < next_)
-            broken("is told of progress to " + std::to_string(batch.revision.value) + ", but is at " +
-                   std::to_string(next_.value));
+            violate("is told of progress to " + std::to_string(batch.revision.value) + ", but is at " +
+                    std::to_string(next_.value));
         next_ = batch.revision + 1;
         skip_to(next_);
         return;
@@ -203,47 +215,47 @@ void WatchClient::take(const store::WatchBatch& batch, const store::Store& store
         check_event(event, store);
     }
     const store::Revision last = batch.events.back().record->mod();
-    space_.chronicle().learn(last);
+    space_.history().record_seen(last);
     next_ = std::max(next_, batch.fragment ? last : last + 1);
     const std::size_t rest = next_wanted(place_);
-    const auto& changes = space_.chronicle().changes();
+    const auto& changes = space_.history().changes();
     if (!batch.fragment && rest < changes.size() && changes[rest].kv.mod_revision <= last)
-        broken("does not get all of revision " + std::to_string(last.value));
+        violate("does not get all of revision " + std::to_string(last.value));
 }
 
 void WatchClient::check_event(const store::WatchBatch::Event& event, const store::Store& store) {
-    const Chronicle& chronicle = space_.chronicle();
+    const History& history = space_.history();
     const store::KeyValue got = event.record->key_value();
     const std::size_t expected = next_wanted(place_);
     const auto shown = [](const store::KeyValue& kv) {
         return kv.key + "@" + std::to_string(kv.mod_revision.value);
     };
-    if (expected == chronicle.changes().size()) {
-        broken("gets " + shown(got) + ", and there is nothing more to get");
+    if (expected == history.changes().size()) {
+        violate("gets " + shown(got) + ", and there is nothing more to get");
         return;
     }
-    const store::KeyValue& wanted = chronicle.changes()[expected].kv;
-    if (got != wanted) broken("gets " + shown(got) + " instead of " + shown(wanted));
+    const store::KeyValue& wanted = history.changes()[expected].kv;
+    if (got != wanted) violate("gets " + shown(got) + " instead of " + shown(wanted));
     place_ = expected + 1;
     if (!request_.prev_kv) return;
-    const store::KeyValue* before = chronicle.at(got.key, got.mod_revision + -1);
+    const store::KeyValue* before = history.at(got.key, got.mod_revision + -1);
     const bool gone = store.compacted() >= got.mod_revision;
     if (event.prev != nullptr ? before == nullptr || *before != event.prev->key_value()
                               : before != nullptr && !gone)
-        broken("gets " + shown(got) + " with another version before it");
+        violate("gets " + shown(got) + " with another version before it");
 }
 
 void WatchClient::on_reply(const Request& request, const Reply& reply) {
     check_read(space_, request, reply, floor_);
-    if (reply.revision + 1 < next_) broken("rereads at an older revision");
+    if (reply.revision + 1 < next_) violate("rereads at an older revision");
     next_ = reply.revision + 1;
-    gone_ = false;
+    compacted_ = false;
     skip_to(next_);
     open_soon();
 }
 
-void WatchClient::broken(const std::string& what) {
-    space_.chronicle().broken("watcher " + std::to_string(id_) + " " + what);
+void WatchClient::violate(const std::string& what) {
+    space_.history().violate("watcher " + std::to_string(id_) + " " + what);
 }
 
 }  // namespace outrider::sim

@@ -1,6 +1,6 @@
-// A client that watches: from a revision on, through any node, reconnecting where it left off, rereading when
-// compaction has overtaken it, as control/client's coordination client does. Everything it gets is held
-// against the Chronicle: each change of its range that it wants, once, in order.
+// A simulated client that watches a range of keys through any node, as control/client does. After a
+// disconnection it resumes where it stopped, and after a compaction it reads the range again. It checks
+// against the History that it gets each wanted change exactly once, and in order.
 #pragma once
 
 #include "control/store/watch_hub.h"
@@ -21,34 +21,54 @@ class WatchClient : public Caller {
     void healed() override;
     bool idle() const override;
 
-    bool takes_more() const { return !slow_; }
+    // Returns false while the client plays a slow reader.
+    bool accepts_batches() const { return !slow_; }
+
+    // Takes a batch from the node whose store is `store`.
     void receive(const store::WatchBatch& batch, const store::Store& store);
 
   private:
+    // The argument of turn() is a Turn. For kResume, kTurnKinds * resumes_ is added, to recognise an old
+    // timer.
     enum Turn : std::uint64_t { kOpen, kBreak, kResume, kAskProgress };
+    static constexpr std::uint64_t kTurnKinds = 8;
 
     void open();
     void reread();
     void disconnect();
     void open_soon();
     bool wants(const store::KeyValue& kv) const;
-    // The place of the next change that is to come, from `place` on.
+
+    // Returns the index of the first wanted change in History::changes(), from `place` on.
     std::size_t next_wanted(std::size_t place) const;
+
     void take(const store::WatchBatch& batch, const store::Store& store);
     void check_event(const store::WatchBatch::Event& event, const store::Store& store);
     void skip_to(store::Revision next);
-    void broken(const std::string& what);
+    void violate(const std::string& what);
 
     KeySpace& space_;
     std::uint32_t id_ = 0;
     store::WatchRequest request_;
-    bool started_ = false;   // next_ is known
-    bool gone_ = false;      // compacted: it must reread
-    store::Revision floor_;  // known when it began to
-    store::Revision start_;  // of the present stream
-    store::Revision next_;   // all before it has been received, or was not asked for
-    std::size_t place_ =
-        0;  // in the chronicle: all before it has been received, the last batch's fragments too
+
+    // True once next_ has been chosen.
+    bool started_ = false;
+
+    // True if a compaction has overtaken the client, which must read the range again.
+    bool compacted_ = false;
+
+    // History::latest_seen_revision() at the start of that read.
+    store::Revision floor_;
+
+    // The first revision of the present stream.
+    store::Revision start_;
+
+    // All wanted changes before this revision have been received.
+    store::Revision next_;
+
+    // All wanted changes before this index of History::changes() have been received, fragments included.
+    std::size_t place_ = 0;
+
     std::uint32_t node_ = 0;  // 0: not connected
     store::WatchId stream_;
     bool slow_ = false;

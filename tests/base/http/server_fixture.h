@@ -1,4 +1,5 @@
-// A ServerConnection over a real socket, with exchanges that do what the test says and note what they hear.
+// Tests a ServerConnection over a real socket. Each request gets a ScriptedExchange, which follows the test's
+// Script and records its callbacks in a Story.
 #pragma once
 
 #include <algorithm>
@@ -21,9 +22,11 @@ using namespace std::chrono_literals;
 
 class ServerFixture;
 
-// What became of one exchange; outlives it.
+// Records the callbacks that one exchange got. It outlives the exchange.
 struct Story {
-    std::string target;  // "!400" for a request that was none
+    // The request's target. For a malformed head it is "!" and the status, such as "!400".
+    std::string target;
+
     std::string body;
     std::vector<std::string> trailers;
     int requests = 0;
@@ -59,7 +62,8 @@ class ScriptedExchange final : public RequestHandler {
     void respond(int status, std::string_view text) {
         client.respond(status, text, 0, [](HeadWriter&) {});
     }
-    // Writes `size` bytes in pieces as long as it is not told to wait, then ends.
+
+    // Responds with `size` bytes in pieces, and pauses while the connection is blocked.
     void stream(Framing framing, std::size_t size);
 
     ServerStream& client;
@@ -121,32 +125,37 @@ class ServerFixture : public testing::Test, protected ServerHandler {
     bool until(const std::function<bool()>& holds) { return run_.until(holds); }
     void settle() { run_.settle(); }
 
-    // Sends, and waits until the client has got exactly this many bytes more or the connection's end.
+    // Sends `request`, and returns the received bytes once there are at least `bytes`, or the
+    // connection has ended.
     std::string exchange(std::string_view request, std::size_t bytes) {
         client().send(request);
         until([&] { return client().received().size() >= bytes || client().over(); });
         settle();
         return client().take();
     }
-    // Everything the client gets until the server's end of the connection.
+
+    // Sends `request`, and returns all that the client receives until the server ends the connection.
     std::string all_until_close(std::string_view request) {
         client().send(request);
         EXPECT_TRUE(until([&] { return client().over(); }));
         return client().take();
     }
-    // The client reacts to the server's FIN, and the connection is gone.
+
+    // Expects the server's FIN, responds with the client's FIN, and expects the connection to close.
     void expect_closes() {
         EXPECT_TRUE(until([&] { return client().over(); }));
         client().half_close();
         EXPECT_TRUE(until([&] { return closed(); }));
     }
 
+    // Returns the unreleased exchange with this target, or null.
     ScriptedExchange* live(std::string_view target) {
         for (const auto& e : exchanges_) {
             if (e->story.target == target) return e.get();
         }
         return nullptr;
     }
+
     bool wait_for(std::string_view target) {
         return until([&] { return live(target) != nullptr && live(target)->story.requests == 1; });
     }
@@ -178,7 +187,8 @@ class ServerFixture : public testing::Test, protected ServerHandler {
                                      [&](const auto& e) { return e.get() == &exchange; });
         ASSERT_NE(it, exchanges_.end()) << "released once";
         ++exchange.story.releases;
-        // Its name, for one that was never begun.
+
+        // An exchange that never got on_request() has not recorded its target yet.
         if (exchange.story.target.empty()) exchange.story.target = exchange.client.request().target();
         exchanges_.erase(it);
     }
@@ -192,7 +202,10 @@ class ServerFixture : public testing::Test, protected ServerHandler {
     LoopRun run_;
     std::shared_ptr<ServerLimits> own_limits_ = std::make_shared<ServerLimits>();
     std::shared_ptr<const ServerLimits> newest_limits_ = own_limits_;
-    ServerLimits& limits_ = *own_limits_;  // of the first connection: set them before connect()
+
+    // The limits of the first connection. Set them before connect().
+    ServerLimits& limits_ = *own_limits_;
+
     ParserScratch scratch_;
     std::map<std::string, Script, std::less<>> scripts_;
     std::list<Story> stories_;
@@ -293,7 +306,7 @@ inline void ScriptedExchange::stream(Framing framing, std::size_t size) {
     produce();
 }
 
-// One piece an event, as a body arrives from an upstream.
+// Writes one piece in each event, like a body that arrives from an upstream.
 inline void ScriptedExchange::produce() {
     if (client.blocked()) waiting_ = true;
     if (waiting_ || !producing_) return;
@@ -313,7 +326,7 @@ inline void ScriptedExchange::produce() {
     });
 }
 
-// A whole response with a length, as the exchanges above write it.
+// Returns the bytes that ScriptedExchange::respond() writes for status 200.
 inline std::string ok(std::string_view body, std::string_view connection = "") {
     return "HTTP/1.1 200 OK\r\nContent-Length: " + std::to_string(body.size()) + "\r\n" +
            std::string(connection) + "\r\n" + std::string(body);

@@ -26,27 +26,32 @@ DnsRecord a_record(const std::string& ip, std::uint32_t ttl_seconds);
 DnsRecord aaaa_record(const std::string& ip, std::uint32_t ttl_seconds);
 DnsRecord cname_record(const std::string& target, std::uint32_t ttl_seconds);
 
-// "a.b" as labels, uncompressed; "" is the root.
+// Encodes a name such as "a.b" as uncompressed labels. "" is the root.
 std::string wire_name(const std::string& name);
 
 struct DnsReply {
     enum class Kind : std::uint8_t {
-        kRecords,        // records; with none: the name exists without records of this type
-        kNotFound,       // NXDOMAIN; also what every name outside the zone gets
+        // Sends the records. Without any, the name exists but has no record of this type.
+        kRecords,
+        // Sends NXDOMAIN, which every name outside the zone also gets.
+        kNotFound,
         kServerFailure,  // SERVFAIL
         kSilent,         // no packet at all
-        kNoise,          // bytes that are no DNS message
-        kCutRecord,      // header and question are right, the record claims more bytes than there are
-        kTruncated,      // TC over UDP, the records over TCP
+        // Sends bytes that are no DNS message.
+        kNoise,
+        // Sends a valid header and question, and a record that claims more bytes than follow.
+        kCutRecord,
+        // Sets the TC bit over UDP, and sends the records over TCP.
+        kTruncated,
     };
     Kind kind = Kind::kRecords;
     std::vector<DnsRecord> records;
 };
 
-// (lower-case name, type) -> reply
+// Maps a lower-case name and a record type to the reply.
 using DnsZone = std::map<std::pair<std::string, std::uint16_t>, DnsReply>;
 
-// The response to `query`, or nothing to send.
+// Returns the response to `query`, or "" if the server stays silent.
 std::string make_dns_response(const DnsZone& zone, const std::string& query, bool over_tcp);
 
 class DnsServer {

@@ -25,14 +25,14 @@
 
 namespace outrider::http::test {
 
-// A listening socket on the loopback, with a port that the kernel picked.
+// Returns a listening socket on the loopback, with a port that the kernel has picked.
 inline int listen_on_loopback() {
     auto fd = uv::open_listening_socket(*uv::SocketAddress::parse("127.0.0.1", 0), false);
     EXPECT_TRUE(fd);
     return *fd;
 }
 
-// What a test that fails must not hang for.
+// LoopRun::until() gives up after this time, so that a failing test does not hang.
 inline constexpr std::uint64_t kTimeoutMs = 20'000;
 
 class LoopRun {
@@ -45,7 +45,7 @@ class LoopRun {
 
     uv::Loop& loop() { return loop_; }
 
-    // Turns the loop until the condition holds; false when it never did.
+    // Runs the loop until the condition holds. Returns false if it does not hold within kTimeoutMs.
     bool until(const std::function<bool()>& holds) {
         expired_ = false;
         uv_timer_start(
@@ -57,7 +57,7 @@ class LoopRun {
         return holds();
     }
 
-    // Runs `f` on the loop, inside an event, as anything in the program does.
+    // Runs `f` inside an event of the loop, where all production code runs, and waits for it.
     void in_event(std::function<void()> f) {
         bool done = false;
         loop_.post([&] {
@@ -67,8 +67,8 @@ class LoopRun {
         EXPECT_TRUE(until([&] { return done; }));
     }
 
-    // Runs everything that can happen without time passing. A message to oneself through the kernel arrives
-    // after the events that were ready before it.
+    // Runs the loop for some turns, so that everything happens that needs no time to pass. Each turn wakes
+    // the loop through the kernel, after the events that were already ready.
     void settle(int turns = 20) {
         for (int i = 0; i < turns; ++i)
             in_event([] {});
@@ -99,11 +99,13 @@ class Peer {
         outgoing_.append(bytes);
         flush();
     }
-    // FIN behind everything that was sent.
+
+    // Sends a FIN after all queued bytes.
     void half_close() {
         fin_ = true;
         flush();
     }
+
     void close() {
         if (poll_ == nullptr) return;
         uv_poll_stop(poll_);
@@ -117,7 +119,8 @@ class Peer {
         ::setsockopt(fd_, SOL_SOCKET, SO_LINGER, &hard, sizeof hard);
         close();
     }
-    // A client that does not read.
+
+    // Leaves further bytes in the socket, which causes back-pressure.
     void stop_reading() {
         reading_ = false;
         watch();
@@ -188,11 +191,14 @@ class Peer {
 };
 
 struct TcpPair {
-    int ours = -1;    // for the code under test: accepted, non-blocking
+    // The accepted, non-blocking end, for the code under test.
+    int ours = -1;
+
     int theirs = -1;  // for a Peer
 };
 
-// Buffers of the given size make back-pressure visible with little data; 0 leaves the kernel's.
+// Returns both ends of a new connection. A small `buffer_bytes` causes back-pressure with little data, and 0
+// keeps the kernel's sizes.
 inline TcpPair tcp_pair(int buffer_bytes = 0) {
     const int listening = listen_on_loopback();
     const uv::SocketAddress address = uv::local_address(listening);
@@ -202,6 +208,7 @@ inline TcpPair tcp_pair(int buffer_bytes = 0) {
         ::setsockopt(pair.theirs, SOL_SOCKET, SO_RCVBUF, &buffer_bytes, sizeof buffer_bytes);
     }
     EXPECT_EQ(::connect(pair.theirs, address.raw(), address.size()), 0);
+
     // The listening socket does not block, but the connection is already in its queue.
     pair.ours = ::accept4(listening, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC);
     EXPECT_GE(pair.ours, 0);

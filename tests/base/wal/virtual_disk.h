@@ -1,6 +1,6 @@
 // An in-memory disk that fails as disks and kernels may. A seed chooses the faults, so they replay exactly.
 //
-// What it may do, and what a log that runs on it may rely on
+// A log on this disk must tolerate these faults:
 //   * power_loss(): any 512-byte sectors of an unsynced write may survive, in no order. A truncation may
 //     survive or not. A file may have grown over lost data, which then reads as zeros. Each name change
 //     without a later sync_directory() may survive or not.
@@ -28,7 +28,7 @@ namespace outrider::wal {
 
 class VirtualDisk final : public FileSystem {
   public:
-    // Each in 1 of this many calls; 0: never.
+    // Each member N makes one of N calls fail. With 0, no call fails.
     struct Faults {
         std::uint64_t short_write = 0;
         std::uint64_t write_error = 0;
@@ -44,12 +44,13 @@ class VirtualDisk final : public FileSystem {
     std::set<std::string> unreadable_paths;  // open() gives EIO
     std::uint64_t capacity = UINT64_MAX;     // bytes in all files
 
-    // The machine stops. Nothing may have a file open.
+    // Stops the machine, and loses some of the unsynced data. No file may be open.
     void power_loss();
     void die_after(std::uint64_t changes) { changes_left_ = changes; }
     bool dead() const { return changes_left_ == 0; }
 
-    // A file's bytes as a reader sees them; what a test writes here is durable.
+    // These functions give a test direct access. read() returns what a reader would see, and put() is
+    // durable at once.
     std::string read(const std::string& path) const;
     void put(const std::string& path, std::string bytes);
     void erase(const std::string& path);
@@ -68,30 +69,38 @@ class VirtualDisk final : public FileSystem {
 
   private:
     struct Change {
-        std::uint64_t offset = 0;  // of bytes; the new size of a truncation
+        // The position of `bytes`, or the new size of a truncation.
+        std::uint64_t offset = 0;
+
         std::string bytes;
         bool truncation = false;
     };
     struct Inode {
-        std::string seen;  // through the page cache
+        // The content that readers see through the page cache.
+        std::string seen;
+
         std::string disk;
-        std::vector<Change> pending;  // in seen, not yet on the disk
+
+        // The changes that are in `seen`, but not yet in `disk`.
+        std::vector<Change> pending;
     };
     using Names = std::map<std::string, std::shared_ptr<Inode>>;
     struct NameChange {
-        std::string from;  // of a rename
+        std::string from;  // only for a rename
         std::string path;
-        std::shared_ptr<Inode> inode;  // none: removed
+        std::shared_ptr<Inode> inode;  // null for a removal
     };
     class OpenFile;
     class Lock;
 
     bool happens(std::uint64_t one_in) { return one_in != 0 && random_.below(one_in) == 0; }
+
     // Each modifying call runs this. Returns false if the machine is dead.
     bool change_begins();
     static void apply(std::string& bytes, const Change& change);
     static void apply(Names& names, const NameChange& change);
-    // Some of what is pending reaches the disk; the rest is lost.
+
+    // Writes a random part of the pending changes to the disk, and loses the rest.
     void settle(Inode& inode, bool truncations_survive);
 
     Random random_;

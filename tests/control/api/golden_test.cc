@@ -2,7 +2,7 @@
 // record_golden.py).
 //
 // The HTTP status and the whole JSON must match. Exceptions are cluster-specific values (ids, terms, sizes,
-// server-chosen lease ids) and DIFFERENCES below. For malformed JSON only the error code is compared.
+// server-chosen lease ids) and kDifferences below. For malformed JSON only the error code is compared.
 #include <fstream>
 #include <map>
 #include <set>
@@ -23,7 +23,7 @@ namespace {
 using Json = nlohmann::json;
 using namespace std::chrono_literals;
 
-// Path and request -> why it is not as etcd.
+// Maps a path and a request to the reason why outrider's response differs from etcd's.
 const std::map<std::pair<std::string, std::string>, std::string> kDifferences{
     {{"/v3/kv/range", R"({"key":"_-8="})"}, "URL-safe base64 is accepted"},
     {{"/v3/kv/range", R"({"key":"YQ"})"}, "base64 without padding is accepted"},
@@ -33,10 +33,10 @@ const std::map<std::pair<std::string, std::string>, std::string> kDifferences{
     {{"/v3/kv/compaction", "{}"}, "etcd compacts at revision 0, once; here there is nothing below 1"},
 };
 
-// The least of a node: one member, applies at once, its clock stands still.
+// A fake single node. It applies each command at once, and its clock stands still.
 class Member {
   public:
-    // Returns the response, or the first `lines` messages of a stream.
+    // Returns the response. For a streaming call, the messages are appended to `stream`.
     HttpResponse ask(const std::string& method, const std::string& path, const std::string& body,
                      std::vector<std::string>& stream) {
         const auto found = find_call(method, path);
@@ -172,7 +172,7 @@ class Member {
     std::map<std::uint64_t, std::int64_t> watches_;
 };
 
-// What no two clusters share becomes "*"; that it is there at all is still compared.
+// Replaces each cluster-specific value by "*", so that only its presence is compared.
 void normalise(Json& value) {
     static const std::set<std::string> kOwn{"cluster_id", "member_id", "raft_term",  "raftTerm",
                                             "raftIndex",  "leader",    "dbSize",     "dbSizeInUse",
@@ -183,7 +183,8 @@ void normalise(Json& value) {
     }
     if (!value.is_object()) return;
     if (value.contains("members")) value["members"][0]["ID"] = "*";
-    if (value.contains("leases")) {  // etcd's order is that of the time left
+    // etcd orders leases by their remaining time, so their order is not compared.
+    if (value.contains("leases")) {
         for (Json& lease : value["leases"]) {
             if (lease["ID"].get<std::string>().size() > 10) lease["ID"] = "*";
         }
@@ -201,7 +202,7 @@ void normalise(Json& value) {
 
 std::string request_text(const Json& request) {
     if (request.is_string()) return request;
-    // The one that is too long to be kept: zeros would do as well as what was sent.
+    // One request is too long for golden.json. Only its size matters, so it is generated.
     return R"({"key":"Ymln","value":")" +
            std::string(request["value_bytes"].get<std::size_t>() / 3 * 4, 'A') + R"("})";
 }

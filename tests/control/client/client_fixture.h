@@ -1,4 +1,4 @@
-// A client of real etcd-servers on the test's own loop.
+// Runs a Client on the test's own loop, for tests against real servers (server_cluster.h).
 #pragma once
 
 #include <algorithm>
@@ -47,10 +47,10 @@ class Bench {
     }
     ~Bench() {
         client.reset();
-        run.settle();  // what was open is closed
+        run.settle();  // lets the connections close
     }
 
-    // One call, to its end.
+    // Makes one call, and waits for its reply.
     template <typename Request>
     Reply<typename Rpc<Request>::Response> call(const Request& request, const CallOptions& options = {}) {
         using Response = typename Rpc<Request>::Response;
@@ -64,7 +64,8 @@ class Bench {
         EXPECT_TRUE(run.until([&] { return said.has_value(); }));
         return said ? *said : Reply<Response>{};
     }
-    // Until the cluster takes it: for what a test needs and is not about.
+
+    // Repeats the call until it succeeds. Use this for a test's setup.
     template <typename Request>
     Reply<typename Rpc<Request>::Response> must(const Request& request) {
         auto reply = call(request, {.timeout = 15s, .repeatable = true});
@@ -75,7 +76,8 @@ class Bench {
         const auto reply = must(get(key));
         return reply.body.kvs_size() == 0 ? "(none)" : reply.body.kvs(0).value();
     }
-    // Of the cluster, which client it is that is asked first.
+
+    // Returns the index of the member that the client uses now.
     std::size_t current(const ServerCluster& cluster) {
         const std::string endpoint = must(get("x")).endpoint;
         const auto all = cluster.endpoints();
@@ -88,7 +90,7 @@ class Bench {
     std::unique_ptr<Client> client;
 };
 
-// What a watch of a prefix has told, applied and checked.
+// Watches a prefix, applies the updates to `state`, and checks that they come once and in order.
 class Observed {
   public:
     Observed(Bench& bench, const std::string& prefix, WatchCursor::First first = WatchCursor::First::kState,
@@ -126,7 +128,10 @@ class Observed {
     }
 
     std::map<std::string, std::string> state;
-    std::vector<std::string> values;  // as they were put
+
+    // All values that were put, in order.
+    std::vector<std::string> values;
+
     std::vector<std::string> errors;
     std::int64_t seen = 0;
     int resyncs = 0;

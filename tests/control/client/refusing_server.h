@@ -1,5 +1,5 @@
-// Responds to every request with the same text after a fixed delay, and counts requests. Runs its own
-// threads.
+// A fake server that responds to every request with the same text after a fixed delay, and counts the
+// requests. It runs its own threads.
 #pragma once
 
 #include <condition_variable>
@@ -48,7 +48,9 @@ class RefusingServer {
     std::mutex mutex_;
     std::condition_variable told_;
     bool over_ = false;
-    ScriptedServer server_;  // last: its threads use the others
+
+    // The server's threads use the other members, so it is declared last and stops first.
+    ScriptedServer server_;
 };
 
 }  // namespace outrider::client::test

@@ -48,6 +48,8 @@ class ScriptedServer {
     ScriptedServer& operator=(const ScriptedServer&) = delete;
 
     std::string endpoint() const { return uv::local_address(listening_).text(); }
+
+    // Returns the heads of all requests so far.
     std::vector<std::string> heads() {
         const std::lock_guard lock(mutex_);
         return heads_;
@@ -84,6 +86,7 @@ class ScriptedServer {
     }
 
   public:
+    // Returns the value of a header field, or "". The name is case-sensitive.
     static std::string field(const std::string& head, const std::string& name) {
         const std::size_t at = head.find("\r\n" + name + ": ");
         if (at == std::string::npos) return "";
@@ -96,7 +99,8 @@ class ScriptedServer {
     const int listening_;
     std::mutex mutex_;
     std::vector<std::string> heads_;
-    // The acceptor's, until it has ended.
+
+    // Only the acceptor's thread uses these two lists until it has been joined.
     std::vector<int> clients_;
     std::vector<std::thread> threads_;
     std::thread acceptor_;

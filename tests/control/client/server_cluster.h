@@ -1,6 +1,7 @@
-// A real quorum for a test: processes on free ports of the loopback, with directories of their own.
+// Runs a real quorum for a test. Each member is a process with its own directory and free loopback ports.
 //
-// Debian's etcd-server; nodes of outrider when OUTRIDER_CONTROL in the environment names the program.
+// The members are Debian's etcd-server. If the environment variable OUTRIDER_CONTROL names outrider's
+// program, they are nodes of outrider instead.
 #pragma once
 
 #include <cstdint>
@@ -15,17 +16,26 @@ namespace outrider::client::test {
 
 class ServerCluster {
   public:
-    // Starts that many members and waits until each says that it serves.
+    // Starts `size` members, and waits until each says that it serves.
     explicit ServerCluster(std::size_t size);
     ~ServerCluster();
     ServerCluster(const ServerCluster&) = delete;
     ServerCluster& operator=(const ServerCluster&) = delete;
 
     std::size_t size() const { return members_.size(); }
-    std::vector<std::string> endpoints() const;  // host:port, in the order of the members
-    void kill(std::size_t member);               // SIGKILL, and it is gone
-    void start(std::size_t member);              // again, with its data; returns when it serves
-    void pause(std::size_t member);              // SIGSTOP, and it has stopped
+
+    // Returns "host:port" for each member, in order.
+    std::vector<std::string> endpoints() const;
+
+    // Sends SIGKILL, and waits until the process is gone.
+    void kill(std::size_t member);
+
+    // Starts a killed member with its old data, and waits until it serves.
+    void start(std::size_t member);
+
+    // Sends SIGSTOP, and waits until the process has stopped.
+    void pause(std::size_t member);
+
     void resume(std::size_t member);
 
   private:
@@ -35,6 +45,7 @@ class ServerCluster {
         std::uint16_t peer_port = 0;
         pid_t pid = -1;
         int output = -1;
+
         // Once the member serves, this thread copies its output to `log`. Read `log` only after the join.
         std::thread reader;
         std::string log;
@@ -45,7 +56,9 @@ class ServerCluster {
     bool wait_ready(Member& member);
     void end(Member& member);
 
-    std::string ready_;  // what a member prints when it serves
+    // The text that a member prints once it serves.
+    std::string ready_;
+
     std::filesystem::path directory_;
     std::vector<Member> members_;
 };

@@ -1,4 +1,4 @@
-// Messages and effects as one line of text each, for scripts and traces.
+// Formats Raft's messages, entries and configurations as one line each, for scripts and traces.
 #pragma once
 
 #include <string>
@@ -7,8 +7,13 @@
 
 namespace outrider::raft {
 
-std::string describe(const Message& message);  // "1 -> 2 append term=1 prev=0/0 entries=[1/1 noop] commit=0"
-std::string describe(const Entry& entry);      // "index/term what"
-std::string describe(const Configuration& configuration);  // "1 2 3 learner:4"
+// Returns a line such as "1 -> 2 append term=1 prev=0/0 entries=[1/1 noop] commit=0".
+std::string describe(const Message& message);
+
+// Returns the index, the term and the content, such as "1/1 noop".
+std::string describe(const Entry& entry);
+
+// Returns a line such as "1 2 3 learner:4".
+std::string describe(const Configuration& configuration);
 
 }  // namespace outrider::raft

@@ -1,5 +1,5 @@
-// A node's disk in memory: writes wait until they are synced, and a crash keeps any prefix of those that
-// wait.
+// Simulates the disk of one Raft node in memory. Writes are pending until they are synced, and a crash keeps
+// a random prefix of the pending writes.
 #pragma once
 
 #include <deque>
@@ -15,7 +15,7 @@ namespace outrider::raft {
 
 class Disk {
   public:
-    // A founder's, or (with an empty configuration) that of a node that will be added.
+    // A founder's disk begins with the first configuration. A node that joins later passes an empty one.
     explicit Disk(ConfigurationRef founders) { snapshot_ = {{}, {}, std::move(founders)}; }
 
     struct Write {
@@ -28,13 +28,17 @@ class Disk {
     };
     void write(const Effects& effects);
     bool pending() const { return !pending_.empty(); }
-    // The name of the last write so far: what a sync that begins now will make durable.
+
+    // Returns the id of the last pending write, which a sync that begins now will make durable.
     WriteId last_written() const { return pending_.empty() ? WriteId{} : pending_.back().id; }
-    // Those up to `last` are durable now.
+
+    // Makes all writes up to `last` durable.
     void sync(WriteId last);
-    // What waits is lost, but for a prefix of it, torn in the middle of a write.
+
+    // Loses the pending writes, except for a random prefix, which may end in the middle of a write.
     void crash(Random& random);
-    // The same, and nothing of what waits survives.
+
+    // Loses all pending writes.
     void crash() { pending_.clear(); }
 
     void save_snapshot(SnapshotMeta meta, std::string data, LogIndex first_kept);
@@ -43,11 +47,13 @@ class Disk {
     const SnapshotMeta& snapshot() const { return snapshot_; }
     const std::string& snapshot_data() const { return *snapshot_data_; }
     std::vector<Entry> entries() const { return {log_.begin(), log_.end()}; }
-    // Is that entry durable here, by itself or in the snapshot?
+
+    // Returns whether that entry is durable, in the log or in the snapshot.
     bool holds(LogIndex index, Term term) const;
 
   private:
-    // Only the first `parts` of: hard state, chunk, install, truncation, each entry.
+    // Carries out the first `parts` parts of the write. Their order is hard state, chunk, install,
+    // truncation, and then each entry.
     void carry_out(const Write& write, std::size_t parts);
 
     HardState hard_state_;

@@ -1,14 +1,13 @@
-// What must hold after every step of any node (thesis figure 3.2, and what it rests on). It sees everything
-// at once, as no node can. Every check costs O(what changed).
+// Checks Raft's invariants after every step of any node (Ongaro's thesis, figure 3.2, and the rules behind
+// it). The checker sees all nodes at once. The cost of a check grows only with the size of the change.
 //
-//   * Election safety: one leader in a term.
-//   * Votes: one in a term by a node, and remembered over a restart; so is the term that a node has spoken
-//     in.
-//   * Terms rise; a pre-vote raises none.
-//   * Log matching: entries of one index and term are the same, and follow one of the same term.
+//   * Election safety: a term has at most one leader.
+//   * A node votes once in a term. After a restart it remembers its vote, and each term in which it has
+//     sent a message.
+//   * Terms never fall, and a pre-vote raises none.
+//   * Log matching: entries with the same index and term are equal, and their predecessors have one term.
 //   * Leader completeness: a new leader has every entry that was committed in an earlier term.
-//   * State machine safety: nodes agree on the committed entry at each index; they apply all of them in
-//     order.
+//   * State machine safety: all nodes apply the same committed entry at each index, in order.
 //   * A leader commits what a majority of the voters in force has on its disks, up to an entry of its own
 //     term (3.6.2).
 //   * A leader appends a configuration only after it has committed in its own term.
@@ -29,29 +28,38 @@ namespace outrider::raft {
 
 class Invariants {
   public:
-    // The disk of a node; null when there is none of that name.
+    // Returns the disk of a node, or null for an unknown id.
     using DiskOf = std::function<const Disk*(NodeId)>;
     explicit Invariants(DiskOf disk_of) : disk_of_(std::move(disk_of)) {}
 
     void started(const Core& core);
     void stepped(const Core& core, const Effects& effects);
-    // It leaves the node.
+
+    // Call this when a message really leaves its node.
     void sent(const Message& message);
 
-    // The first that was broken, as a sentence.
+    // Returns the first violated invariant as a sentence, if any.
     const std::optional<std::string>& violation() const { return violation_; }
+
     LogIndex committed() const { return {committed_.size()}; }
     std::uint64_t leaders() const { return leaders_.size(); }
 
   private:
-    struct Known {  // about a node
+    // The checker's record of one node.
+    struct Known {
         Term term;
         LogIndex commit;
         LogIndex applied;
-        Term spoken;                                        // in messages that left
-        std::unordered_map<std::uint64_t, NodeId> granted;  // by term, in messages that left
+
+        // The highest term in the messages that the node has sent.
+        Term spoken;
+
+        // The votes that the node has sent, by term.
+        std::unordered_map<std::uint64_t, NodeId> granted;
     };
-    struct Seen {  // an entry
+
+    // The checker's record of one entry.
+    struct Seen {
         Term term;
         Term previous;
         std::uint64_t fingerprint = 0;
@@ -71,7 +79,9 @@ class Invariants {
     std::unordered_map<std::uint64_t, NodeId> leaders_;  // by term
     std::vector<std::vector<Seen>> entries_;             // by index
     std::vector<Term> committed_;                        // by index - 1
-    std::vector<Term> committed_in_;  // the committing leader's term, by index - 1; never falls
+
+    // The term of the leader that committed each entry, by index - 1. These terms never fall.
+    std::vector<Term> committed_in_;
 };
 
 }  // namespace outrider::raft

@@ -1,6 +1,6 @@
-// Runs a script of consensus: commands, and what happens (the form of cockroachdb/datadriven). Time stands
-// still but for the commands that say otherwise; messages lie in one queue until `deliver`; disks sync at
-// once unless held.
+// Runs a script of commands against a Raft cluster, and prints what happens, in the style of
+// cockroachdb/datadriven. Time advances only by a command. Messages wait in one queue until `deliver`. A disk
+// syncs at once unless it is held.
 //
 //   nodes N [single]         a new cluster of 1..N; single: one entry per message
 //   node N                   one more, not a member yet
@@ -37,7 +37,8 @@ namespace outrider::raft {
 class Script : public Shell::World {
   public:
     Script();
-    // The output of one command, a line for each thing that happened.
+
+    // Runs one command, and returns one line for each thing that happened.
     std::string run(const std::string& command);
 
   private:
@@ -60,7 +61,10 @@ class Script : public Shell::World {
     void start(NodeId id);
     Shell& shell(const std::string& word);
     void step(const std::string& node, Event event);
-    void settle();  // disks that are not held sync
+
+    // Syncs each disk that is not held.
+    void settle();
+
     void timeout(const std::string& node);
     bool selected(const Message& message, const Words& words) const;
     void deliver(const Words& words);

@@ -1,5 +1,5 @@
-// The smallest shell there can be around the core: it carries out effects on a Disk as control/raft/effects.h
-// demands. The scripts run it; the quorum's node (control/node/node.h) does the same.
+// A minimal I/O shell around raft::Core, for the scripts of script.h. It carries out the effects on a Disk in
+// the order that control/raft/effects.h demands, as the real node (control/node/node.h) does.
 #pragma once
 
 #include <deque>
@@ -15,14 +15,20 @@ namespace outrider::raft {
 
 class Shell {
   public:
-    // What happens around it. Called from within step() and synced().
+    // Receives the shell's output. Its functions run within step() and synced().
     class World {
       public:
         virtual ~World() = default;
         virtual void send(Message message) = 0;
-        virtual void stepped(Shell& shell, const Effects& effects) = 0;  // before anything is carried out
+
+        // Runs before any of the effects is carried out.
+        virtual void stepped(Shell& shell, const Effects& effects) = 0;
+
         virtual void applied(Shell& shell, const Entry& entry, std::string result) = 0;
-        virtual void read(Shell& shell, std::uint64_t context) = 0;  // may be served now
+
+        // Says that the read with this context may be served now.
+        virtual void read(Shell& shell, std::uint64_t context) = 0;
+
         virtual void read_refused(Shell& shell, std::uint64_t context) = 0;
     };
 
@@ -30,21 +36,27 @@ class Shell {
           std::unique_ptr<StateMachine> machine, std::size_t chunk_bytes, Instant now);
 
     void step(Instant now, Event event);
-    // The disk has synced everything up to `last`.
+
+    // Call this when the disk has synced all writes up to `last`.
     void synced(Instant now, WriteId last);
-    // Takes a snapshot of what is applied, keeps `keep` entries before it.
+
+    // Takes a snapshot of the applied state, and keeps `keep` entries before it in the log.
     void compact(Instant now, std::uint64_t keep);
 
     Core& core() { return core_; }
     const Core& core() const { return core_; }
     Disk& disk() { return disk_; }
     StateMachine& machine() { return *machine_; }
-    std::optional<Outcome> outcome;  // of the last step
+
+    // The outcome of the last step.
+    std::optional<Outcome> outcome;
 
   private:
     struct Held {
         Message message;
-        WriteId after;  // durable first
+
+        // The message is sent once this write is durable.
+        WriteId after;
     };
     void carry_out(Effects effects);
     void post(Message message);
@@ -55,7 +67,10 @@ class Shell {
     std::unique_ptr<StateMachine> machine_;
     const std::size_t chunk_bytes_;
     Core core_;
-    WriteId hard_state_write_;  // the last that holds a hard state
+
+    // The last write that contains a hard state.
+    WriteId hard_state_write_;
+
     WriteId durable_;
     std::deque<Held> held_;
     std::optional<SnapshotMeta> installing_;

@@ -1,4 +1,4 @@
-// What a Shell replicates.
+// The interface of the state that a Shell (shell.h) replicates.
 #pragma once
 
 #include <memory>
@@ -12,8 +12,10 @@ namespace outrider::raft {
 class StateMachine {
   public:
     virtual ~StateMachine() = default;
-    // Deterministic. The result goes to the client that waits for the command, if it is still there.
+
+    // Applies a command, and returns the result for its client. It must be deterministic.
     virtual std::string apply(const Entry& entry) = 0;
+
     virtual std::string query(std::string_view question) const = 0;
     virtual std::string snapshot() const = 0;
     virtual void restore(std::string_view snapshot) = 0;

@@ -14,6 +14,7 @@ namespace outrider::rollout::trials {
 
 using CanaryResult = Judge::CanaryResult;
 
+// Returns whether the statistical tests should run their full number of trials.
 inline bool at_full_size() {
     return std::getenv("OUTRIDER_LONG") != nullptr;
 }
@@ -64,19 +65,29 @@ struct Sidecar {
         }
     }
     void send_unrouted(int requests) { send(kUnrouted, requests, 1, 404, "no route matched"); }
+
     // Returns 1 in each `seconds`-th second.
     int every(int seconds) const { return second % seconds == 0 ? 1 : 0; }
 };
+
+// Runs for each sidecar in each second, and generates that second's requests and alerts.
 using Pattern = std::function<void(Sidecar&)>;
 
 struct Conditions {
     int sidecars = 3;
     int canaries = 1;  // the first ones
+
+    // The planned length of the trial, in seconds.
     int watch = 60;
-    int lead = 2;  // seconds of traffic before the trial
+
+    // The seconds of traffic before the trial.
+    int lead = 2;
+
     std::uint64_t seed = 1;
     std::shared_ptr<const RouteLayout> old_routes = layout_with({1, 2});
-    std::shared_ptr<const RouteLayout> new_routes{};  // null: the same
+
+    // The routes of the new version, or null if they stay the same.
+    std::shared_ptr<const RouteLayout> new_routes{};
 };
 
 struct Outcome {
@@ -87,7 +98,7 @@ struct Outcome {
     bool committed() const { return result == CanaryResult::kGood; }
 };
 
-// Ends the trial by the coordinator's rules.
+// Runs one trial until the coordinator's rules would end it.
 inline Outcome trial(const Pattern& pattern, const Conditions& setup = {}) {
     Random random(setup.seed);
     std::vector<Sidecar> all(static_cast<std::size_t>(setup.sidecars));
@@ -109,7 +120,9 @@ inline Outcome trial(const Pattern& pattern, const Conditions& setup = {}) {
             pattern(one);
             one.totals.layout =
                 canary && second >= 0 && setup.new_routes ? setup.new_routes : setup.old_routes;
-            const Meter::Role role = second < 0 ? Meter::Role{} : Meter::Role{17, 17, canary, lists};
+            const Meter::Role role =
+                second < 0 ? Meter::Role{}
+                           : Meter::Role{.voted = 17, .trial = 17, .canary = canary, .lists_routes = lists};
             if (due || second <= 0) one.meter.observe(now, one.totals, one.alerts, role);
             if (due) reports[std::to_string(one.index)] = one.meter.counts();
         }

@@ -1,4 +1,4 @@
-// Short ways to write commands, and a store's whole snapshot as a string.
+// Helps the tests of control/store to build commands, apply them, and save and restore snapshots.
 #pragma once
 
 #include <memory>
@@ -38,9 +38,10 @@ inline RangeRequest get(std::string key, std::string end = {}, std::int64_t revi
     return r;
 }
 
+// As the end of a range, this means "all further keys".
 inline const std::string kAll("\0", 1);
 
-// A store and the index of its log.
+// Applies commands to a store, each at the next index of the log.
 struct Driver {
     std::unique_ptr<Store> store = std::make_unique<Store>();
     std::uint64_t index = 0;
@@ -60,6 +61,7 @@ inline std::string snapshot(Store& store) {
     return bytes;
 }
 
+// Reads a snapshot in pieces of `piece` bytes. Returns null if the snapshot is invalid.
 inline std::unique_ptr<Store> restore(const std::string& bytes, std::size_t piece = SIZE_MAX) {
     SnapshotReader reader;
     for (std::size_t at = 0; at < bytes.size();) {

@@ -1,4 +1,4 @@
-// What the application log says while one of these lives.
+// Captures the application log for as long as a LogText exists.
 #pragma once
 
 #include <cstddef>

@@ -23,7 +23,10 @@ class TestRequest final : public http::ClientHandler {
   public:
     std::string name;
     http::ClientStream* stream = nullptr;
+
+    // Lists the callbacks so far, such as "200;end;".
     std::string heard;
+
     std::string body;
     http::ClientFailure failure;
     std::function<void()> at_head, at_end;
@@ -43,11 +46,17 @@ class TestRequest final : public http::ClientHandler {
     }
     void on_failed(const http::ClientFailure& f) override {
         failure = f;
-        heard += f.returned                                   ? "returned;"
-                 : f.error == http::ClientError::kIncomplete  ? "incomplete;"
-                 : f.error == http::ClientError::kProtocol    ? "protocol;"
-                 : f.error == http::ClientError::kReadTimeout ? "timeout;"
-                                                              : "failed;";
+        if (f.returned) {
+            heard += "returned;";
+        } else if (f.error == http::ClientError::kIncomplete) {
+            heard += "incomplete;";
+        } else if (f.error == http::ClientError::kProtocol) {
+            heard += "protocol;";
+        } else if (f.error == http::ClientError::kReadTimeout) {
+            heard += "timeout;";
+        } else {
+            heard += "failed;";
+        }
     }
     bool over() const { return heard.ends_with("end;") || heard.ends_with("returned;") || failed(); }
     bool failed() const {
@@ -86,7 +95,8 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
         server_.reset();
         requests_.clear();
     }
-    // To be called inside an event.
+
+    // Sends a GET or a HEAD for "/NAME". Call this inside an event.
     TestRequest& send_request(const std::string& name, bool head = false) {
         requests_.push_back(std::make_unique<TestRequest>());
         TestRequest& request = *requests_.back();
@@ -112,6 +122,7 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
     bool all_over() const {
         return std::all_of(requests_.begin(), requests_.end(), [](const auto& r) { return r->over(); });
     }
+
     // Checks that no request got another's response, and that each has one outcome.
     void expect_nothing_astray() const {
         for (const auto& r : requests_) {

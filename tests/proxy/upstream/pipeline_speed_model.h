@@ -17,14 +17,24 @@ namespace outrider::proxy {
 
 struct SpeedScene {
     int clients = 16;
-    Duration think{};         // mean pause between requests
-    bool concurrent = false;  // within a connection, like Node
-    Duration wait{};          // a handler's median
-    double spread = 1.05;     // factor around that median
+    Duration think{};  // mean pause between requests
+
+    // True if the server handles the requests of one connection concurrently, like Node.js.
+    bool concurrent = false;
+
+    // A handler's median wait, and the factor by which single waits differ from it at most.
+    Duration wait{};
+    double spread = 1.05;
+
     Duration cpu = std::chrono::microseconds(100);
     Duration round_trip = std::chrono::microseconds(100);
-    Duration freeze{};      // about once a second
-    int pooled_max = 1000;  // further requests fail at once
+
+    // The server stalls for this long about once a second.
+    Duration freeze{};
+
+    // Pooled requests above this number fail at once.
+    int pooled_max = 1000;
+
     bool only_pooled = false;
 };
 
@@ -99,7 +109,10 @@ class SpeedModel {
             ++shortest.depth;
         } else {
             job->failed = pooled_ >= scene.pooled_max;
-            if (job->failed) return respond(job);
+            if (job->failed) {
+                respond(job);
+                return;
+            }
             ++pooled_;
         }
         after(scene.round_trip / 2, [this, job] {
@@ -114,7 +127,10 @@ class SpeedModel {
         const double wait = nanos_of(scene.wait) * std::pow(scene.spread, 2 * random_.unit() - 1);
         after(cpu_free_at_ - now_ + duration_of_nanos(wait), [this, job] {
             job->handled = true;
-            if (job->connection == nullptr) return respond(job);
+            if (job->connection == nullptr) {
+                respond(job);
+                return;
+            }
             std::deque<JobRef>& queue = job->connection->at_server;
             for (; !queue.empty() && queue.front()->handled; queue.pop_front())
                 respond(queue.front());

@@ -22,13 +22,17 @@ void Client::connect(Network& network, Socket& listener) {
 }
 
 void Client::leave() {
-    switch (world_.dice().below(3)) {
-        case 0:
-            return socket_->peer_close();
-        case 1:
-            return socket_->peer_reset();
-        default:
-            return socket_->peer_vanish();
+    enum Departure { kClose, kReset, kVanish };
+    switch (world_.dice().one_of({kClose, kReset, kVanish})) {
+        case kClose:
+            socket_->peer_close();
+            return;
+        case kReset:
+            socket_->peer_reset();
+            return;
+        case kVanish:
+            socket_->peer_vanish();
+            return;
     }
 }
 
@@ -75,7 +79,10 @@ void Client::on_bytes(std::string_view bytes) {
             reader_.next();
             continue;
         }
-        if (awaited_.empty()) return world_.violate("a client got more responses than it had sent requests");
+        if (awaited_.empty()) {
+            world_.violate("a client got more responses than it had sent requests");
+            return;
+        }
         if (ledger_.operation_of(awaited_.front()).method != "HEAD" && !reader_.read_body()) return;
         ledger_.on_response(awaited_.front(), reader_);
         awaited_.pop_front();

@@ -14,9 +14,12 @@ namespace outrider::sim_proxy {
 
 class Client final : public Peer {
   public:
+    // `fault_rate`, from 0 to 1, scales the probability of each fault.
     Client(World& world, Ledger& ledger, double fault_rate);
 
+    // Opens the connection, and begins to send requests.
     void connect(Network& network, Socket& listener);
+
     // True once both the client and the sidecar have closed the connection.
     bool finished() const { return socket_ != nullptr && !socket_->peer_open() && socket_->closed(); }
 
@@ -34,7 +37,10 @@ class Client final : public Peer {
     const bool pipelines_;
     Socket* socket_ = nullptr;
     bool sending_ = false;  // a request is unfinished
+
+    // The ledger's numbers of the requests that await a response, oldest first.
     std::deque<std::size_t> awaited_;
+
     MessageReader reader_;
 };
 

@@ -7,6 +7,7 @@
 #include <variant>
 
 #include "base/check.h"
+#include "base/contains.h"
 
 namespace outrider::sim_proxy {
 
@@ -43,8 +44,7 @@ class KeyStore::Connection final : public idempotency::StoreClient {
 
   private:
     idempotency::Ticket new_ticket(idempotency::Claimant& claimant) {
-        require(std::count(slots_.begin(), slots_.end(), &claimant) == 0,
-                "a claimant must have at most one command outstanding");
+        require(!contains(slots_, &claimant), "a claimant must have at most one command outstanding");
         slots_.push_back(&claimant);
         return {id_, static_cast<std::uint32_t>(slots_.size() - 1)};
     }

@@ -21,7 +21,7 @@ class KeyStore final : public idempotency::Store {
     std::unique_ptr<idempotency::StoreClient> connect(uv::Loop& loop,
                                                       const idempotency::StoreMetrics&) override;
 
-    // The simulated sidecar has no admin interface, which alone calls these.
+    // Only the admin endpoint calls these functions, and the simulated sidecar has none.
     void inspect(const idempotency::Digest&, std::function<void(Result<idempotency::KeyView>)>) override {}
     void list(const idempotency::KeyQuery&, std::function<void(Result<idempotency::KeyPage>)>) override {}
     void resolve(const idempotency::Digest&, idempotency::Resolution,
@@ -37,6 +37,8 @@ class KeyStore final : public idempotency::Store {
     std::unique_ptr<idempotency::LocalEngine> engine_;
     std::vector<Connection*> connections_;  // by Ticket::client, minus one
     std::vector<idempotency::Command> commands_;
+
+    // The time of the round that is scheduled for the engine's own deadline.
     std::optional<Instant> armed_for_;
 };
 

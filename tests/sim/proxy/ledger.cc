@@ -147,9 +147,11 @@ std::size_t Ledger::on_arrival(const MessageReader& message) {
     if (is_stored(operation) && message.number_after("\noutrider-deadline-ms: ").value_or(0) < 59'000)
         world_.violate(fmt::format("the deadline of request {} leaves no time for a late response", number));
     const bool safe = scenario_.safe || is_safe(operation.method);
-    unsigned allowed = scenario_.attempts + (is_stored(operation) ? 0 : safe ? 2 : 1);
+    const unsigned implicit_retries = safe ? 2 : 1;
+    unsigned allowed = scenario_.attempts + (is_stored(operation) ? 0 : implicit_retries);
     if (operation.keyed && scenario_.upstream_deduplicates) allowed = std::max(allowed, 2U);
-    if (++request.arrivals > allowed)
+    ++request.arrivals;
+    if (request.arrivals > allowed)
         world_.violate(fmt::format("request {} was sent {} times, but its route allows {}", number,
                                    request.arrivals, allowed));
     return number;

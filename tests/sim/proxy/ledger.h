@@ -33,13 +33,15 @@ namespace outrider::sim_proxy {
 
 class Ledger {
   public:
-    // An operation is what a client wants done. Several requests ask for one if clients repeat it.
+    // An operation is the effect that a client wants. Each retry by a client is a new request for
+    // the same operation.
     struct Operation {
         std::string_view method;
         std::string body;
         bool keyed = false;
         unsigned executions = 0;
     };
+
     struct Response {
         std::size_t request = 0;
         int status = 0;
@@ -58,31 +60,44 @@ class Ledger {
     // --- clients
     // Invents a request, and returns its number.
     std::size_t new_request();
+
+    // Draws whether the request's body is sent in chunks.
     bool sends_chunks(std::size_t request);
+
     const Operation& operation_of(std::size_t request) const {
         return operations_[requests_[request].operation];
     }
+
     // Returns the request's head without its framing and its empty line.
     std::string head_of(std::size_t request) const;
+
+    // Checks a complete response that the client of `request` has received.
     void on_response(std::size_t request, const MessageReader& response);
-    // The sidecar ended the connection while the client waited.
+
+    // Call this if the sidecar ends the connection while the client waits.
     void on_no_response(std::size_t request);
 
     // --- upstreams
     // Returns the number of the request whose head has arrived.
     std::size_t on_arrival(const MessageReader& message);
+
     // True if the upstream may take longer for this request than any client waits.
     bool may_be_late(std::size_t request) const {
         return conditions_ == Conditions::kSlow && is_stored(operation_of(request));
     }
     void check_body(std::size_t request, const std::string& body);
+
+    // Records that an upstream executes the request, and checks that this is allowed.
     void on_execution(std::size_t request);
+
     // Invents a response, and returns its number, which the upstream sends as X-Response.
     std::size_t new_response(std::size_t request, int status);
     const Response& response(std::size_t number) const { return responses_[number]; }
 
     std::size_t requests() const { return requests_.size(); }
     std::size_t responses_received() const { return received_; }
+
+    // Returns the statistics for Summary::counts.
     std::vector<std::pair<std::string_view, std::uint64_t>> counts() const;
 
   private:
@@ -90,7 +105,10 @@ class Ledger {
         std::size_t operation = 0;
         unsigned arrivals = 0;
         unsigned executions = 0;
-        bool refused = false;  // client heard "not executed"
+
+        // True if the client was told that the request had no effect.
+        bool refused = false;
+
         bool timed_out = false;
     };
     std::size_t body_size();

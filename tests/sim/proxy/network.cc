@@ -54,7 +54,10 @@ void Socket::peer_send(std::string_view bytes) {
             world_.dice().chance(0.15) ? 1 + world_.dice().below(bytes.size()) : bytes.size();
         to_sidecar([this, segment = std::string(bytes.substr(0, size))] {
             if (broken_) return;
-            if (closed_) return send_end(true);
+            if (closed_) {
+                send_end(true);
+                return;
+            }
             if (world_.tracing()) world_.trace("socket {} receives {}", fd_ - kFirstFd, excerpt(segment));
             received_ += segment;
             changed();
@@ -64,7 +67,8 @@ void Socket::peer_send(std::string_view bytes) {
 }
 
 void Socket::peer_close() {
-    if (std::exchange(peer_, nullptr) == nullptr) return;
+    if (!peer_open()) return;
+    peer_ = nullptr;
     to_sidecar([this] {
         if (broken_) return;
         world_.trace("socket {} receives a FIN", fd_ - kFirstFd);
@@ -74,16 +78,21 @@ void Socket::peer_close() {
 }
 
 void Socket::peer_reset() {
-    if (std::exchange(peer_, nullptr) != nullptr) send_reset_to_sidecar();
+    if (!peer_open()) return;
+    peer_ = nullptr;
+    send_reset_to_sidecar();
 }
 
 void Socket::peer_vanish() {
-    if (std::exchange(peer_, nullptr) != nullptr) peer_vanished_ = true;
+    if (!peer_open()) return;
+    peer_ = nullptr;
+    peer_vanished_ = true;
 }
 
 void Socket::send_reset_to_sidecar() {
     to_sidecar([this] {
-        if (std::exchange(broken_, true)) return;
+        if (broken_) return;
+        broken_ = true;
         world_.trace("socket {} receives a reset", fd_ - kFirstFd);
         error_ = fin_received_ ? EPIPE : ECONNRESET;
         changed();
@@ -93,7 +102,10 @@ void Socket::send_reset_to_sidecar() {
 // ---- the sidecar's end ------------------------------------------------------------------------------------
 
 long Socket::read(char* out, std::size_t size, bool peek) {
-    if (received_.empty()) return fin_received_ ? 0 : broken_ ? -take_error() : -EAGAIN;
+    if (received_.empty()) {
+        if (fin_received_) return 0;
+        return broken_ ? -take_error() : -EAGAIN;
+    }
     const std::size_t copied = received_.copy(out, size);
     if (!peek) received_.erase(0, copied);
     return static_cast<long>(copied);
@@ -109,7 +121,10 @@ long Socket::write(std::string_view bytes) {
     if (world_.tracing()) world_.trace("socket {} sends {}", fd_ - kFirstFd, excerpt(bytes));
     travel(last_at_peer_, [this, segment = std::string(bytes)] {
         if (peer_vanished_) return;
-        if (!peer_open()) return send_reset_to_sidecar();
+        if (!peer_open()) {
+            send_reset_to_sidecar();
+            return;
+        }
         unacknowledged_ -= segment.size();
         changed();
         peer_->on_bytes(segment);
@@ -118,7 +133,9 @@ long Socket::write(std::string_view bytes) {
 }
 
 void Socket::shutdown_write() {
-    if (!std::exchange(fin_sent_, true) && !broken_) send_end(false);
+    if (fin_sent_) return;
+    fin_sent_ = true;
+    if (!broken_) send_end(/*reset=*/false);
 }
 
 void Socket::close(bool reset) {
@@ -127,7 +144,11 @@ void Socket::close(bool reset) {
     world_.observe("close");
     closed_ = true;
     on_change = nullptr;
-    reset || !received_.empty() ? send_end(true) : shutdown_write();
+    if (reset || !received_.empty()) {
+        send_end(true);
+    } else {
+        shutdown_write();
+    }
 }
 
 void Socket::send_end(bool reset) {

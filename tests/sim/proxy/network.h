@@ -28,6 +28,7 @@ class Peer {
   public:
     virtual ~Peer() = default;
     virtual void on_bytes(std::string_view bytes) = 0;
+
     // The sidecar has sent a FIN or a reset.
     virtual void on_end(bool reset) = 0;
 };
@@ -41,11 +42,12 @@ class Socket {
     void peer_send(std::string_view bytes);
     void peer_close();
     void peer_reset();
+
     // The peer's machine is gone: nothing more is sent, not even a reset.
     void peer_vanish();
     bool peer_open() const { return peer_ != nullptr; }
 
-    // --- the sidecar's end; errors are negative numbers of errno
+    // --- the sidecar's end; an error is returned as a negated errno
     long read(char* out, std::size_t size, bool peek);
     long write(std::string_view bytes);
     void shutdown_write();
@@ -60,7 +62,10 @@ class Socket {
     std::size_t unacknowledged() const { return unacknowledged_; }
 
     uv::SocketAddress remote;
+
+    // Holds 0 or a negated errno once the handshake has ended.
     std::optional<int> connect_result;
+
     std::deque<int> backlog;          // only while listening
     std::function<void()> on_change;  // wakes the polling loop
 
@@ -101,12 +106,16 @@ class Network {
     static Network* current();  // null between seeds
 
     Socket& open();
+
     // Returns null for a descriptor of the real kernel.
     Socket* find(int fd);
+
     // Connects the sidecar to an upstream. The socket's connect_result stays empty if the handshake is lost.
     void connect(Socket& socket, const uv::SocketAddress& to);
+
     // Connects a client to a listening socket of the sidecar.
     Socket& dial(Socket& listener, Peer& client);
+
     // True if the sidecar has closed each of its sockets.
     bool all_closed() const;
 

@@ -20,7 +20,10 @@ struct Scenario {
     bool safe = false;
     bool upstream_deduplicates = false;
     bool stores_keys = false;
-    bool limited = false;  // may refuse healthy requests
+
+    // True if the cluster has limits, so that it may refuse requests without any fault.
+    bool limited = false;
+
     // The endpoints are sidecars of the service "app". Another service has the first of several addresses.
     bool names_service = false;
 

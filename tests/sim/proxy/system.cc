@@ -71,7 +71,8 @@ class VirtualLoop {
 
     // A loop wakes late, as on a busy machine. So one poll can report several events.
     void wake() {
-        if (std::exchange(waking_, true)) return;
+        if (waking_) return;
+        waking_ = true;
         Dice& dice = World::current()->dice();
         World::current()->after(dice.between(1us, dice.chance(0.05) ? 1ms : 50us), [this] { turn(); });
     }
@@ -148,7 +149,7 @@ void Handle::dispatch() {
 void Handle::read() {
     uv_buf_t buffer{};
     allocate(raw, 0, &buffer);
-    const long size = socket->read(buffer.base, buffer.len, false);
+    const long size = socket->read(buffer.base, buffer.len, /*peek=*/false);
     const uv_read_cb deliver = size > 0 ? on_read : std::exchange(on_read, nullptr);
     deliver(reinterpret_cast<uv_stream_t*>(raw), size == 0 ? long{UV_EOF} : size, &buffer);
 }
@@ -169,7 +170,7 @@ void Handle::finish_close() {
     if (connecting != nullptr) on_connect(connecting, UV_ECANCELED);
     for (const Write& write : writes)
         write.done(write.request, UV_ECANCELED);
-    // The owner may still ask about its handle while it is told.
+    // The owner may still use its handle within the callback.
     if (on_close != nullptr) on_close(raw);
     if (const auto it = handles_by_address.find(raw); it->second == this) handles_by_address.erase(it);
 }
@@ -247,7 +248,7 @@ int uv_loop_close(uv_loop_t* loop) {
 void uv_update_time(uv_loop_t*) {}
 
 void uv_close(uv_handle_t* handle, uv_close_cb on_close) {
-    close_handle(handle_of(handle), on_close, false);
+    close_handle(handle_of(handle), on_close, /*reset=*/false);
 }
 
 int uv_is_closing(const uv_handle_t* handle) {
@@ -345,7 +346,7 @@ int uv_tcp_connect(uv_connect_t* request, uv_tcp_t* tcp, const sockaddr* to, uv_
 }
 
 int uv_tcp_close_reset(uv_tcp_t* tcp, uv_close_cb on_close) {
-    close_handle(handle_of(tcp), on_close, true);
+    close_handle(handle_of(tcp), on_close, /*reset=*/true);
     return 0;
 }
 

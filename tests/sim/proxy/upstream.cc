@@ -28,7 +28,8 @@ void Upstream::serve() {
         if (reader_.has("options * ")) {  // a probe for the service
             busy_ = true;
             socket_.peer_send("HTTP/1.1 204 No Content\r\n\r\n");
-            return socket_.peer_close();
+            socket_.peer_close();
+            return;
         }
         request_ = ledger_.on_arrival(reader_);
         fault_ = draw_fault();
@@ -58,20 +59,27 @@ void Upstream::respond() {
         case Fault::kEndBeforeExecuting:
         case Fault::kEarlyEnd:
         case Fault::kEndAfterExecuting:
-            return end_abruptly();
+            end_abruptly();
+            return;
         case Fault::kStall:
             return;
         case Fault::kGarbage:
-            return socket_.peer_send("this is not HTTP\r\n\r\n");
+            socket_.peer_send("this is not HTTP\r\n\r\n");
+            return;
         case Fault::kUnavailable:
-            return send_response(503);
+            send_response(503);
+            return;
         case Fault::kServerError:
             // An application's 421 frees a key, because route.idempotency.not_executed lists it.
-            if (reader_.has("\noutrider-service:") && world_.dice().chance(0.5))
-                return send_response(reader_.has("\nidempotency-key:") ? 400 : 421);
-            return send_response(world_.dice().one_of({500, 502, 503, 504}));
+            if (reader_.has("\noutrider-service:") && world_.dice().chance(0.5)) {
+                send_response(reader_.has("\nidempotency-key:") ? 400 : 421);
+                return;
+            }
+            send_response(world_.dice().one_of({500, 502, 503, 504}));
+            return;
         default:
-            return send_response(200);
+            send_response(200);
+            return;
     }
 }
 
@@ -97,12 +105,19 @@ void Upstream::send_response(int status) {
     if (fault_ == Fault::kCutResponse) {
         socket_.peer_send(std::string_view(text).substr(0, dice.below(text.size())));
         // A FIN would complete a body that lasts until the close.
-        if (until_close) return socket_.peer_reset();
+        if (until_close) {
+            socket_.peer_reset();
+            return;
+        }
         if (dice.chance(0.8)) end_abruptly();
         return;
     }
     socket_.peer_send(text);
-    closes ? socket_.peer_close() : await_next_request();
+    if (closes) {
+        socket_.peer_close();
+    } else {
+        await_next_request();
+    }
 }
 
 void Upstream::await_next_request() {
@@ -119,15 +134,21 @@ void Upstream::await_next_request() {
 
 void Upstream::end_abruptly() {
     busy_ = true;
-    world_.dice().chance(0.5) ? socket_.peer_close() : socket_.peer_reset();
+    if (world_.dice().chance(0.5)) {
+        socket_.peer_close();
+    } else {
+        socket_.peer_reset();
+    }
 }
 
 void OtherService::on_bytes(std::string_view bytes) {
     reader_.feed(bytes);
     while (refused_ || reader_.read_head()) {
-        if (!std::exchange(refused_, true))
+        if (!refused_) {
+            refused_ = true;
             socket_.peer_send(
                 "HTTP/1.1 421 Misdirected\r\nOutrider-Service: refused\r\nContent-Length: 0\r\n\r\n");
+        }
         if (!reader_.read_body()) return;
         reader_.next();
         refused_ = false;

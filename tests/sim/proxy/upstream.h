@@ -1,9 +1,9 @@
-// Scripts the upstream's end of one connection. It serves requests in order, tells the ledger what it
-// executes, and with faults draws one for a request when its head arrives.
+// Scripts the upstream's end of one connection. It serves requests in order, and tells the ledger what it
+// executes. When a request's head arrives, it draws a fault with the probability `fault_rate`.
 //
-// The upstream never lies: it executes nothing after "Connection: close", nor when it responds 503 with
-// Retry-After. It does execute the requests that it has received when the sidecar has already closed.
-// Its application does lie, and imitates the refusal of another service.
+// The upstream keeps HTTP's promises: it executes nothing after "Connection: close", nor when it responds 503
+// with Retry-After. It still executes the requests that it has received when the sidecar closes. Its
+// application may imitate the refusal of another service.
 #pragma once
 
 #include <cstddef>
@@ -55,7 +55,10 @@ class Upstream final : public Peer {
     Socket& socket_;
     const double fault_rate_;
     MessageReader reader_;
-    std::optional<std::size_t> request_;  // set from its head on
+
+    // The ledger's number of the present request, once its head has arrived.
+    std::optional<std::size_t> request_;
+
     Fault fault_ = Fault::kNone;
     bool busy_ = false;  // reads no further request
     bool sidecar_ended_ = false;
@@ -72,7 +75,9 @@ class OtherService final : public Peer {
 
     Socket& socket_;
     MessageReader reader_;
-    bool refused_ = false;  // the body is still arriving
+
+    // True while the body of a refused request is still arriving.
+    bool refused_ = false;
 };
 
 }  // namespace outrider::sim_proxy

@@ -48,6 +48,7 @@ class World {
     void after(Duration delay, std::function<void()> event) {
         events_.emplace(now_ + delay, std::move(event));
     }
+
     // Runs the next event. Returns false if none is due by `limit`.
     bool step(Instant limit);
 
@@ -61,7 +62,7 @@ class World {
         if (tracing_) print(fmt::format(format, std::forward<Args>(args)...));
     }
 
-    // Records a broken promise. Only the first one is kept.
+    // Records a violated invariant. Only the first one is kept.
     void violate(std::string sentence);
     const std::optional<std::string>& violation() const { return violation_; }
 

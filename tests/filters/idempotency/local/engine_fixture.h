@@ -1,4 +1,4 @@
-// A local store without its thread on a disk and a clock of the test's own.
+// Runs the engine of a local store without its thread, on a disk and a clock that the test controls.
 #pragma once
 
 #include <memory>
@@ -19,14 +19,14 @@ inline std::shared_ptr<const StoredResponse> response(std::string body) {
     return std::make_shared<const StoredResponse>(StoredResponse{"h: v\r\n", std::move(body)});
 }
 
-// The result in a reply, if it is a V.
+// Returns the reply's claim result if that is a V, and otherwise null.
 template <typename V>
 const V* result_in(const Reply& reply) {
     const auto* result = std::get_if<ClaimResult>(&reply.what);
     return result != nullptr ? std::get_if<V>(result) : nullptr;
 }
 
-// Stops between two rounds and comes back: the process's memory is gone, the disk stays.
+// stop() and start() simulate a restart between two rounds: the memory is lost, and the disk stays.
 class EngineOnDisk {
   public:
     explicit EngineOnDisk(wal::FileSystem& files) : files_(files) {
@@ -36,15 +36,21 @@ class EngineOnDisk {
     }
 
     config::StoreSettings settings;
-    Duration time{std::chrono::hours(1000)};  // of the world
-    Duration wall_error{};                    // of the wall clock
+
+    // The true time, and the wall clock's offset from it.
+    Duration time{std::chrono::hours(1000)};
+    Duration wall_error{};
+
+    // Sums up the delays that the engine has asked for.
     Duration delayed{};
+
     Counter errors;
     std::optional<Bytes> memory_limit;
     std::function<std::optional<std::uint64_t>()> free_bytes;
     std::uint64_t pack_bytes = Archiver::kFileBytesMax;
     std::uint64_t segment_bytes = 16 << 10;
 
+    // Opens the engine. Returns the error's message, or "" on success.
     std::string start() {
         auto opened =
             LocalEngine::open(settings, {.files = &files_,
@@ -65,6 +71,7 @@ class EngineOnDisk {
         engine = std::move(*opened);
         return {};
     }
+
     void stop() { engine.reset(); }
 
     std::vector<Reply> round(std::vector<Command> commands) {
@@ -76,7 +83,8 @@ class EngineOnDisk {
         } while (taken < commands.size());
         return replies;
     }
-    // One command, one reply.
+
+    // Runs one command, which must get its reply at once.
     Reply one(Command command) {
         std::vector<Command> commands;
         commands.push_back(std::move(command));
@@ -84,6 +92,8 @@ class EngineOnDisk {
         require(replies.size() == 1, "one command has one reply");
         return std::move(replies[0]);
     }
+
+    // Claims the key with this number.
     Reply ask(std::uint64_t key, std::uint32_t slot = 0) {
         const KeyLabel label{"payments", "order-" + std::to_string(key), "id"};
         return one(
@@ -91,10 +101,13 @@ class EngineOnDisk {
              ClaimCommand{
                  {digest(key), digest(99), digest(key), {}, label}, policy, {++last_token}, Instant(time)}});
     }
+
+    // Reports the outcome of the request that owns the key.
     Reply tell(std::uint64_t key, const Owner& owner, Report report) {
         return one({{1, 0}, SettleCommand{digest(key), owner, std::move(report)}});
     }
-    // Lets everything come that is due without commands, until `end`.
+
+    // Advances the time by `d`, and runs a round at each of the engine's deadlines.
     void pass_time(Duration d) {
         const Instant end = Instant(time + d);
         for (int i = 0; i < 100'000; ++i) {

@@ -81,13 +81,15 @@ inline config::StoreSettings settings_for(const RedisServer& server) {
     settings.name = "orders";
     settings.kind = config::StoreKind::kRedis;
     settings.url.hosts = {server.address()};
+
     // A stall must not cause a timeout. The tests of timeouts set their own.
     settings.connect_timeout = 5s;
     settings.operation_timeout = 5s;
     return settings;
 }
 
-// A loop with a client on it.
+// Runs a client of the store on its own loop, like a worker. With `wait`, the constructor returns only once
+// the client is ready.
 class Worker {
   public:
     explicit Worker(const config::StoreSettings& settings, bool wait = true)
@@ -118,12 +120,15 @@ class Worker {
             call.inside = false;
         });
     }
+
+    // Calls arrive(), and waits for the result of the claim.
     TestCall& asked(TestCall& call, const std::string& key, const IdempotencyPolicy& policy = {},
                     const std::string& fingerprint = "f") {
         arrive(call, key, policy, fingerprint);
         EXPECT_TRUE(run.until([&] { return call.results == 1; }));
         return call;
     }
+
     void settle(TestCall& call, const std::string& key, Report report) {
         const Owner owner = call.owner();
         run.in_event([&] {
@@ -134,10 +139,10 @@ class Worker {
         EXPECT_TRUE(run.until([&] { return call.settles == 1; }));
     }
 
-    // Until something is true that the loop does not see happen.
+    // Polls for a condition that causes no event on the loop. Returns false after a timeout.
     bool eventually(const std::function<bool()>& holds) {
         return run.until([&] {
-            run.loop().post([] {});  // so that it does not sleep
+            run.loop().post([] {});  // keeps the loop awake
             return holds();
         });
     }

@@ -14,10 +14,13 @@ namespace outrider::idempotency::test {
 
 class RedisServer {
   public:
-    // Starts it and waits until it serves. `options`: as on its command line ("--requirepass", "x").
+    // Starts the server, and waits until it serves. `options` go on its command line,
+    // such as "--requirepass", "x".
     explicit RedisServer(std::vector<std::string> options = {});
-    // A Sentinel with these lines of configuration.
+
+    // Starts a Sentinel with these lines of configuration.
     static RedisServer sentinel(const std::vector<std::string>& lines);
+
     ~RedisServer();
     RedisServer(RedisServer&& other) noexcept;
     RedisServer(const RedisServer&) = delete;
@@ -25,12 +28,20 @@ class RedisServer {
 
     std::uint16_t port() const { return port_; }
     config::HostPort address() const { return {"127.0.0.1", port_}; }
-    void start();  // again, after kill()
-    void kill();   // SIGKILL, and it is gone
-    void pause();  // SIGSTOP, and it has stopped
+
+    // Starts the server again after kill().
+    void start();
+
+    // Sends SIGKILL, and waits until the process is gone.
+    void kill();
+
+    // Sends SIGSTOP, and waits until the process has stopped.
+    void pause();
+
     void resume();
 
-    // Asks it, on a connection of its own, and gives the reply as text: lines for the elements of an array.
+    // Sends one command on a new connection, and returns the reply as text. Each element of an array
+    // is one line.
     std::string ask(const std::vector<std::string>& words, const std::string& password = {}) const;
 
   private:
@@ -40,7 +51,10 @@ class RedisServer {
 
     std::filesystem::path directory_;
     std::vector<std::string> command_;
-    std::string ready_;  // what it prints when it serves
+
+    // The text that the server prints once it serves.
+    std::string ready_;
+
     std::uint16_t port_ = 0;
     pid_t pid_ = -1;
     int output_ = -1;

@@ -1,57 +1,79 @@
-// What goes wrong, and what operators do.
+// Injects the faults of a Cluster, and the actions of its operators.
 #include <algorithm>
 #include <array>
 
+#include "tests/base/draw.h"
 #include "tests/sim/cluster.h"
 
 namespace outrider::sim {
 using namespace std::chrono_literals;
 
-void Cluster::harm() {
-    push(now_ + between(1ms, 2 * profile_.harm_every), Kind::kHarm, 0, 0);
-    const std::array<std::uint64_t, 11> weights{profile_.partition, profile_.one_way,    profile_.heal,
-                                                profile_.crash,     profile_.crash_all,  profile_.pause,
-                                                profile_.transfer,  profile_.membership, profile_.burst,
-                                                profile_.stall,     profile_.reset};
-    std::uint64_t total = 0;
-    for (const std::uint64_t weight : weights) {
-        total += weight;
-    }
-    std::uint64_t drawn = random_.below(total);
-    std::size_t kind = 0;
-    while (drawn >= weights[kind]) {
-        drawn -= weights[kind++];
-    }
-    switch (kind) {
-        case 0:
-            return partition();
-        case 1:
-            return one_way();
-        case 2:
+void Cluster::inject_fault() {
+    push(now_ + between(1ms, 2 * profile_.fault_interval), Kind::kFault, 0, 0);
+
+    enum Fault {
+        kPartition,
+        kOneWay,
+        kHeal,
+        kCrash,
+        kCrashAll,
+        kPause,
+        kTransfer,
+        kMembership,
+        kBurst,
+        kStall,
+        kReset
+    };
+    const Fault fault = draw_case<Fault>(random_, {{kPartition, profile_.partition},
+                                                   {kOneWay, profile_.one_way},
+                                                   {kHeal, profile_.heal},
+                                                   {kCrash, profile_.crash},
+                                                   {kCrashAll, profile_.crash_all},
+                                                   {kPause, profile_.pause},
+                                                   {kTransfer, profile_.transfer},
+                                                   {kMembership, profile_.membership},
+                                                   {kBurst, profile_.burst},
+                                                   {kStall, profile_.stall},
+                                                   {kReset, profile_.reset}});
+    switch (fault) {
+        case kPartition:
+            partition();
+            return;
+        case kOneWay:
+            one_way();
+            return;
+        case kHeal:
             for (auto& from : blocked_) {
                 std::fill(from.begin(), from.end(), false);
             }
             if (trace_) note(0, "the network heals");
             return;
-        case 3:
-            return crash(victim());
-        case 4:
+        case kCrash:
+            crash(victim());
+            return;
+        case kCrashAll:
             for (const std::uint32_t id : running()) {
                 crash(id);
             }
             return;
-        case 5:
-            return pause();
-        case 6:
-            return transfer();
-        case 7:
-            return change_membership();
-        case 8:
-            return burst();
-        case 9:
-            return stall();
-        default:
-            return reset();
+        case kPause:
+            pause();
+            return;
+        case kTransfer:
+            transfer();
+            return;
+        case kMembership:
+            change_membership();
+            return;
+        case kBurst:
+            burst();
+            return;
+        case kStall:
+            stall();
+            return;
+        case kReset:
+            reset();
+            return;
     }
 }
 
@@ -65,7 +87,7 @@ std::vector<std::uint32_t> Cluster::running() const {
 
 std::uint32_t Cluster::some_node() {
     // Operators do not leave clients with the addresses of nodes that were removed.
-    const auto now_leading = harming_ ? std::nullopt : some_leader();
+    const auto now_leading = injects_faults_ ? std::nullopt : some_leader();
     if (now_leading) {
         const auto& members = core(*now_leading).log().configuration()->members;
         const auto id = static_cast<std::uint32_t>(members[random_.below(members.size())].id.value);
@@ -75,7 +97,7 @@ std::uint32_t Cluster::some_node() {
     return running_now.empty() ? 1 : running_now[random_.below(running_now.size())];
 }
 
-// Any that believes so.
+// Returns one of the nodes that believe that they lead.
 std::optional<std::uint32_t> Cluster::some_leader() {
     std::vector<std::uint32_t> leaders;
     for (const std::uint32_t id : running()) {
@@ -85,13 +107,13 @@ std::optional<std::uint32_t> Cluster::some_leader() {
     return leaders[random_.below(leaders.size())];
 }
 
-// A leader half of the time: there harm does most.
+// Returns a leader half of the time, because a leader's faults matter most.
 std::uint32_t Cluster::victim() {
     const auto leader = some_leader();
     return leader && random_.below(2) == 0 ? *leader : some_node();
 }
 
-// Two groups, or the victim alone.
+// Isolates one node, or splits the nodes into two random groups.
 void Cluster::partition() {
     std::array<bool, 64> side{};
     if (random_.below(2) == 0) {
@@ -114,27 +136,32 @@ void Cluster::partition() {
 // The victim loses all inbound traffic, all outbound traffic, or one link in one or both directions.
 void Cluster::one_way() {
     const std::uint32_t id = victim();
-    const std::uint64_t kind = random_.below(4);
+    enum Loss { kInbound, kOutbound, kOneLinkOutbound, kOneLink };
+    const Loss loss = draw_case<Loss>(random_, {{kInbound}, {kOutbound}, {kOneLinkOutbound}, {kOneLink}});
     const std::uint32_t only = some_node();
-    for (std::size_t other = 1; other < nodes_.size(); ++other) {
-        if (kind == 0) blocked_[other][id] = true;
-        if (kind == 1) blocked_[id][other] = true;
-        if (kind >= 2 && other == only) blocked_[id][other] = true;
-        if (kind == 3 && other == only) blocked_[other][id] = true;
+    if (loss == kOneLinkOutbound || loss == kOneLink) {
+        blocked_[id][only] = true;
+        if (loss == kOneLink) blocked_[only][id] = true;
+        if (trace_) note(id, "loses a link");
+        return;
     }
-    if (trace_) note(id, kind == 0 ? "receives nothing" : kind == 1 ? "sends nothing" : "loses a link");
+    for (std::size_t other = 1; other < nodes_.size(); ++other) {
+        if (loss == kInbound) blocked_[other][id] = true;
+        if (loss == kOutbound) blocked_[id][other] = true;
+    }
+    if (trace_) note(id, loss == kInbound ? "receives nothing" : "sends nothing");
 }
 
 void Cluster::pause() {
     const std::uint32_t id = profile_.pause_leaders ? some_leader().value_or(1) : victim();
     if (profile_.pause_leaders && paused(id)) return;
     nodes_[id].paused_until = now_ + between(std::max<Duration>(1ms, profile_.pause_min), profile_.pause_max);
-    nodes_[id].hears_from =
+    nodes_[id].peers_wait_until =
         nodes_[id].paused_until + (random_.below(2) == 0 ? Duration{} : between(0ms, 2ms));
     if (trace_) note(id, "pauses");
 }
 
-// A disk that takes its time, as one does whose queue others have filled.
+// Stalls a disk, as if other programs had filled its queue.
 void Cluster::stall() {
     const std::uint32_t id = victim();
     nodes_[id].stalled_until = now_ + between(100ms, 5s);
@@ -154,12 +181,12 @@ void Cluster::reset_link(std::uint32_t a, std::uint32_t b) {
     if (trace_) note(a, "its connection to " + std::to_string(b) + " is reset");
     for (const Event& event : events_) {
         if (event.kind != Kind::kDeliver) continue;
-        Parcel& parcel = parcels_[event.what];
-        const bool on_it = (parcel.from == a && parcel.to == b) || (parcel.from == b && parcel.to == a);
-        if (on_it) parcel.to = 0;
+        Packet& packet = packets_[event.what];
+        const bool on_it = (packet.from == a && packet.to == b) || (packet.from == b && packet.to == a);
+        if (on_it) packet.to = 0;
     }
-    tell_closed(a, b);
-    tell_closed(b, a);
+    notify_closed(a, b);
+    notify_closed(b, a);
 }
 
 void Cluster::transfer() {
@@ -176,7 +203,7 @@ void Cluster::burst() {
     if (!leader || nodes_[*leader].paused_until > now_) return;
     if (core(*leader).log().last_index() > core(*leader).commit_index() + 50) return;
     for (std::uint64_t left = 1 + random_.below(40); left > 0 && up(*leader); --left)
-        propose(*leader, application_.idle_command());
+        propose(*leader, application_.noop_command());
 }
 
 void Cluster::change_membership() {
@@ -195,7 +222,7 @@ void Cluster::change_membership() {
         const auto id = static_cast<std::uint32_t>(fresh - nodes_.begin());
         fresh->disk = std::make_unique<raft::Disk>(std::make_shared<const raft::Configuration>());
         start(id);
-        // Half of them become voters by themselves.
+        // Half of the learners are promoted automatically, which the "+" asks for.
         change = {Change::kAddLearner, {id}, random_.below(2) == 0 ? "+" : ""};
     } else {
         change = {Change::kRemove, members->members[random_.below(members->members.size())].id, ""};
