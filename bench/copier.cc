@@ -47,9 +47,10 @@ bool copy_from(Side& from, bool until_empty) {
 }
 
 bool on_event(Side& side, std::uint32_t events) {
-    if (!side.unsent.empty() &&
-        !(send_or_keep(side, std::exchange(side.unsent, {})) && copy_from(*side.other, true)))
-        return false;
+    if (!side.unsent.empty()) {
+        const std::string unsent = std::exchange(side.unsent, {});
+        if (!send_or_keep(side, unsent) || !copy_from(*side.other, /*until_empty=*/true)) return false;
+    }
     return (events & ~EPOLLOUT) == 0 || copy_from(side, (events & EPOLLRDHUP) != 0);
 }
 

@@ -213,7 +213,8 @@ class EtcdLoad {
     }
 
     void put_when_all_have_heard() {
-        if (--awaited_ > 0) return;
+        --awaited_;
+        if (awaited_ > 0) return;
         awaited_ = clients_.size() + 1;  // the events and the response
         writer_.sent_ns = now_ns();
         writer_.connection->start(writer_.call, kPut, watched_ + bytes_field(2, std::to_string(sent_++)));

@@ -70,7 +70,7 @@ class Hold {
             connection.send_part(std::string_view(request_).substr(0, options_.drip_bytes));
         } else {
             const std::uint64_t now = now_ns();
-            connection.send(request_, {now, now, false});
+            connection.send(request_, {.scheduled_ns = now, .sent_ns = now, .slow = false});
             ++sent_;
         }
         turn(0);

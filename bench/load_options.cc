@@ -142,8 +142,9 @@ LoadOptions parse_load_options(int argc, char** argv) {
 
     LoadOptions options;
     int index = 0;
-    int found = 0;
-    while ((found = getopt_long(argc, argv, "", known.data(), &index)) != -1) {
+    for (;;) {
+        const int found = getopt_long(argc, argv, "", known.data(), &index);
+        if (found == -1) break;
         if (found == '?') std::exit(2);  // getopt has said why
         kOptions[index].apply(options, optarg == nullptr ? "" : optarg);
     }

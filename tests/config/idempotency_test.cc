@@ -490,7 +490,12 @@ TEST(ConfigStore, EveryKeyIsRead) {
     StoreSettings redis;
     redis.name = "s";
     redis.kind = StoreKind::kRedis;
-    redis.url = {true, {{"a", 26379}, {"::1", 1}}, "mymaster", "me", "p", 3};
+    redis.url = {.sentinel = true,
+                 .hosts = {{"a", 26379}, {"::1", 1}},
+                 .service = "mymaster",
+                 .user = "me",
+                 .password = "p",
+                 .db = 3};
     redis.operation_timeout = 10s;
     redis.connect_timeout = 1min;
     redis.max_waiting = 7;

@@ -125,7 +125,9 @@ TEST(ConfigLeadership, TheEndpointsOfAQuorumMayBeUrls) {
     };
     const LoadResult result = with("tls = 'public'\nendpoints = ['http://a:1/', 'https://[::1]:2', 'c:3']");
     ASSERT_TRUE(result.settings) << testing::PrintToString(lines_of(result));
-    const std::vector<QuorumEndpoint> expected{{{"a", 1}, false}, {{"::1", 2}, true}, {{"c", 3}, false}};
+    constexpr bool kHttps = true;
+    constexpr bool kHttp = false;
+    const std::vector<QuorumEndpoint> expected{{{"a", 1}, kHttp}, {{"::1", 2}, kHttps}, {{"c", 3}, kHttp}};
     EXPECT_EQ(result.settings->control->endpoints, expected);
     EXPECT_EQ(parse_text(to_toml(*result.settings, Secrets::kShow)).settings, result.settings);
 

@@ -86,17 +86,20 @@ TEST(Layers, OnlyAllowWithItsNameRemovesCallers) {
     EXPECT_EQ(errors(kWebOnly, open, Proposal{}),
               "new:1:1: route[1]: route 'pay' loses its callers, so every client may call; if that is meant, "
               "use --allow callers\n");
-    EXPECT_NE(errors(kWebOnly, open, Proposal{"", {"keys", "ranges"}, false}), "");
-    EXPECT_EQ(errors(kWebOnly, open, Proposal{"", {"callers"}, true}), "");
+    EXPECT_NE(errors(kWebOnly, open, Proposal{.in_use = "", .allow = {"keys", "ranges"}, .trial = false}),
+              "");
+    EXPECT_EQ(errors(kWebOnly, open, Proposal{.in_use = "", .allow = {"callers"}, .trial = true}), "");
     EXPECT_EQ(errors(kWebOnly, open), "") << "a committed version is not judged again";
 }
 
 TEST(Layers, ForgettingKeysNeedsBothAllowAndNow) {
     const std::string own = kStore + route("name = 'pay'\nidempotency.store = 'a'");
     const std::string renamed = route("idempotency = { store = 'a', namespace = 'other' }") + kApp;
-    EXPECT_THAT(errors(own, renamed, Proposal{"", {}, false}), HasSubstr("use --allow keys --now"));
-    EXPECT_THAT(errors(own, renamed, Proposal{"", {"keys"}, true}), HasSubstr("must not run side by side"));
-    EXPECT_EQ(errors(own, renamed, Proposal{"", {"keys"}, false}), "");
+    EXPECT_THAT(errors(own, renamed, Proposal{.in_use = "", .allow = {}, .trial = false}),
+                HasSubstr("use --allow keys --now"));
+    EXPECT_THAT(errors(own, renamed, Proposal{.in_use = "", .allow = {"keys"}, .trial = true}),
+                HasSubstr("must not run side by side"));
+    EXPECT_EQ(errors(own, renamed, Proposal{.in_use = "", .allow = {"keys"}, .trial = false}), "");
 }
 
 TEST(Layers, TheVersionInUseHasTheDefaultNamespaceOfTheOwnFile) {

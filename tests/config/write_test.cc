@@ -80,7 +80,12 @@ Settings unusual_settings() {
     RouteSettings redirect;
     redirect.name = "redirect";
     redirect.listener = "out";
-    redirect.redirect = RedirectSettings{301, "https", "[::1]:443", "", "/v2", false};
+    redirect.redirect = RedirectSettings{.status = 301,
+                                         .scheme = "https",
+                                         .host = "[::1]:443",
+                                         .path = "",
+                                         .prefix = "/v2",
+                                         .keep_query = false};
     RouteSettings single = forward;
     single.name = "single";
     single.listener = "out";

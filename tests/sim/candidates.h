@@ -245,12 +245,19 @@ class Candidates {
         const Instant due =
             std::min(member.process->wake_at(), member.rules ? member.rules->wake_at() : Instant::max());
         const Instant wakes = std::max(now_, global(member, due)) + 1ns;
-        if (wakes != member.wakes) push({wakes, who, [this, who] { wake(who); }, false, member.incarnation});
+        if (wakes != member.wakes)
+            push({.at = wakes,
+                  .who = who,
+                  .happens = [this, who] { wake(who); },
+                  .incarnation = member.incarnation});
         member.wakes = wakes;
         if (member.process->state() == leadership::State::kReleasing && !member.quiesce_scheduled) {
             member.quiesce_scheduled = true;
             if (!injects_faults_ && doubts_token(who)) corrected_by_ = now_ + 1s + election_max();
-            push({now_ + between(0s, 1s), who, [this, who] { quiesce(who); }, false, member.incarnation});
+            push({.at = now_ + between(0s, 1s),
+                  .who = who,
+                  .happens = [this, who] { quiesce(who); },
+                  .incarnation = member.incarnation});
         }
     }
 
@@ -346,7 +353,7 @@ class Candidates {
                 members_[to].rules->exchange.on_message(name(who), message, local(members_[to]));
                 settle(to);
             };
-            push({now_ + *delay, to, arrives, true});
+            push({.at = now_ + *delay, .who = to, .happens = arrives, .message = true});
         }
     }
 

@@ -51,7 +51,7 @@ Cluster::Cluster(std::uint64_t seed, Profile profile, Application& application, 
       }) {
     raft::Configuration founders;
     for (std::uint64_t id = 1; id <= profile_.founders; ++id) {
-        founders.members.push_back({{id}, true, ""});
+        founders.members.push_back({.id = {id}, .voter = true, .address = ""});
     }
     founders_ = std::make_shared<const raft::Configuration>(std::move(founders));
     for (Node& node : nodes_) {

@@ -61,7 +61,7 @@ void KeySpace::begin(Cluster& cluster) {
 
 store::Command KeySpace::noop_command() const {
     store::Command nothing;
-    nothing.request = store::DeleteRequest{{"none", {}}, false};
+    nothing.request = store::DeleteRequest{.range = {"none", {}}, .prev_kv = false};
     return nothing;
 }
 

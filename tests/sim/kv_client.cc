@@ -136,7 +136,7 @@ store::TxnRequest KvClient::draw_batch() {
     for (std::uint64_t i = 0; i < count; ++i) {
         const std::string name = key((first + i) % kKeys);
         if (space_.one_in(4)) {
-            add(txn.success, store::DeleteRequest{{name, {}}, false});
+            add(txn.success, store::DeleteRequest{.range = {name, {}}, .prev_kv = false});
         } else {
             store::PutRequest put = draw_put();
             put.key = name;

@@ -123,7 +123,7 @@ void LeaseClient::keep_alive() {
 void LeaseClient::revoke() {
     operation_ = Operation::kRevoking;
     Request request;
-    request.command.request = store::LeaseRevokeRequest{lease_, false};
+    request.command.request = store::LeaseRevokeRequest{.id = lease_, .expired = false};
     drop();
     space_.call(id_, std::move(request));
 }

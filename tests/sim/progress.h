@@ -104,7 +104,7 @@ class Progress : public Candidates<Process> {
         if (summary_.violation) return;
         note(requester, "requests a transfer to '%s'", name(to).c_str());
         Member& asked = members_[requester];
-        asked.rules->request({name(to), false, true}, *asked.process, local(asked));
+        asked.rules->request({.to = name(to), .force = false, .waits = true}, *asked.process, local(asked));
         settle(requester);
         await_leader("after a transfer, the group", hand_over_max);
         if (const auto& result = asked.rules->result; !result || !result->failure.empty())
@@ -134,8 +134,8 @@ class Progress : public Candidates<Process> {
             const Token token = agreed_token();
             const Instant began = now_;
             note(first, "requests a transfer");
-            members_[first].rules->request({"", false, true}, *members_[first].process,
-                                           local(members_[first]));
+            members_[first].rules->request({.to = "", .force = false, .waits = true},
+                                           *members_[first].process, local(members_[first]));
             settle(first);
             await_leader("with stale replicas, the group", 3s + 10 * (delay_ + disk_) + election_max());
             if (!one_catches_up && agreed_token() != token && corrected_by_ < began)

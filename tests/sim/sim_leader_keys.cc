@@ -73,8 +73,11 @@ class Claimants final : public Progress<KeyElection> {
         if (injects_faults_ && (cut_.count({process, to}) != 0 || random_.below(100) < loss_percent_)) return;
         if (injects_faults_ && one_in(20)) late += between(0s, one_in(4) ? lease_ * 2 : 400ms);
         const Duration delay = members_[process].delay;
-        push({now_ + late + between(delay / 2, delay), to, std::move(arrives), true,
-              to == kNoMember ? 0 : members_[to].incarnation});
+        push({.at = now_ + late + between(delay / 2, delay),
+              .who = to,
+              .happens = std::move(arrives),
+              .message = true,
+              .incarnation = to == kNoMember ? 0 : members_[to].incarnation});
     }
 
     // ---- the quorum ----
@@ -84,13 +87,19 @@ class Claimants final : public Progress<KeyElection> {
             serve(who, request, tell);
             return;
         }
-        push({now_ + between(disk_ / 2, disk_), kNoMember, [=, this] { serve(who, request, tell); }, true});
+        push({.at = now_ + between(disk_ / 2, disk_),
+              .who = kNoMember,
+              .happens = [=, this] { serve(who, request, tell); },
+              .message = true});
     }
 
     void serve(std::size_t who, const Request& request, const Teller& tell) {
         if (now_ < outage_until_) {
             if (injects_faults_ && one_in(2))
-                push({outage_until_, kNoMember, [=, this] { serve(who, request, tell); }, true});
+                push({.at = outage_until_,
+                      .who = kNoMember,
+                      .happens = [=, this] { serve(who, request, tell); },
+                      .message = true});
             return;
         }
         ++summary_.messages;
@@ -195,7 +204,10 @@ class Claimants final : public Progress<KeyElection> {
             const Duration time = between(0s, one_in(2) ? lease_ * 2 : 500ms);
             note(kNoMember, "is away");
             outage_until_ = now_ + time;
-            push({outage_until_, kNoMember, [this, back = one_in(2) ? time : 0s] { come_back(back); }, true});
+            push({.at = outage_until_,
+                  .who = kNoMember,
+                  .happens = [this, back = one_in(2) ? time : 0s] { come_back(back); },
+                  .message = true});
         } else if (fault == GroupFault::kTamperWithServer && keys_.leader) {
             const bool restores = loses_tokens_;
             note(kNoMember, restores ? "is restored from a backup" : "loses `leader`");

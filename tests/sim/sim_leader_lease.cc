@@ -81,8 +81,11 @@ class Holders final : public Progress<LeaseElection> {
         if (injects_faults_ && (cut_.count({process, to}) != 0 || random_.below(100) < loss_percent_)) return;
         if (injects_faults_ && one_in(20)) late += between(0s, one_in(4) ? lease_ * 2 : 400ms);
         const Duration delay = members_[process].delay;
-        push({now_ + late + between(delay / 2, delay), to, std::move(arrives), true,
-              to == kNoMember ? 0 : members_[to].incarnation});
+        push({.at = now_ + late + between(delay / 2, delay),
+              .who = to,
+              .happens = std::move(arrives),
+              .message = true,
+              .incarnation = to == kNoMember ? 0 : members_[to].incarnation});
     }
 
     // ---- the API server ----
@@ -90,7 +93,10 @@ class Holders final : public Progress<LeaseElection> {
     void serve(std::size_t who, const LeaseRequest& request, const std::function<void(const Result&)>& tell) {
         if (now_ < outage_until_) {
             if (injects_faults_ && one_in(2))
-                push({outage_until_, kNoMember, [=, this] { serve(who, request, tell); }, true});
+                push({.at = outage_until_,
+                      .who = kNoMember,
+                      .happens = [=, this] { serve(who, request, tell); },
+                      .message = true});
             return;
         }
         ++summary_.messages;
@@ -127,7 +133,8 @@ class Holders final : public Progress<LeaseElection> {
         if (!record.uid.empty()) record.version = std::to_string(++revision_);
         stored_ = std::move(record);
         for (std::size_t i = 0; i < members_.size(); ++i) {
-            if (injects_faults_ && one_in(20)) push({now_, i, [this, i] { end_watch(i); }, true});
+            if (injects_faults_ && one_in(20))
+                push({.at = now_, .who = i, .happens = [this, i] { end_watch(i); }, .message = true});
             if (injects_faults_ && one_in(4)) continue;
             send(i, i, 0s, [this, i, event = stored_] {
                 members_[i].process->on_watch_event(event, local(members_[i]));

@@ -97,7 +97,10 @@ class Voters final : public Progress<Election> {
             persist_and_send(who, *std::exchange(disks_[who], std::nullopt), injects_faults_ ? late : 0s);
         };
         const Duration disk = members_[who].disk;
-        push({now_ + between(disk / 2, disk), who, written, false, members_[who].incarnation});
+        push({.at = now_ + between(disk / 2, disk),
+              .who = who,
+              .happens = written,
+              .incarnation = members_[who].incarnation});
     }
 
     void send(std::size_t from, std::size_t to, const Message& message, Duration late) {
@@ -131,7 +134,7 @@ class Voters final : public Progress<Election> {
             members_[to].process->on_message(message, local(members_[to]), wall(members_[to]));
             settle(to);
         };
-        push({now_ + after, to, arrives, true});
+        push({.at = now_ + after, .who = to, .happens = arrives, .message = true});
     }
 
     GroupFaults network_faults() const override {

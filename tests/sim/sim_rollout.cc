@@ -336,7 +336,7 @@ class Service {
         sidecar.core.emplace(Participant::Settings{keys_, sidecar.name, std::to_string(random_.next()), "0"},
                              sidecar.disk, now_);
         if (!private_key_.empty()) sidecar.core->trust({ed25519::public_key_of(private_key_)});
-        sidecar.condition = {"address", true, false, {}};
+        sidecar.condition = {.address = "address", .ready = true, .draining = false, .totals = {}};
         sidecar.wakes = {};
         sidecar.started = now_;
         give_input(sidecar, 0s, [this, &sidecar] { live(sidecar); });

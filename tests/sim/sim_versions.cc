@@ -174,7 +174,8 @@ class SignedService : public GossipNetwork {
     void step(std::size_t who) {
         Swim& member = *machines_[who].process;
         if (who == kAttacker) {
-            member.announce({0, false, encode(false_offer())}, /*spreads=*/true);
+            member.announce({.serves = 0, .registered = false, .commit = encode(false_offer())},
+                            /*spreads=*/true);
             return;
         }
         Participant& sidecar = *sidecars_[who];

@@ -650,31 +650,34 @@ TEST_F(ClientConnectionTest, AbandonIsSafeFromEveryCallback) {
     const std::string chunked =
         "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: "
         "chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n";
-    for (int where = 0; where < 5; ++where) {
-        SCOPED_TRACE(where);
+    const struct {
+        decltype(caller_.connected)* hook;
+        std::string response;
+        const char* heard;
+    } rows[] = {
+        {&caller_.connected, "", "connected;"},
+        {&caller_.at_head, chunked, "connected;head 100;"},
+        {&caller_.at_body, chunked, "connected;head 100;head 200;"},
+        {&caller_.at_end, chunked, "connected;head 100;head 200;end;"},
+        {&caller_.at_failed, "garbage", "connected;protocol;"},
+    };
+    for (const auto& row : rows) {
+        SCOPED_TRACE(row.heard);
         caller_ = {};
-        (where == 0   ? caller_.connected
-         : where == 1 ? caller_.at_head
-         : where == 2 ? caller_.at_body
-         : where == 3 ? caller_.at_end
-                      : caller_.at_failed) = abandon;
+        *row.hook = abandon;
         start(uv::local_address(listening_));
         ASSERT_TRUE(until([&] { return caller_.heard == "connected;"; }));
         const int fd = ::accept4(listening_, nullptr, nullptr, SOCK_CLOEXEC);
         ASSERT_GE(fd, 0);
         server_ = std::make_unique<Peer>(run_.loop(), fd);
-        if (where != 0) {
+        if (!row.response.empty()) {
             run_.in_event([&] { connection_->request_finished(); });
-            server().send(where == 4 ? "garbage" : chunked);
+            server().send(row.response);
         }
         EXPECT_TRUE(until([&] { return closed(); }));
         EXPECT_EQ(gone_, opened_);
         EXPECT_EQ(idle_, 0);
-        EXPECT_EQ(caller_.heard, where == 0   ? "connected;"
-                                 : where == 1 ? "connected;head 100;"
-                                 : where == 2 ? "connected;head 100;head 200;"
-                                 : where == 3 ? "connected;head 100;head 200;end;"
-                                              : "connected;protocol;");
+        EXPECT_EQ(caller_.heard, row.heard);
     }
 }
 

@@ -111,7 +111,11 @@ TEST_F(Outbox, OutputLeavesBeforeItsStreamGetsInput) {
     int reads = 0;
     const auto prepare = [&](Stream& self, Stream& second) {
         self.when_read = [&reads, &self, &second] {
-            if (++reads == 1) return second.write_copy("tail");
+            ++reads;
+            if (reads == 1) {
+                second.write_copy("tail");
+                return;
+            }
             EXPECT_EQ(self.await(4), "tail");
         };
         self.start_reading();

@@ -237,7 +237,8 @@ TEST_F(ResolverTest, ACallbackMayAskAgain) {
     serve({{{"a.test", kTypeA}, reply_with({test::a_record("10.0.0.1", 60)})}});
     int left = 5;
     std::function<void(Resolution)> again = [&](const auto&) {
-        if (--left > 0) resolver_->resolve_addresses(left % 2 == 0 ? "a.test" : "localhost", again);
+        --left;
+        if (left > 0) resolver_->resolve_addresses(left % 2 == 0 ? "a.test" : "localhost", again);
     };
     resolver_->resolve_addresses("a.test", again);
     uv_run(&loop_, UV_RUN_DEFAULT);

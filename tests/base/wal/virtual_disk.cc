@@ -23,7 +23,7 @@ class VirtualDisk::OpenFile final : public File {
         for (const std::string_view piece : pieces)
             bytes += piece;
         if (!disk_.change_begins()) {
-            if (disk_.dies_now_) change({offset, std::move(bytes), false});
+            if (disk_.dies_now_) change({.offset = offset, .bytes = std::move(bytes), .truncation = false});
             return {0, {EIO}};
         }
         if (disk_.happens(disk_.faults.write_error)) return {0, {EIO}};
@@ -38,7 +38,7 @@ class VirtualDisk::OpenFile final : public File {
         }
         if (bytes.empty()) return {0, error};
         const std::uint64_t written = bytes.size();
-        change({offset, std::move(bytes), false});
+        change({.offset = offset, .bytes = std::move(bytes), .truncation = false});
         return {written, error};
     }
 
@@ -54,7 +54,7 @@ class VirtualDisk::OpenFile final : public File {
 
     IoError truncate(std::uint64_t size) override {
         if (!disk_.change_begins() || disk_.happens(disk_.faults.write_error)) return {EIO};
-        change({size, {}, true});
+        change({.offset = size, .bytes = {}, .truncation = true});
         return {};
     }
 
@@ -127,7 +127,9 @@ void VirtualDisk::settle(Inode& inode, bool truncations_survive) {
         for (std::uint64_t at = change.offset; at < end;) {
             const std::uint64_t next = std::min(end, (at / kSector + 1) * kSector);
             if (random_.below(100) < percent)
-                apply(inode.disk, {at, change.bytes.substr(at - change.offset, next - at), false});
+                apply(inode.disk, {.offset = at,
+                                   .bytes = change.bytes.substr(at - change.offset, next - at),
+                                   .truncation = false});
             at = next;
         }
         if (inode.disk.size() < end && random_.below(2) == 0) inode.disk.resize(end);
@@ -217,7 +219,7 @@ FileSystem::Opened VirtualDisk::open(const std::string& path, OpenMode mode) {
     }
     if (!change_begins() || happens(faults.name_error)) return {nullptr, {EIO}};
     if (found != names_.end()) {
-        Change emptied{0, {}, true};
+        Change emptied{.offset = 0, .bytes = {}, .truncation = true};
         apply(found->second->seen, emptied);
         found->second->pending.push_back(std::move(emptied));
         return {std::make_unique<OpenFile>(*this, found->second), {}};

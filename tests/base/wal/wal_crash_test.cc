@@ -16,6 +16,7 @@
 #include <gtest/gtest.h>
 
 #include "base/wal/wal.h"
+#include "tests/base/draw.h"
 #include "tests/base/wal/virtual_disk.h"
 
 namespace outrider::wal::wal_crash_test {
@@ -48,25 +49,29 @@ class History {
         if (random_.below(20) == 0) disk_.die_after(1 + random_.below(12));
         if (random_.below(15) == 0) disk_.capacity = disk_.used() + random_.below(3000);
         if (random_.below(5) == 0) disk_.capacity = UINT64_MAX;
-        switch (random_.below(16)) {
-            case 0:
+        enum Action { kPowerLoss, kProcessExit, kRotate, kRelease, kAppend, kSync };
+        const Action action = draw_case<Action>(random_, {{kPowerLoss, 1},
+                                                          {kProcessExit, 1},
+                                                          {kRotate, 1},
+                                                          {kRelease, 1},
+                                                          {kAppend, 1},
+                                                          {kSync, 5},
+                                                          {kAppend, 6}});
+        switch (action) {
+            case kPowerLoss:
                 return end(true);
-            case 1:
+            case kProcessExit:
                 return end(false);
-            case 2:
+            case kRotate:
                 static_cast<void>(log_->rotate());
                 break;
-            case 3:
+            case kRelease:
                 release();
                 break;
-            case 5:
-            case 6:
-            case 7:
-            case 8:
-            case 9:
+            case kSync:
                 sync();
                 break;
-            default:
+            case kAppend:
                 append();
                 break;
         }

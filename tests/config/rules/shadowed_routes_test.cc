@@ -52,16 +52,18 @@ TEST(PathsWithIds, TwoPatternsCanOverlapInPart) {
 }
 
 TEST(PrefixHolds, MatchesWholeSegmentsOnly) {
+    constexpr bool kMatches = true;
+    constexpr bool kNoMatch = false;
     struct Row {
         const char* prefix;
         const char* path;
         bool holds;
     };
     const Row rows[] = {
-        {"/pay", "/pay", true},   {"/pay", "/pay/x", true}, {"/pay", "/payments", false},
-        {"/pay", "/", false},     {"/pay/", "/pay", false}, {"/pay/", "/pay/x", true},
-        {"/pay/", "/pay/", true}, {"/", "/anything", true}, {"", "/anything", true},
-        {"/pay", "/PAY", false},
+        {"/pay", "/pay", kMatches},   {"/pay", "/pay/x", kMatches}, {"/pay", "/payments", kNoMatch},
+        {"/pay", "/", kNoMatch},      {"/pay/", "/pay", kNoMatch},  {"/pay/", "/pay/x", kMatches},
+        {"/pay/", "/pay/", kMatches}, {"/", "/anything", kMatches}, {"", "/anything", kMatches},
+        {"/pay", "/PAY", kNoMatch},
     };
     for (const Row& row : rows) {
         EXPECT_EQ(shadows(prefix(row.prefix), path(row.path)), row.holds) << row.prefix << " " << row.path;
@@ -69,6 +71,8 @@ TEST(PrefixHolds, MatchesWholeSegmentsOnly) {
 }
 
 TEST(Hides, WhenTheEarlierTakesEverythingTheLaterTakes) {
+    constexpr bool kHidden = true;
+    constexpr bool kReachable = false;
     struct Row {
         const char* what;
         MatchSettings earlier;
@@ -76,32 +80,32 @@ TEST(Hides, WhenTheEarlierTakesEverythingTheLaterTakes) {
         bool hidden;
     };
     const Row rows[] = {
-        {"anything hides anything", any(), any(), true},
-        {"anything hides a host", any(), host("a.example"), true},
-        {"a host does not hide anything", host("a.example"), any(), false},
-        {"the same host", host("a.example"), host("a.example"), true},
-        {"another host", host("a.example"), host("b.example"), false},
-        {"a wildcard hides its sub-domain", host("*.example"), host("a.b.example"), true},
-        {"a wildcard hides a narrower one", host("*.example"), host("*.b.example"), true},
-        {"a wildcard does not hide its parent", host("*.example"), host("example"), false},
-        {"a wildcard ends at a label", host("*.example"), host("counterexample"), false},
-        {"a narrower wildcard does not hide", host("*.b.example"), host("*.example"), false},
-        {"a name does not hide a wildcard", host("a.example"), host("*.example"), false},
-        {"a prefix hides a path below", prefix("/a"), path("/a/b"), true},
-        {"a prefix hides itself as path", prefix("/a"), path("/a"), true},
-        {"a prefix hides a longer prefix", prefix("/a"), prefix("/a/b"), true},
-        {"a prefix of other segments", prefix("/a"), prefix("/ab"), false},
-        {"a longer prefix does not hide", prefix("/a/b"), prefix("/a"), false},
-        {"a path does not hide a prefix", path("/a"), prefix("/a"), false},
-        {"the same path", path("/a"), path("/a"), true},
-        {"the root hides everything", prefix("/"), any(), true},
-        {"a prefix does not hide anything", prefix("/a"), any(), false},
-        {"more methods hide fewer", methods({"GET", "PUT"}), methods({"PUT"}), true},
-        {"fewer methods do not", methods({"GET"}), methods({"GET", "PUT"}), false},
-        {"methods do not hide all methods", methods({"GET"}), any(), false},
-        {"fewer headers hide more", headers({{"X-A", "1"}}), headers({{"x-a", "1"}, {"X-B", "2"}}), true},
-        {"more headers do not", headers({{"X-A", "1"}, {"X-B", "2"}}), headers({{"X-A", "1"}}), false},
-        {"another value", headers({{"X-A", "1"}}), headers({{"X-A", "2"}}), false},
+        {"anything hides anything", any(), any(), kHidden},
+        {"anything hides a host", any(), host("a.example"), kHidden},
+        {"a host does not hide anything", host("a.example"), any(), kReachable},
+        {"the same host", host("a.example"), host("a.example"), kHidden},
+        {"another host", host("a.example"), host("b.example"), kReachable},
+        {"a wildcard hides its sub-domain", host("*.example"), host("a.b.example"), kHidden},
+        {"a wildcard hides a narrower one", host("*.example"), host("*.b.example"), kHidden},
+        {"a wildcard does not hide its parent", host("*.example"), host("example"), kReachable},
+        {"a wildcard ends at a label", host("*.example"), host("counterexample"), kReachable},
+        {"a narrower wildcard does not hide", host("*.b.example"), host("*.example"), kReachable},
+        {"a name does not hide a wildcard", host("a.example"), host("*.example"), kReachable},
+        {"a prefix hides a path below", prefix("/a"), path("/a/b"), kHidden},
+        {"a prefix hides itself as path", prefix("/a"), path("/a"), kHidden},
+        {"a prefix hides a longer prefix", prefix("/a"), prefix("/a/b"), kHidden},
+        {"a prefix of other segments", prefix("/a"), prefix("/ab"), kReachable},
+        {"a longer prefix does not hide", prefix("/a/b"), prefix("/a"), kReachable},
+        {"a path does not hide a prefix", path("/a"), prefix("/a"), kReachable},
+        {"the same path", path("/a"), path("/a"), kHidden},
+        {"the root hides everything", prefix("/"), any(), kHidden},
+        {"a prefix does not hide anything", prefix("/a"), any(), kReachable},
+        {"more methods hide fewer", methods({"GET", "PUT"}), methods({"PUT"}), kHidden},
+        {"fewer methods do not", methods({"GET"}), methods({"GET", "PUT"}), kReachable},
+        {"methods do not hide all methods", methods({"GET"}), any(), kReachable},
+        {"fewer headers hide more", headers({{"X-A", "1"}}), headers({{"x-a", "1"}, {"X-B", "2"}}), kHidden},
+        {"more headers do not", headers({{"X-A", "1"}, {"X-B", "2"}}), headers({{"X-A", "1"}}), kReachable},
+        {"another value", headers({{"X-A", "1"}}), headers({{"X-A", "2"}}), kReachable},
     };
     for (const Row& row : rows)
         EXPECT_EQ(shadows(row.earlier, row.later), row.hidden) << row.what;
@@ -169,18 +173,20 @@ TEST(ConfigGuards, AGuardForGetWithoutHeadIsAWarning) {
 }
 
 TEST(ConfigAddresses, CollidingAddressesAreErrors) {
+    constexpr bool kCollide = true;
+    constexpr bool kDistinct = false;
     struct Row {
         const char* first;
         const char* second;
         bool collide;
     };
     const Row rows[] = {
-        {"127.0.0.1:80", "127.0.0.1:80", true},   {"127.0.0.1:80", "localhost:80", true},
-        {"0.0.0.0:80", "127.0.0.1:80", true},     {"127.0.0.1:80", "0.0.0.0:80", true},
-        {"[::1]:80", "[0:0::1]:80", true},        {"[::]:80", "[::1]:80", true},
-        {"[::]:80", "0.0.0.0:80", false},         {"127.0.0.1:80", "127.0.0.2:80", false},
-        {"127.0.0.1:80", "127.0.0.1:81", false},  {"127.0.0.1:0", "127.0.0.1:0", false},
-        {"127.0.0.1:9901", "127.0.0.1:80", true},  // the default of admin.listen
+        {"127.0.0.1:80", "127.0.0.1:80", kCollide},   {"127.0.0.1:80", "localhost:80", kCollide},
+        {"0.0.0.0:80", "127.0.0.1:80", kCollide},     {"127.0.0.1:80", "0.0.0.0:80", kCollide},
+        {"[::1]:80", "[0:0::1]:80", kCollide},        {"[::]:80", "[::1]:80", kCollide},
+        {"[::]:80", "0.0.0.0:80", kDistinct},         {"127.0.0.1:80", "127.0.0.2:80", kDistinct},
+        {"127.0.0.1:80", "127.0.0.1:81", kDistinct},  {"127.0.0.1:0", "127.0.0.1:0", kDistinct},
+        {"127.0.0.1:9901", "127.0.0.1:80", kCollide},  // the default of admin.listen
     };
     for (const Row& row : rows) {
         const auto listener = [](const char* name, const char* listen) {

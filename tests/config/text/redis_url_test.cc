@@ -21,26 +21,29 @@ std::string in_redis(std::string_view url) {
 }
 
 TEST(RedisUrl, AcceptsValidUrls) {
+    constexpr bool kSentinel = true;
+    constexpr bool kDirect = false;
+    constexpr bool kTls = true;
     struct RightRow {
         const char* text;
         RedisUrl url;
     };
     const RightRow rows[] = {
-        {"redis://h", {false, {{"h", 6379}}, "", "", "", 0}},
-        {"redis://h/", {false, {{"h", 6379}}, "", "", "", 0}},
-        {"redis://10.0.0.1:1/15", {false, {{"10.0.0.1", 1}}, "", "", "", 15}},
-        {"redis://[::1]", {false, {{"::1", 6379}}, "", "", "", 0}},
-        {"redis://[::1]:7/2147483647", {false, {{"::1", 7}}, "", "", "", 2147483647}},
-        {"redis://:pw@h", {false, {{"h", 6379}}, "", "", "pw", 0}},
-        {"redis://me:pw@h:1/2", {false, {{"h", 1}}, "", "me", "pw", 2}},
-        {"redis://me:a:b@h", {false, {{"h", 6379}}, "", "me", "a:b", 0}},
-        {"redis://m%40e:%2f%3F%25%c3%A4%20@h", {false, {{"h", 6379}}, "", "m@e", "/?%\u00e4 ", 0}},
-        {"redis://a,b:1", {false, {{"a", 6379}, {"b", 1}}, "", "", "", 0}},
-        {"rediss://:pw@h", {false, {{"h", 6379}}, "", "", "pw", 0, true}},
-        {"rediss-sentinel://a/m", {true, {{"a", 26379}}, "m", "", "", 0, true}},
-        {"redis-sentinel://a/m", {true, {{"a", 26379}}, "m", "", "", 0}},
+        {"redis://h", {kDirect, {{"h", 6379}}, "", "", "", 0}},
+        {"redis://h/", {kDirect, {{"h", 6379}}, "", "", "", 0}},
+        {"redis://10.0.0.1:1/15", {kDirect, {{"10.0.0.1", 1}}, "", "", "", 15}},
+        {"redis://[::1]", {kDirect, {{"::1", 6379}}, "", "", "", 0}},
+        {"redis://[::1]:7/2147483647", {kDirect, {{"::1", 7}}, "", "", "", 2147483647}},
+        {"redis://:pw@h", {kDirect, {{"h", 6379}}, "", "", "pw", 0}},
+        {"redis://me:pw@h:1/2", {kDirect, {{"h", 1}}, "", "me", "pw", 2}},
+        {"redis://me:a:b@h", {kDirect, {{"h", 6379}}, "", "me", "a:b", 0}},
+        {"redis://m%40e:%2f%3F%25%c3%A4%20@h", {kDirect, {{"h", 6379}}, "", "m@e", "/?%\u00e4 ", 0}},
+        {"redis://a,b:1", {kDirect, {{"a", 6379}, {"b", 1}}, "", "", "", 0}},
+        {"rediss://:pw@h", {kDirect, {{"h", 6379}}, "", "", "pw", 0, kTls}},
+        {"rediss-sentinel://a/m", {kSentinel, {{"a", 26379}}, "m", "", "", 0, kTls}},
+        {"redis-sentinel://a/m", {kSentinel, {{"a", 26379}}, "m", "", "", 0}},
         {"redis-sentinel://:p@a:1,[::1],b/my-master/7",
-         {true, {{"a", 1}, {"::1", 26379}, {"b", 26379}}, "my-master", "", "p", 7}},
+         {kSentinel, {{"a", 1}, {"::1", 26379}, {"b", 26379}}, "my-master", "", "p", 7}},
     };
     for (const RightRow& row : rows) {
         const Result<RedisUrl> url = parse_redis_url(row.text);

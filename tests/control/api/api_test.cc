@@ -127,7 +127,7 @@ TEST(Commands, RoundTrip) {
     store::TxnRequest inner;
     inner.failure.emplace_back().request = put;
     txn.success.emplace_back().request = inner;
-    txn.success.emplace_back().request = store::DeleteRequest{{"x", "y"}, true};
+    txn.success.emplace_back().request = store::DeleteRequest{.range = {"x", "y"}, .prev_kv = true};
     txn.failure.emplace_back().request = store::RangeRequest{};
     command.request = txn;
     const store::Command txn_back = round_trip(command);
@@ -140,10 +140,10 @@ TEST(Commands, RoundTrip) {
     EXPECT_EQ(std::get<store::CompactRequest>(round_trip(command).request).revision.value, 8);
     command.request = store::LeaseGrantRequest{{1}, 60};
     EXPECT_EQ(std::get<store::LeaseGrantRequest>(round_trip(command).request).ttl_seconds, 60);
-    command.request = store::LeaseRevokeRequest{{1}, true, 9};
+    command.request = store::LeaseRevokeRequest{.id = {1}, .expired = true, .granted = 9};
     EXPECT_TRUE(std::get<store::LeaseRevokeRequest>(round_trip(command).request).expired);
     EXPECT_EQ(std::get<store::LeaseRevokeRequest>(round_trip(command).request).granted, 9U);
-    command.request = store::LeaseRevokeRequest{{1}, false};
+    command.request = store::LeaseRevokeRequest{.id = {1}, .expired = false};
     EXPECT_FALSE(std::get<store::LeaseRevokeRequest>(round_trip(command).request).expired);
     command.request = store::SessionOpenRequest{};
     round_trip(command);

@@ -153,7 +153,8 @@ class Member {
     HttpResponse serve(const Authenticate&) { return refuse(kAuthNotEnabled); }
     HttpResponse serve(const Candidate&) { return {}; }
     HttpResponse serve(const MemberList&) {
-        return responder_.members({{1, "default", {"p"}, {"c"}, false}});
+        return responder_.members(
+            {{.id = 1, .name = "default", .peer_urls = {"p"}, .client_urls = {"c"}, .learner = false}});
     }
     HttpResponse serve(const MemberAdd&) { return refuse(kMemberUrlsInvalid); }
     HttpResponse serve(const MemberRemove&) { return refuse(kMemberNotFound); }

@@ -23,33 +23,39 @@ AttemptEnd responded(int status, int code, std::string_view text) {
 }
 
 TEST(Attempts, DecidesEachAttemptResult) {
+    constexpr bool kAtFault = true;
+    constexpr bool kBlameless = false;
+    constexpr bool kNoEffect = true;
+    constexpr bool kMayHaveEffect = false;
     using enum AttemptDecision;
     const Row rows[] = {
-        {responded(200, 0, ""), kDeliver, kDeliver, false, false},
-        {responded(400, 3, "etcdserver: key is not provided"), kDeliver, kDeliver, false, true},
-        {responded(404, 5, "etcdserver: requested lease not found"), kDeliver, kDeliver, false, true},
-        {responded(412, 9, "etcdserver: lease already exists"), kDeliver, kDeliver, false, true},
+        {responded(200, 0, ""), kDeliver, kDeliver, kBlameless, kMayHaveEffect},
+        {responded(400, 3, "etcdserver: key is not provided"), kDeliver, kDeliver, kBlameless, kNoEffect},
+        {responded(404, 5, "etcdserver: requested lease not found"), kDeliver, kDeliver, kBlameless,
+         kNoEffect},
+        {responded(412, 9, "etcdserver: lease already exists"), kDeliver, kDeliver, kBlameless, kNoEffect},
         {responded(400, 11, "etcdserver: mvcc: required revision has been compacted"), kDeliver, kDeliver,
-         false, true},
-        {responded(429, 8, "etcdserver: mvcc: database space exceeded"), kDeliver, kDeliver, false, true},
-        {responded(429, 8, "etcdserver: too many requests"), kFailover, kFailover, true, true},
-        {responded(503, 14, "etcdserver: no leader"), kFailover, kFailover, true, true},
-        {responded(503, 14, "etcdserver: unhealthy cluster"), kFailover, kFailover, true, true},
-        {responded(503, 14, "etcdserver: leader changed"), kUnknown, kFailover, true, false},
-        {responded(503, 14, "etcdserver: request timed out"), kUnknown, kFailover, true, false},
+         kBlameless, kNoEffect},
+        {responded(429, 8, "etcdserver: mvcc: database space exceeded"), kDeliver, kDeliver, kBlameless,
+         kNoEffect},
+        {responded(429, 8, "etcdserver: too many requests"), kFailover, kFailover, kAtFault, kNoEffect},
+        {responded(503, 14, "etcdserver: no leader"), kFailover, kFailover, kAtFault, kNoEffect},
+        {responded(503, 14, "etcdserver: unhealthy cluster"), kFailover, kFailover, kAtFault, kNoEffect},
+        {responded(503, 14, "etcdserver: leader changed"), kUnknown, kFailover, kAtFault, kMayHaveEffect},
+        {responded(503, 14, "etcdserver: request timed out"), kUnknown, kFailover, kAtFault, kMayHaveEffect},
         {responded(503, 14, "etcdserver: request timed out, possibly due to previous leader failure"),
-         kUnknown, kFailover, true, false},
-        {responded(503, 14, "etcdserver: server stopped"), kUnknown, kFailover, true, false},
-        {responded(503, 14, "transport is closing"), kUnknown, kFailover, true, false},
-        {responded(504, 4, "context deadline exceeded"), kUnknown, kFailover, true, false},
-        {responded(500, 2, "json: cannot unmarshal"), kDeliver, kDeliver, false, true},
-        {responded(502, 0, "a proxy's page"), kUnknown, kFailover, true, false},
-        {responded(501, 0, "Unsupported method ('POST')"), kDeliver, kDeliver, false, true},
-        {responded(404, 0, "Not Found"), kDeliver, kDeliver, false, true},
-        {{.kind = AttemptEnd::Kind::kNotSent}, kFailover, kFailover, true, true},
-        {{.kind = AttemptEnd::Kind::kLost}, kUnknown, kFailover, true, false},
-        {{.kind = AttemptEnd::Kind::kMalformed}, kUnknown, kFailover, true, false},
-        {{.kind = AttemptEnd::Kind::kTimedOut}, kUnknown, kFailover, true, false},
+         kUnknown, kFailover, kAtFault, kMayHaveEffect},
+        {responded(503, 14, "etcdserver: server stopped"), kUnknown, kFailover, kAtFault, kMayHaveEffect},
+        {responded(503, 14, "transport is closing"), kUnknown, kFailover, kAtFault, kMayHaveEffect},
+        {responded(504, 4, "context deadline exceeded"), kUnknown, kFailover, kAtFault, kMayHaveEffect},
+        {responded(500, 2, "json: cannot unmarshal"), kDeliver, kDeliver, kBlameless, kNoEffect},
+        {responded(502, 0, "a proxy's page"), kUnknown, kFailover, kAtFault, kMayHaveEffect},
+        {responded(501, 0, "Unsupported method ('POST')"), kDeliver, kDeliver, kBlameless, kNoEffect},
+        {responded(404, 0, "Not Found"), kDeliver, kDeliver, kBlameless, kNoEffect},
+        {{.kind = AttemptEnd::Kind::kNotSent}, kFailover, kFailover, kAtFault, kNoEffect},
+        {{.kind = AttemptEnd::Kind::kLost}, kUnknown, kFailover, kAtFault, kMayHaveEffect},
+        {{.kind = AttemptEnd::Kind::kMalformed}, kUnknown, kFailover, kAtFault, kMayHaveEffect},
+        {{.kind = AttemptEnd::Kind::kTimedOut}, kUnknown, kFailover, kAtFault, kMayHaveEffect},
     };
     for (const Row& row : rows) {
         SCOPED_TRACE(std::string(row.end.text) + " " + std::to_string(static_cast<int>(row.end.kind)));

@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
+#include "tests/base/draw.h"
 
 namespace outrider::client::watch_cursor_test {
 namespace {
@@ -350,12 +351,14 @@ class Scenario {
 
     void go() {
         for (int step = 0; step < 600 && !testing::Test::HasFatalFailure(); ++step) {
-            const std::uint64_t dice = random_.below(100);
-            if (dice < 30) server_.write();
-            if (dice == 30) server_.compact();
-            if (dice == 31 && random_.below(4) == 0) lose_history();
-            if (dice > 31 && dice < 36) disconnect();
-            if (dice >= 36) turn();
+            enum Action { kWrite, kCompact, kLoseHistory, kDisconnect, kTurn };
+            const Action action = draw_case<Action>(
+                random_, {{kWrite, 30}, {kCompact, 1}, {kLoseHistory, 1}, {kDisconnect, 4}, {kTurn, 64}});
+            if (action == kWrite) server_.write();
+            if (action == kCompact) server_.compact();
+            if (action == kLoseHistory && random_.below(4) == 0) lose_history();
+            if (action == kDisconnect) disconnect();
+            if (action == kTurn) turn();
         }
         for (int step = 0; step < 500 && !testing::Test::HasFatalFailure(); ++step)
             turn();  // and now undisturbed: it arrives

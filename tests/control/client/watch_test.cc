@@ -150,7 +150,8 @@ TEST(Watch, MayBeDestroyedFromItsOwnCallback) {
         std::unique_ptr<Watch> watch;
         int updates = 0;
         watch = std::make_unique<Watch>(*bench.client, options, [&](const WatchUpdate&) {
-            if (++updates == at) watch.reset();
+            ++updates;
+            if (updates == at) watch.reset();
         });
         if (at == 2) {
             ASSERT_TRUE(bench.run.until([&] { return watch->streaming(); }));

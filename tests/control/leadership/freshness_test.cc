@@ -63,8 +63,12 @@ TEST_F(Follower, IsNotAskedWhileItsLastReportIsTooLowAndRecent) {
         Duration later;
         bool asked;
     } rows[] = {
-        {{7, 100}, 0s, true},    {{7, 101}, 0s, true},   {{7, 99}, 0s, false},
-        {{7, 99}, 499ms, false}, {{7, 99}, 500ms, true}, {{6, 999}, 0s, false},
+        {.applied = {7, 100}, .later = 0s, .asked = true},
+        {.applied = {7, 101}, .later = 0s, .asked = true},
+        {.applied = {7, 99}, .later = 0s, .asked = false},
+        {.applied = {7, 99}, .later = 499ms, .asked = false},
+        {.applied = {7, 99}, .later = 500ms, .asked = true},
+        {.applied = {6, 999}, .later = 0s, .asked = false},
     };
     for (const auto& row : rows) {
         freshness.on_applied(row.applied, t0);

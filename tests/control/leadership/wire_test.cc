@@ -8,21 +8,21 @@ namespace {
 using namespace std::chrono_literals;
 
 Message largest() {
-    return {Message::Kind::kHello,
-            std::string(64, 'g'),
-            std::string(64, 'f'),
-            ~0ull,
-            std::string(kMembersBytesMax, 'm'),
-            60s,
-            kBallotMax,
-            kTokenMax,
-            65535,
-            ~0ull,
-            kBallotMax,
-            {},
-            kReportedTokenMax,
-            Instant::max(),
-            true};
+    return {.kind = Message::Kind::kHello,
+            .group = std::string(64, 'g'),
+            .from = std::string(64, 'f'),
+            .boot = ~0ull,
+            .members = std::string(kMembersBytesMax, 'm'),
+            .lease = 60s,
+            .ballot = kBallotMax,
+            .token = kTokenMax,
+            .port = 65535,
+            .asked = ~0ull,
+            .promised = kBallotMax,
+            .host = {},
+            .wall = kReportedTokenMax,
+            .asked_at = Instant::max(),
+            .renews = true};
 }
 
 TEST(LeadershipWire, TheLargestMessageFitsAndComesBack) {

@@ -8,7 +8,7 @@ namespace {
 raft::Configuration founders(std::uint64_t count) {
     raft::Configuration out;
     for (std::uint64_t i = 1; i <= count; ++i)
-        out.members.push_back({{i}, true, "n" + std::to_string(i) + "=h:1"});
+        out.members.push_back({.id = {i}, .voter = true, .address = "n" + std::to_string(i) + "=h:1"});
     return out;
 }
 

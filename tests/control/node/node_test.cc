@@ -227,7 +227,9 @@ class NodeAmongPeers : public testing::Test {
                       std::uint64_t commit) {
         raft::Configuration members = *identity_.founders;
         for (const std::string& name : names)
-            members.members.push_back({node_id_of(identity_.cluster_id, name), false, name + "=127.0.0.1:1"});
+            members.members.push_back({.id = node_id_of(identity_.cluster_id, name),
+                                       .voter = false,
+                                       .address = name + "=127.0.0.1:1"});
         std::sort(members.members.begin(), members.members.end(),
                   [](const raft::Member& x, const raft::Member& y) { return x.id < y.id; });
         proto::Frame out;

@@ -23,8 +23,8 @@ class PeerProofs : public testing::Test {
     }
     const std::vector<std::string> older_{"a", "b"};
     const std::vector<std::string> newer_{"c", "b"};
-    PeerProof dialler_{older_, false, true};
-    PeerProof acceptor_{newer_, false, false};
+    PeerProof dialler_ = PeerProof(older_, /*allow_anonymous=*/false, /*dials=*/true);
+    PeerProof acceptor_ = PeerProof(newer_, /*allow_anonymous=*/false, /*dials=*/false);
 };
 
 TEST_F(PeerProofs, NeedOneCommonSecretAndTheDiallerProvesFirst) {

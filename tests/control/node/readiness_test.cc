@@ -34,8 +34,11 @@ class StartedNode : public testing::Test {
 
     Instant now_ = Instant{} + 1h;
     Readiness readiness_{500ms};
-    Contacts contacts_{
-        .self = kA, .leader = kB, .voters = {{kA, "a", true}, {kB, "b", true, Ids{kA, kB, kC}}, {kC, "c"}}};
+    Contacts contacts_{.self = kA,
+                       .leader = kB,
+                       .voters = {{.id = kA, .name = "a", .two_way = true},
+                                  {.id = kB, .name = "b", .two_way = true, .hears = Ids{kA, kB, kC}},
+                                  {kC, "c"}}};
 };
 
 TEST_F(StartedNode, WaitsUntilItHasCaughtUp) {
@@ -94,7 +97,7 @@ TEST_F(StartedNode, ThatIsALearnerNeedsTheSameVoters) {
 }
 
 TEST_F(StartedNode, NeedsNoResponseIfItTalksWithEveryVoter) {
-    b() = {kB, "b", true};
+    b() = {.id = kB, .name = "b", .two_way = true};
     become_ready();
 }
 

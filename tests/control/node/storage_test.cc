@@ -23,7 +23,8 @@ using raft::LogIndex;
 using raft::WriteId;
 
 raft::ConfigurationRef founders() {
-    return std::make_shared<const raft::Configuration>(raft::Configuration{{{{1}, true, "a=h:1"}}});
+    return std::make_shared<const raft::Configuration>(
+        raft::Configuration{{{.id = {1}, .voter = true, .address = "a=h:1"}}});
 }
 
 Identity identity() {
@@ -105,8 +106,12 @@ class StorageTest : public testing::Test, protected StorageHandler {
     static void fill(store::Store& store, std::uint64_t last) {
         for (std::uint64_t i = store.applied_index() + 1; i <= last; ++i) {
             store::Command command;
-            command.request =
-                store::PutRequest{"key" + std::to_string(i), std::string(1000, 'v'), {}, false, false, false};
+            command.request = store::PutRequest{.key = "key" + std::to_string(i),
+                                                .value = std::string(1000, 'v'),
+                                                .lease = {},
+                                                .prev_kv = false,
+                                                .ignore_value = false,
+                                                .ignore_lease = false};
             store.apply(i, command);
         }
     }

@@ -24,7 +24,7 @@ Fleet::Service service_with(const std::string& name, std::size_t sidecars, std::
         sidecar.ready = true;
         sidecar.severity = out.severity;
         for (std::size_t n = 0; n < problems; ++n)
-            sidecar.problems.push_back({std::to_string(n), true, what});
+            sidecar.problems.push_back({.id = std::to_string(n), .failing = true, .what = what});
     }
     return out;
 }
@@ -64,7 +64,15 @@ TEST(FleetPage, EscapesEveryText) {
         sidecar.address = sidecar.outrider = evil;
         sidecar.leads = {evil};
     }
-    const std::string html = html_of({service}, {evil, evil, {}, evil, evil, {evil}, false, evil, evil});
+    const std::string html = html_of({service}, {.node = evil,
+                                                 .outrider = evil,
+                                                 .now = {},
+                                                 .leader = evil,
+                                                 .obstacle = evil,
+                                                 .silent_voters = {evil},
+                                                 .incomplete = false,
+                                                 .prefix = evil,
+                                                 .service = evil});
     EXPECT_TRUE(has(html, "&quot;&#39;&gt;&lt;img src=x&gt;"));
     for (const char* raw : {"<img", "\"'", "\x1b", "\xff"})
         EXPECT_FALSE(has(html, raw)) << raw;

@@ -20,7 +20,7 @@ class LeaderGoneTest : public testing::Test {
     std::unique_ptr<Core> follower(std::uint64_t seed) {
         Configuration founders;
         for (const std::uint64_t id : {1, 2, 3})
-            founders.members.push_back({{id}, true, ""});
+            founders.members.push_back({.id = {id}, .voter = true, .address = ""});
         const SnapshotMeta empty{{}, {}, std::make_shared<const Configuration>(founders)};
         auto core = std::make_unique<Core>(Start{kSelf, seed, options_, {}, empty, {}}, kStart);
         const Effects heard = core->step(kStart, Message{kLeader, kSelf, {1}, Heartbeat{}});
@@ -61,7 +61,8 @@ TEST_F(LeaderGoneTest, OnlyTheLeaderOfAFollowerCanBeGone) {
 TEST_F(LeaderGoneTest, VotesAreRefusedUntilTheElectionTimeoutAllTheSame) {
     const auto core = follower(1);
     core->step(kStart, LeaderGone{kLeader});
-    const Message ask{{3}, kSelf, {1}, VoteRequest{true, false, {}, {}}};
+    const Message ask{
+        {3}, kSelf, {1}, VoteRequest{.pre = true, .transfer = false, .last_index = {}, .last_term = {}}};
     EXPECT_TRUE(core->step(kStart + t_ - Duration(1), ask).send.empty());
     EXPECT_FALSE(core->step(kStart + t_, ask).send.empty());
 }
@@ -69,7 +70,8 @@ TEST_F(LeaderGoneTest, VotesAreRefusedUntilTheElectionTimeoutAllTheSame) {
 TEST_F(LeaderGoneTest, ARestartedNodeRefusesVotesAsIfItHadJustHeardALeader) {
     const SnapshotMeta empty{{}, {}, follower(1)->log().configuration()};
     Core core(Start{kSelf, 1, options_, {}, empty, {}}, kStart);
-    const Message ask{{3}, kSelf, {}, VoteRequest{true, false, {}, {}}};
+    const Message ask{
+        {3}, kSelf, {}, VoteRequest{.pre = true, .transfer = false, .last_index = {}, .last_term = {}}};
     EXPECT_TRUE(core.step(kStart + t_ - Duration(1), ask).send.empty());
     EXPECT_FALSE(core.step(kStart + t_, ask).send.empty());
 }

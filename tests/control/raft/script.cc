@@ -86,7 +86,7 @@ std::string Script::run(const std::string& command) {
     if (verb == "nodes") {
         Configuration founders;
         for (std::uint64_t n = 1; n <= std::stoull(words[1]); ++n) {
-            founders.members.push_back({{n}, true, ""});
+            founders.members.push_back({.id = {n}, .voter = true, .address = ""});
         }
         nodes_.clear();
         queue_.clear();

@@ -33,7 +33,7 @@ class SlowDisks : public Shell::World {
     SlowDisks(std::uint64_t seed, std::vector<Duration> syncs) : sync_(std::move(syncs)) {
         Configuration founders;
         for (std::uint64_t id = 1; id <= sync_.size(); ++id)
-            founders.members.push_back({{id}, true, ""});
+            founders.members.push_back({.id = {id}, .voter = true, .address = ""});
         const auto shared = std::make_shared<const Configuration>(founders);
         for (std::size_t i = 0; i < sync_.size(); ++i) {
             disks_.push_back(std::make_unique<Disk>(shared));
@@ -148,7 +148,7 @@ class SlowVotes : public testing::Test {
     SlowVotes() {
         Configuration founders;
         for (const std::uint64_t id : {1, 2, 3})
-            founders.members.push_back({{id}, true, ""});
+            founders.members.push_back({.id = {id}, .voter = true, .address = ""});
         const SnapshotMeta empty{{}, {}, std::make_shared<const Configuration>(founders)};
         core_.emplace(Start{{1}, 1, Options{}, {}, empty, {}}, now_);
     }
@@ -160,7 +160,8 @@ class SlowVotes : public testing::Test {
         return core_->step(now_, Message{{from}, {1}, {term}, std::move(body)});
     }
     Effects grant(std::uint64_t from, bool pre, std::uint64_t asked) {
-        return get(from, pre ? asked - 1 : asked, VoteResponse{pre, true, {asked}});
+        return get(from, pre ? asked - 1 : asked,
+                   VoteResponse{.pre = pre, .granted = true, .asked = {asked}});
     }
     // What asks for the votes of the next term leaves when the write that comes back is durable.
     WriteId campaign() {
@@ -230,7 +231,8 @@ TEST_F(SlowVotes, ACandidateWhoseVoteHungForMinutesDoesNotWaitForMinutesMore) {
 
 TEST_F(SlowVotes, AVoterDoesNotCampaignBeforeItsVoteHasLeft) {
     now_ += t_;
-    const Effects voted = get(2, 1, VoteRequest{false, false, {}, {}});
+    const Effects voted =
+        get(2, 1, VoteRequest{.pre = false, .transfer = false, .last_index = {}, .last_term = {}});
     ASSERT_EQ(core_->vote(), NodeId{2});
     EXPECT_FALSE(core_->next_deadline());
     now_ += 10 * t_;

@@ -23,13 +23,13 @@ class SlowLinkTest : public testing::Test {
     SlowLinkTest() {
         Configuration founders;
         for (const std::uint64_t id : {1, 2, 3})
-            founders.members.push_back({{id}, true, ""});
+            founders.members.push_back({.id = {id}, .voter = true, .address = ""});
         const SnapshotMeta empty{{}, {}, std::make_shared<const Configuration>(founders)};
         core_ = std::make_unique<Core>(Start{kSelf, 1, Options{}, {}, empty, {}}, now_);
         now_ = *core_->next_deadline();
         step(Tick{});
-        tell(kNear, VoteResponse{true, true, kTerm});
-        tell(kNear, VoteResponse{false, true, kTerm});
+        tell(kNear, VoteResponse{.pre = true, .granted = true, .asked = kTerm});
+        tell(kNear, VoteResponse{.pre = false, .granted = true, .asked = kTerm});
         EXPECT_EQ(core_->role(), Role::kLeader);
         tell(kNear, AppendResponse{.index = {1}});
         tell(kFar, AppendResponse{.index = {1}});
@@ -77,7 +77,7 @@ class SlowLinkTest : public testing::Test {
     std::vector<Body> hear_far(std::uint64_t round) { return tell(kFar, HeartbeatResponse{round}); }
     // kFar lacks entry 2, and the leader has it no more.
     void begin_transfer() {
-        tell(kFar, AppendResponse{true, {5}, {1}, kTerm});
+        tell(kFar, AppendResponse{.rejected = true, .index = {5}, .hint_index = {1}, .hint_term = kTerm});
         EXPECT_EQ(far().state(), Progress::State::kSnapshot);
     }
     Progress far() const { return core_->peers().back(); }
@@ -173,11 +173,14 @@ TEST_F(SlowTransferTest, AStaleResponseDoesNotEndTheTransfer) {
 TEST(SlowInstall, AFollowerAcknowledgesAResentChunkWhileItsWriteIsPending) {
     Configuration founders;
     for (const std::uint64_t id : {1, 2, 3})
-        founders.members.push_back({{id}, true, ""});
+        founders.members.push_back({.id = {id}, .voter = true, .address = ""});
     const auto members = std::make_shared<const Configuration>(founders);
     const Instant now{std::chrono::seconds(100)};
     Core core(Start{kFar, 1, Options{}, {}, {{}, {}, members}, {}}, now);
-    const SnapshotChunk all{{{5}, kTerm, members}, 0, std::make_shared<const std::string>("state"), true};
+    const SnapshotChunk all{.meta = {{5}, kTerm, members},
+                            .offset = 0,
+                            .data = std::make_shared<const std::string>("state"),
+                            .last = true};
     const Effects installs = core.step(now, Message{kSelf, kFar, kTerm, all});
     ASSERT_TRUE(installs.install);
 
@@ -199,10 +202,14 @@ TEST_F(SlowLinkTest, APeerThatRefusesWhatItHadAcceptedIsTriedOnceAHeartbeat) {
         commit();
     tell(kFar, AppendResponse{.index = {5}});
     commit();
-    ASSERT_EQ(tell(kFar, AppendResponse{true, {6}, {0}, {0}}).size(), 1u);
+    ASSERT_EQ(tell(kFar, AppendResponse{.rejected = true, .index = {6}, .hint_index = {0}, .hint_term = {0}})
+                  .size(),
+              1u);
     ASSERT_EQ(far().state(), Progress::State::kProbe);
     for (int i = 0; i < 3; ++i) {
-        EXPECT_TRUE(tell(kFar, AppendResponse{true, {5}, {0}, {0}}).empty());
+        EXPECT_TRUE(
+            tell(kFar, AppendResponse{.rejected = true, .index = {5}, .hint_index = {0}, .hint_term = {0}})
+                .empty());
         EXPECT_EQ(hear_far(beat()).size(), 1u);
     }
 }
@@ -212,7 +219,10 @@ TEST_F(SlowLinkTest, AProbeIsNotSentAgainForAHeartbeatFromBeforeIt) {
         commit();
     beat();
     beat();
-    ASSERT_EQ(tell(kFar, AppendResponse{true, {5}, {3}, kTerm}).size(), 1u);
+    ASSERT_EQ(
+        tell(kFar, AppendResponse{.rejected = true, .index = {5}, .hint_index = {3}, .hint_term = kTerm})
+            .size(),
+        1u);
     ASSERT_EQ(far().state(), Progress::State::kProbe);
     EXPECT_TRUE(hear_far(1).empty());
     EXPECT_TRUE(hear_far(2).empty());

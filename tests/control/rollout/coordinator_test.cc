@@ -13,8 +13,13 @@ TEST(Coordinator, KnowsItsOwnProposalThatArrivesLate) {
     plan.text = "routes";
     Instant now{100s};
     Coordinator coordinator(plan, {7}, 1, now);
-    TxnResult stored{
-        {2}, {{plan.keys.registry() + "a", {2}, {2}, 1, encode(Registration{"p", "a:1", true}), {9}}}};
+    TxnResult stored{{2},
+                     {{plan.keys.registry() + "a",
+                       {2},
+                       {2},
+                       1,
+                       encode(Registration{.process = "p", .address = "a:1", .ready = true}),
+                       {9}}}};
     const auto serve_next_request = [&] {
         ASSERT_TRUE(coordinator.poll(now += 1s));
         coordinator.on_response(now, stored);

@@ -127,13 +127,19 @@ TEST(Trial, DrawsCanariesThatGetRequests) {
     for (std::uint64_t seed = 0; seed < 8; ++seed) {
         EXPECT_THAT(Rollout({{0}, {12}, {900}, {12}, {1200}}, 1, seed).canaries(),
                     ElementsAre(AnyOf("2", "4")));
-        EXPECT_THAT(Rollout({{0}, {0}, {600, false}}, 1, seed).canaries(), ElementsAre("2"));
+        EXPECT_THAT(Rollout({{0}, {0}, {.per_minute = 600, .ready = false}}, 1, seed).canaries(),
+                    ElementsAre("2"));
     }
 }
 
 TEST(Trial, PrefersCanariesThatAreReadyAndHaveNoAlert) {
     for (std::uint64_t seed = 0; seed < 8; ++seed)
-        EXPECT_THAT(Rollout({{600, false}, {600}, {600, true, true}}, 1, seed).canaries(), ElementsAre("1"));
+        EXPECT_THAT(Rollout({{.per_minute = 600, .ready = false},
+                             {600},
+                             {.per_minute = 600, .ready = true, .has_alert = true}},
+                            1, seed)
+                        .canaries(),
+                    ElementsAre("1"));
 }
 
 TEST(Trial, LeavesABusySidecarForTheComparison) {
@@ -144,7 +150,8 @@ TEST(Trial, LeavesABusySidecarForTheComparison) {
 }
 
 TEST(Trial, BeginsAlthoughNoSidecarIsReady) {
-    EXPECT_THAT(Rollout({{0, false}, {0, false}}, 1).canaries(), Contains(AnyOf("0", "1")));
+    EXPECT_THAT(Rollout({{.per_minute = 0, .ready = false}, {.per_minute = 0, .ready = false}}, 1).canaries(),
+                Contains(AnyOf("0", "1")));
 }
 
 TEST(Trial, IsRolledBackAfterThreeWatchPeriodsWithoutRequests) {

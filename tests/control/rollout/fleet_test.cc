@@ -72,7 +72,7 @@ TEST_F(FleetModel, ASeenKeyWithoutARegistrationHasVanished) {
 TEST_F(FleetModel, AServiceWithoutAReadySidecarFailsUnlessAllDrain) {
     Report drains;
     drains.draining = true;
-    drains.health.alerts = {{"ready", false, "draining"}};
+    drains.health.alerts = {{.id = "ready", .failing = false, .what = "draining"}};
     add("a/drains", drains, false);
     EXPECT_EQ(service().severity, Severity::kWell);
     set("seen/a/dead", "");
@@ -119,7 +119,7 @@ TEST_F(FleetModel, EscapesAndBoundsEveryText) {
     Report report;
     report.outrider = hostile;
     report.health.leads.assign(1000, hostile);
-    report.health.alerts.assign(1000, {hostile, false, hostile});
+    report.health.alerts.assign(1000, {.id = hostile, .failing = false, .what = hostile});
     add("\xff" + hostile + "/" + hostile, report);
     set("seen/\xff" + hostile + "/\xff" + hostile, encode(Registration{"1", hostile}));
     const std::string json = to_json(fleet());
@@ -129,7 +129,8 @@ TEST_F(FleetModel, EscapesAndBoundsEveryText) {
 
 TEST(Report, CarriesHealth) {
     Report report, read;
-    report.health = {Health::Application::kUnhealthy, {"ledger"}, {{"id", true, "what"}}};
+    report.health = {
+        Health::Application::kUnhealthy, {"ledger"}, {{.id = "id", .failing = true, .what = "what"}}};
     decode(encode(report), read);
     EXPECT_EQ(read.health, report.health);
 }
@@ -142,11 +143,13 @@ class ReportedHealth : public testing::Test {
         run(0s, {});
         writes = 0;
     }
-    static Health with(const std::string& what) { return {.alerts = {{"id", false, what}}}; }
+    static Health with(const std::string& what) {
+        return {.alerts = {{.id = "id", .failing = false, .what = what}}};
+    }
     void run(Duration at, const Health& health) {
         const Instant now{1h + at};
         presence.on_health(now, health);
-        while (const auto txn = presence.poll(now, {"1", "", true}, report)) {
+        while (const auto txn = presence.poll(now, {.process = "1", .address = "", .ready = true}, report)) {
             if (down) return presence.on_failure(now);
             for (const store::Op& op : txn->success) {
                 const auto* const write = std::get_if<store::PutRequest>(&op.request);

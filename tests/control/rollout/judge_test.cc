@@ -141,7 +141,7 @@ TEST(Judge, EndsASuspicionThatNoFurtherRequestClears) {
 Outcome with_alert(const std::function<bool(const Sidecar&)>& has, const std::string& id = "endpoints app") {
     const Pattern pattern = [&](Sidecar& one) {
         one.send(1, 20);
-        if (has(one)) one.alerts.push_back({id, true, "no endpoint is usable"});
+        if (has(one)) one.alerts.push_back({.id = id, .failing = true, .what = "no endpoint is usable"});
     };
     return trial(pattern, {.watch = 4});
 }

@@ -14,7 +14,7 @@ using testing::IsEmpty;
 using testing::Key;
 
 constexpr Instant kStart{1h};
-constexpr Meter::Role kCanary{7, 7, true, true};
+constexpr Meter::Role kCanary{.voted = 7, .trial = 7, .canary = true, .lists_routes = true};
 
 TEST(Meter, CountsARouteUnderItsIdWhenItsNameHasShifted) {
     Meter meter;
@@ -47,8 +47,15 @@ TEST(Meter, TheRateChangesOnlyWithTheVote) {
 
 TEST(Meter, AnAlertIsNewIfItBeganOrBeganToFailRequests) {
     Meter meter;
-    meter.observe(kStart, {}, {{"endpoints a", false}, {"endpoints b", true}, {"keyless route-9"}}, {});
-    const Meter::Alerts later{{"endpoints a", true}, {"endpoints b", false}, {"keyless route-10"}, {"ready"}};
+    meter.observe(kStart, {},
+                  {{.id = "endpoints a", .failing = false},
+                   {.id = "endpoints b", .failing = true},
+                   {"keyless route-9"}},
+                  {});
+    const Meter::Alerts later{{.id = "endpoints a", .failing = true},
+                              {.id = "endpoints b", .failing = false},
+                              {"keyless route-10"},
+                              {"ready"}};
     meter.observe(kStart + 1s, {}, later, kCanary);
     meter.observe(kStart + 5s, {}, later, kCanary);
     EXPECT_THAT(meter.counts().new_alerts, ElementsAre(Key(AlertId{.name = "endpoints a", .failing = true}),
@@ -73,23 +80,25 @@ TEST(Meter, AReportMarksAFailingAlertWithAnExclamationMark) {
 TEST(Meter, AnAlertOfAnUndoneTrialDoesNotExcuseTheNextOne) {
     for (const Duration pause : {Duration(2s), Duration(20s)}) {
         Meter meter;
-        const Meter::Alerts alerts{{"endpoints app", true}};
+        const Meter::Alerts alerts{{.id = "endpoints app", .failing = true}};
         meter.observe(kStart, {}, alerts, kCanary);
         meter.observe(kStart + pause, {}, alerts, {});
-        meter.observe(kStart + pause + 1s, {}, alerts, {8, 8, true, true});
-        meter.observe(kStart + pause + 5s, {}, alerts, {8, 8, true, true});
+        meter.observe(kStart + pause + 1s, {}, alerts,
+                      {.voted = 8, .trial = 8, .canary = true, .lists_routes = true});
+        meter.observe(kStart + pause + 5s, {}, alerts,
+                      {.voted = 8, .trial = 8, .canary = true, .lists_routes = true});
         EXPECT_EQ(meter.counts().new_alerts.empty(), pause == 20s);
     }
 }
 
 TEST(Meter, AnAlertThatATrialHasCuredDoesNotExcuseTheNextOne) {
     Meter meter;
-    const Meter::Alerts alerts{{"endpoints app", true}};
+    const Meter::Alerts alerts{{.id = "endpoints app", .failing = true}};
     meter.observe(kStart, {}, alerts, {});
     meter.observe(kStart + 1s, {}, {}, kCanary);
     meter.observe(kStart + 2s, {}, {}, {});
-    meter.observe(kStart + 3s, {}, alerts, {8, 8, true, true});
-    meter.observe(kStart + 7s, {}, alerts, {8, 8, true, true});
+    meter.observe(kStart + 3s, {}, alerts, {.voted = 8, .trial = 8, .canary = true, .lists_routes = true});
+    meter.observe(kStart + 7s, {}, alerts, {.voted = 8, .trial = 8, .canary = true, .lists_routes = true});
     EXPECT_EQ(meter.counts().new_alerts.size(), 1U);
 }
 

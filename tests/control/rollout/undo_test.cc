@@ -241,7 +241,8 @@ TEST_F(UndoTest, OnlyUndoTakesBackATrialThatIsCommittedMeanwhile) {
         propose(number += 10, "bad");
         bool first = true;
         const std::string said = run({.abort = abort}, [&] {
-            if (!std::exchange(first, false)) return;
+            if (!first) return;
+            first = false;
             commit(number, "bad");
             transact({{}, {drop(keys_.next())}, {}});
         });
@@ -255,7 +256,9 @@ TEST_F(UndoTest, DoesNotRevertAnUndoThatOvertakesIt) {
     commit(2, "bad");
     bool first = true;
     run({}, [&] {
-        if (std::exchange(first, false)) commit(3, "good");
+        if (!first) return;
+        first = false;
+        commit(3, "good");
     });
     EXPECT_EQ(current_text(), "good");
     EXPECT_EQ(view().current->previous, 2u);
@@ -364,7 +367,10 @@ TEST_F(SignedCommands, AnApplyTakesAnotherNumberWhenAVoteShowsThatItsOwnIsUsed) 
     for (VersionId voted; !apply.outcome();) {
         now_ = std::max(now_, apply.wake_at());
         apply.on_response(now_, transact(apply.poll(now_).value()));
-        if (std::exchange(voted, view().next->id) != view().next->id) sidecar("a", key_, 7);
+        if (voted != view().next->id) {
+            voted = view().next->id;
+            sidecar("a", key_, 7);
+        }
     }
     EXPECT_EQ(view().current->id.number, 8U);
 }

@@ -9,6 +9,7 @@
 
 #include "base/random.h"
 #include "control/store/watch_hub.h"
+#include "tests/base/draw.h"
 #include "tests/control/store/commands.h"
 #include "tests/control/store/hash_of.h"
 
@@ -48,7 +49,7 @@ struct Model {
         ++kv.version;
         if (!p.ignore_value) kv.value = p.value;
         if (!p.ignore_lease) kv.lease = p.lease;
-        made.push_back({revision + 1, p.key, false, kv.value});
+        made.push_back({.revision = revision + 1, .key = p.key, .deleted = false, .value = kv.value});
     }
     std::int64_t erase(State& s, const KeyRange& range, std::vector<Change>& made) const {
         std::int64_t deleted = 0;
@@ -57,7 +58,7 @@ struct Model {
                 ++it;
                 continue;
             }
-            made.push_back({revision + 1, it->first, true, {}});
+            made.push_back({.revision = revision + 1, .key = it->first, .deleted = true, .value = {}});
             it = s.erase(it);
             ++deleted;
         }
@@ -75,10 +76,11 @@ class Property : public ::testing::TestWithParam<std::uint64_t> {
     }
     KeyRange range() {
         KeyRange r{key(), {}};
-        const std::uint64_t kind = random.below(4);
-        if (kind == 1) r.end = key();
-        if (kind == 2) r.end = std::string(1, static_cast<char>(r.key[0] + 1));
-        if (kind == 3) r.end = kAll;
+        enum Extent { kOneKey, kUpToKey, kPrefix, kToTheEnd };
+        const Extent extent = draw_case<Extent>(random, {{kOneKey}, {kUpToKey}, {kPrefix}, {kToTheEnd}});
+        if (extent == kUpToKey) r.end = key();
+        if (extent == kPrefix) r.end = std::string(1, static_cast<char>(r.key[0] + 1));
+        if (extent == kToTheEnd) r.end = kAll;
         return r;
     }
     PutRequest random_put() {
@@ -347,22 +349,31 @@ void Property::check_watchers_done() {
 }
 
 void Property::step() {
-    const std::uint64_t what = random.below(100);
-    if (what < 45)
+    enum Action { kPut, kErase, kTransact, kLease, kCompact, kRestore, kCollect, kTakeEvents, kBeginWatch };
+    const Action action = draw_case<Action>(random, {{kPut, 45},
+                                                     {kErase, 13},
+                                                     {kTransact, 14},
+                                                     {kLease, 4},
+                                                     {kCompact, 3},
+                                                     {kRestore, 2},
+                                                     {kCollect, 5},
+                                                     {kTakeEvents, 6},
+                                                     {kBeginWatch, 8}});
+    if (action == kPut)
         put_one();
-    else if (what < 58)
+    else if (action == kErase)
         erase_some();
-    else if (what < 72)
+    else if (action == kTransact)
         transact();
-    else if (what < 76)
+    else if (action == kLease)
         lease();
-    else if (what < 79)
+    else if (action == kCompact)
         compact();
-    else if (what < 81)
+    else if (action == kRestore)
         snapshot_and_restore();
-    else if (what < 86)
+    else if (action == kCollect)
         walk_and_collect();
-    else if (what < 92)
+    else if (action == kTakeEvents)
         take_events(random.below(8));
     else
         begin_watch();

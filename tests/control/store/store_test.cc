@@ -415,7 +415,8 @@ TEST(Store, RevokingALeaseDeletesItsKeysInOneRevision) {
     EXPECT_EQ(revoked.events[0]->key(), "a");
     EXPECT_TRUE(revoked.events[1]->tombstone());
     EXPECT_EQ(status_of(apply(LeaseRevokeRequest{{7}})), Status::kLeaseNotFound);
-    EXPECT_EQ(status_of(apply(LeaseRevokeRequest{{7}, true})), Status::kOk) << "expired twice is no error";
+    EXPECT_EQ(status_of(apply(LeaseRevokeRequest{.id = {7}, .expired = true})), Status::kOk)
+        << "expired twice is no error";
 }
 
 // The leader proposes an expiry before it has applied what stands in front of it in the log. Found by

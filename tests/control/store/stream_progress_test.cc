@@ -6,6 +6,7 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
+#include "tests/base/draw.h"
 #include "tests/control/store/commands.h"
 
 namespace outrider::store::test::stream_progress_test {
@@ -19,24 +20,30 @@ class Stream {
     explicit Stream(std::uint64_t seed) : random_(seed) {}
 
     void act() {
-        switch (random_.below(16)) {
-            case 0:
+        enum Action { kCreate, kCancel, kRequestProgress, kProgressRound, kCompact, kWrite, kDeliver };
+        const Action action = draw_case<Action>(random_, {{kCreate, 1},
+                                                          {kCancel, 1},
+                                                          {kRequestProgress, 1},
+                                                          {kProgressRound, 1},
+                                                          {kCompact, 1},
+                                                          {kWrite, 3},
+                                                          {kDeliver, 8}});
+        switch (action) {
+            case kCreate:
                 return create();
-            case 1:
+            case kCancel:
                 return cancel();
-            case 2:
+            case kRequestProgress:
                 requested_ = true;
                 return notify(progress_.request(hub_, watches_));
-            case 3:
+            case kProgressRound:
                 return hub_.progress_round();
-            case 4:
+            case kCompact:
                 if (random_.below(8) == 0) driver_(CompactRequest{revision()});
                 return;
-            case 5:
-            case 6:
-            case 7:
+            case kWrite:
                 return write(key());
-            default:
+            case kDeliver:
                 deliver();
         }
     }

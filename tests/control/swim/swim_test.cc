@@ -10,6 +10,9 @@
 namespace outrider::swim {
 namespace {
 
+constexpr bool kHealthy = true;
+constexpr bool kUnhealthy = false;
+
 using namespace std::chrono_literals;
 using Kind = Message::Kind;
 
@@ -122,8 +125,8 @@ TEST(Swim, TablesAreBounded) {
 
 TEST(Swim, TheNewestHealthResultWins) {
     Swim swim = one_of(3, 2);
-    swim.on_message({}, {.kind = Kind::kHealthResults, .clock = 9, .health_results = {{1, false}}}, {});
-    swim.on_message({}, {.kind = Kind::kHealthResults, .clock = 8, .health_results = {{1, true}}}, {});
+    swim.on_message({}, {.kind = Kind::kHealthResults, .clock = 9, .health_results = {{1, kUnhealthy}}}, {});
+    swim.on_message({}, {.kind = Kind::kHealthResults, .clock = 8, .health_results = {{1, kHealthy}}}, {});
     EXPECT_FALSE(swim.take_effects().health_results.at(1));
 
     swim.on_message({}, {.kind = Kind::kNews, .members = {member(1, State::kLeft)}}, {});
@@ -174,18 +177,26 @@ TEST(Marks, AFullVectorStillReplacesTheMarkBefore) {
 TEST(SwimWire, TheLargestItemsFitADatagramAndLargerOnesAreRefused) {
     constexpr std::uint64_t kMax = UINT64_MAX;
     const std::string name(253, 'n'), word(64, 'w');
-    const Member large{{kMax, kMax}, kMax, State::kLeft, kMax, name, name, word, word, true};
-    const Mark mark{word,
-                    name,
-                    true,
-                    std::vector<Mark::Version>(kAuthorsMax, {kMax, kMax}),
-                    Instant(kAvoidMax),
-                    Instant(kAvoidMax + 1h)};
+    const Member large{.id = {kMax, kMax},
+                       .incarnation = kMax,
+                       .state = State::kLeft,
+                       .joined = kMax,
+                       .name = name,
+                       .service = name,
+                       .address = word,
+                       .endpoint = word,
+                       .ready = true};
+    const Mark mark{.endpoint = word,
+                    .by = name,
+                    .avoid = true,
+                    .versions = std::vector<Mark::Version>(kAuthorsMax, {kMax, kMax}),
+                    .until = Instant(kAvoidMax),
+                    .kept_until = Instant(kAvoidMax + 1h)};
     EXPECT_LE(encode({.members = {large}}, {}).size(), bytes_max(large));
     EXPECT_LE(encode({.marks = {mark}}, {}).size(), bytes_max(mark));
     EXPECT_LE(kEnvelopeBytesMax + std::max(bytes_max(large), bytes_max(mark)), kDatagramBytesMax);
     Message message{Kind::kState,        kMax,    kMax,   kMax,
-                    ProbeResult::kAcked, {large}, {mark}, {{1, true}, {2, false}}};
+                    ProbeResult::kAcked, {large}, {mark}, {{1, kHealthy}, {2, kUnhealthy}}};
     EXPECT_TRUE(decode(encode(message, {}), {}) == message);
     for (const std::string& bad : {name + "n", std::string("a\nb")}) {
         message.members[0].name = bad;

@@ -30,22 +30,24 @@ std::string post(const std::string& fields = "", const std::string& target = "/o
 }
 
 TEST_F(BatchFilter, BatchesOnlyEligibleRequests) {
+    constexpr bool kBatched = true;
+    constexpr bool kAlone = false;
     const std::pair<std::string, bool> rows[] = {
-        {post(), true},
-        {post("", "/orders", "Application/JSON; charset=utf-8"), true},
-        {post("", "/orders", "application/problem+json"), true},
+        {post(), kBatched},
+        {post("", "/orders", "Application/JSON; charset=utf-8"), kBatched},
+        {post("", "/orders", "application/problem+json"), kBatched},
         {"POST /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n",
-         true},
-        {post("", "/orders", "text/plain"), false},
-        {post("", "/orders", "+json"), false},
-        {post("", "/orders", "application/jsonp"), false},
-        {post("", "/orders?x=1"), false},
-        {post("Content-Encoding: gzip\r\n"), true},
-        {post("Content-Encoding: gzip\r\nContent-Encoding: gzip\r\n"), false},
-        {"POST /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n", false},  // no body
-        {"PUT /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: 2\r\n", false},
-        {"GET /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n", false},
-        {"POST /o HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n", false},  // of no type
+         kBatched},
+        {post("", "/orders", "text/plain"), kAlone},
+        {post("", "/orders", "+json"), kAlone},
+        {post("", "/orders", "application/jsonp"), kAlone},
+        {post("", "/orders?x=1"), kAlone},
+        {post("Content-Encoding: gzip\r\n"), kBatched},
+        {post("Content-Encoding: gzip\r\nContent-Encoding: gzip\r\n"), kAlone},
+        {"POST /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n", kAlone},  // no body
+        {"PUT /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: 2\r\n", kAlone},
+        {"GET /o HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\n", kAlone},
+        {"POST /o HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n", kAlone},  // of no type
     };
     for (const auto& [head, gathered] : rows)
         EXPECT_EQ(gathers(head), gathered) << head;
@@ -75,6 +77,10 @@ TEST_F(BatchFilter, AFieldThatIsOnlyAPartOfTheKeyReachesTheApplication) {
     EXPECT_FALSE(gathers(post("X-Tenant: 1\r\n")));
 }
 
+// These are the values of Pair::share.
+constexpr bool kTogether = true;
+constexpr bool kApart = false;
+
 struct Pair {
     const char* what;
     std::string one, other;
@@ -94,30 +100,32 @@ void check(OneRequest& one, const Filter& filter, const std::vector<Pair>& rows)
 }
 
 TEST_F(BatchFilter, OnlyEqualForwardedFieldsShareABatch) {
-    check(one_, *filter_,
-          {{"the same", post(), post(), true},
-           {"another path", post(), post("", "/carts"), false},
-           {"another host", post(),
-            "POST /orders HTTP/1.1\r\nHost: i\r\nContent-Length: 2\r\nContent-Type: application/json\r\n",
-            false},
-           {"another user", post("Authorization: a\r\n"), post("Authorization: b\r\n"), false},
-           {"a user and anonymous", post("Authorization: a\r\n"), post(), false},
-           {"another session", post("Cookie: a=1\r\n"), post("Cookie: a=2\r\n"), false},
-           {"any field", post("X-Tenant: 1\r\n"), post("X-Tenant: 2\r\n"), false},
-           {"names in any case", post("X-Tenant: 1\r\n"), post("x-tenant: 1\r\n"), true},
-           {"values that only look the same when joined", post("A: b\r\nC: d\r\n"), post("A: b1:C1:d\r\n"),
-            false},
-           {"request ids", post("X-Request-Id: a\r\n"), post("X-Request-Id: b\r\n"), true},
-           {"traces", post("Traceparent: a\r\nTracestate: a\r\n"), post(), true},
-           {"Sentry's baggage", post("Baggage: sentry-trace_id=1, t=1\r\n"), post("Baggage: t=1\r\n"), true},
-           {"other baggage", post("Baggage: sentry-trace_id=1,t=1\r\n"), post("Baggage: t=2\r\n"), false},
-           {"what they accept as coding", post("Accept-Encoding: gzip\r\n"), post(), true},
-           {"types with parameters", post("", "/orders", "application/json; charset=utf-8"), post(), true},
-           {"lengths and framing", post(),
-            "POST /orders HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nTransfer-Encoding: "
-            "chunked\r\n",
-            true},
-           {"hop-by-hop fields", post("Connection: close, X-Hop\r\nX-Hop: 1\r\n"), post(), true}});
+    check(
+        one_, *filter_,
+        {{"the same", post(), post(), kTogether},
+         {"another path", post(), post("", "/carts"), kApart},
+         {"another host", post(),
+          "POST /orders HTTP/1.1\r\nHost: i\r\nContent-Length: 2\r\nContent-Type: application/json\r\n",
+          kApart},
+         {"another user", post("Authorization: a\r\n"), post("Authorization: b\r\n"), kApart},
+         {"a user and anonymous", post("Authorization: a\r\n"), post(), kApart},
+         {"another session", post("Cookie: a=1\r\n"), post("Cookie: a=2\r\n"), kApart},
+         {"any field", post("X-Tenant: 1\r\n"), post("X-Tenant: 2\r\n"), kApart},
+         {"names in any case", post("X-Tenant: 1\r\n"), post("x-tenant: 1\r\n"), kTogether},
+         {"values that only look the same when joined", post("A: b\r\nC: d\r\n"), post("A: b1:C1:d\r\n"),
+          kApart},
+         {"request ids", post("X-Request-Id: a\r\n"), post("X-Request-Id: b\r\n"), kTogether},
+         {"traces", post("Traceparent: a\r\nTracestate: a\r\n"), post(), kTogether},
+         {"Sentry's baggage", post("Baggage: sentry-trace_id=1, t=1\r\n"), post("Baggage: t=1\r\n"),
+          kTogether},
+         {"other baggage", post("Baggage: sentry-trace_id=1,t=1\r\n"), post("Baggage: t=2\r\n"), kApart},
+         {"what they accept as coding", post("Accept-Encoding: gzip\r\n"), post(), kTogether},
+         {"types with parameters", post("", "/orders", "application/json; charset=utf-8"), post(), kTogether},
+         {"lengths and framing", post(),
+          "POST /orders HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nTransfer-Encoding: "
+          "chunked\r\n",
+          kTogether},
+         {"hop-by-hop fields", post("Connection: close, X-Hop\r\nX-Hop: 1\r\n"), post(), kTogether}});
 }
 
 TEST_F(BatchFilter, FormatsThatKeepTheRequestsFormCompareQueryAndContentType) {
@@ -125,11 +133,11 @@ TEST_F(BatchFilter, FormatsThatKeepTheRequestsFormCompareQueryAndContentType) {
         one_.route.batch->format = format;
         check(
             one_, *filter_,
-            {{"the same", post("", "/w?db=a", "text/plain"), post("", "/w?db=a", "text/plain"), true},
-             {"another query", post("", "/w?db=a"), post("", "/w?db=b"), false},
-             {"no query", post("", "/w?db=a"), post("", "/w"), false},
-             {"another type", post("", "/w", "text/csv"), post("", "/w", "text/csv; charset=latin1"), false},
-             {"another user", post("Authorization: a\r\n"), post("Authorization: b\r\n"), false}});
+            {{"the same", post("", "/w?db=a", "text/plain"), post("", "/w?db=a", "text/plain"), kTogether},
+             {"another query", post("", "/w?db=a"), post("", "/w?db=b"), kApart},
+             {"no query", post("", "/w?db=a"), post("", "/w"), kApart},
+             {"another type", post("", "/w", "text/csv"), post("", "/w", "text/csv; charset=latin1"), kApart},
+             {"another user", post("Authorization: a\r\n"), post("Authorization: b\r\n"), kApart}});
         EXPECT_TRUE(gathers("POST /o HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n"));
         EXPECT_FALSE(gathers(post("Content-Encoding: br\r\n")));
         EXPECT_FALSE(gathers(post("Content-MD5: a\r\n")));
@@ -139,24 +147,25 @@ TEST_F(BatchFilter, FormatsThatKeepTheRequestsFormCompareQueryAndContentType) {
 
 TEST_F(BatchFilter, TrustedForwardingFieldsSeparateBatches) {
     const std::vector<Pair> strangers = {
-        {"forwarding", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), true},
-        {"own fields", post("Outrider-Session: a\r\n"), post("Outrider-Session: b\r\n"), true}};
+        {"forwarding", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), kTogether},
+        {"own fields", post("Outrider-Session: a\r\n"), post("Outrider-Session: b\r\n"), kTogether}};
     check(one_, *filter_, strangers);
     one_.listener.pass_forwarded = true;
     const std::vector<Pair> passed = {
-        {"passed", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), true},
-        {"nginx's address", post("X-Real-IP: 1.1.1.1\r\n"), post("X-Real-IP: 2.2.2.2\r\n"), true},
-        {"RFC 7239", post("Forwarded: for=_a;host=a\r\n"), post("Forwarded: for=_b;host=a\r\n"), true},
-        {"its host", post("Forwarded: for=_a;host=a\r\n"), post("Forwarded: for=_a;host=b\r\n"), false},
-        {"a scheme", post("X-Forwarded-Proto: http\r\n"), post("X-Forwarded-Proto: https\r\n"), false},
-        {"a user", post("X-Forwarded-User: a\r\n"), post("X-Forwarded-User: b\r\n"), false},
-        {"a note", post("X-Retry-Count: 0\r\n"), post("X-Retry-Count: 1\r\n"), false}};
+        {"passed", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), kTogether},
+        {"nginx's address", post("X-Real-IP: 1.1.1.1\r\n"), post("X-Real-IP: 2.2.2.2\r\n"), kTogether},
+        {"RFC 7239", post("Forwarded: for=_a;host=a\r\n"), post("Forwarded: for=_b;host=a\r\n"), kTogether},
+        {"its host", post("Forwarded: for=_a;host=a\r\n"), post("Forwarded: for=_a;host=b\r\n"), kApart},
+        {"a scheme", post("X-Forwarded-Proto: http\r\n"), post("X-Forwarded-Proto: https\r\n"), kApart},
+        {"a user", post("X-Forwarded-User: a\r\n"), post("X-Forwarded-User: b\r\n"), kApart},
+        {"a note", post("X-Retry-Count: 0\r\n"), post("X-Retry-Count: 1\r\n"), kApart}};
     check(one_, *filter_, passed);
     one_.listener.trust_forwarded = true;
     const std::vector<Pair> trusted = {
-        {"forwarding", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), false},
-        {"own fields", post("Outrider-Session: a\r\n"), post("Outrider-Session: b\r\n"), false},
-        {"deadlines", post("Outrider-Deadline-Ms: 100\r\n"), post("Outrider-Deadline-Ms: 200\r\n"), true}};
+        {"forwarding", post("X-Forwarded-For: 1.1.1.1\r\n"), post("X-Forwarded-For: 2.2.2.2\r\n"), kApart},
+        {"own fields", post("Outrider-Session: a\r\n"), post("Outrider-Session: b\r\n"), kApart},
+        {"deadlines", post("Outrider-Deadline-Ms: 100\r\n"), post("Outrider-Deadline-Ms: 200\r\n"),
+         kTogether}};
     check(one_, *filter_, trusted);
 }
 
@@ -164,7 +173,7 @@ TEST_F(BatchFilter, IdempotencyKeysDoNotSeparateBatches) {
     one_.route.idempotency = config::IdempotencySettings{};
     one_.keyed = true;
     check(one_, *filter_,
-          {{"keys", post("Idempotency-Key: \"1\"\r\n"), post("Idempotency-Key: \"2\"\r\n"), true}});
+          {{"keys", post("Idempotency-Key: \"1\"\r\n"), post("Idempotency-Key: \"2\"\r\n"), kTogether}});
 }
 
 TEST_F(BatchFilter, OversizedFieldsBypassBatching) {

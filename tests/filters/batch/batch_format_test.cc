@@ -9,6 +9,7 @@
 
 #include "base/json/slices.h"
 #include "base/random.h"
+#include "tests/base/draw.h"
 
 namespace outrider::filters::batch_format_test {
 namespace {
@@ -424,16 +425,23 @@ TEST(BatchJsonField, RenumberMatchesResultsInAnyOrder) {
 // A value of every kind, with whitespace and strings that look like structure.
 std::string random_value(Random& random, int depth) {
     const std::string space(random.below(3), ' ');
-    switch (random.below(depth > 4 ? 5 : 7)) {
-        case 0:
+    enum Type { kNull, kBoolean, kInteger, kFloat, kString, kContainer };
+    const Type type = draw_case<Type>(random, {{kNull, 1},
+                                               {kBoolean, 1},
+                                               {kInteger, 1},
+                                               {kFloat, 1},
+                                               {kString, 1},
+                                               {kContainer, depth > 4 ? 0U : 2U}});
+    switch (type) {
+        case kNull:
             return "null";
-        case 1:
+        case kBoolean:
             return random.below(2) == 0 ? "true" : "false";
-        case 2:
+        case kInteger:
             return std::to_string(random.next());
-        case 3:
+        case kFloat:
             return "-1.50e+3";
-        case 4: {
+        case kString: {
             constexpr std::string_view kPieces[] = {"\\\"", "\\\\",    "]",        "}", ",",
                                                     ":",    "\\u005d", "\xc3\xa9", "a"};
             std::string text = "\"";

@@ -8,6 +8,7 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
+#include "tests/base/draw.h"
 
 namespace outrider::filters::batch_test {
 namespace {
@@ -238,12 +239,13 @@ TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
         Instant now = t0;
         for (int step = 0; step < 2'000; ++step) {
             now += Duration(random.below(500'000));
-            const std::uint64_t what = random.below(10);
-            if (what < 6) {
+            enum Action { kArrive, kCancel, kFinishCall };
+            const Action action = draw_case<Action>(random, {{kArrive, 6}, {kCancel, 1}, {kFinishCall, 3}});
+            if (action == kArrive) {
                 const Member m = member(next_id++, random.below(201),
                                         1 + random.below(std::min<std::size_t>(3, limits.items_max)));
                 if (queue.arrive(m, now)) waiting[m.id] = m;
-            } else if (what < 7 && !waiting.empty()) {
+            } else if (action == kCancel && !waiting.empty()) {
                 queue.cancel_request(waiting.begin()->first);
                 waiting.erase(waiting.begin());
             } else if (!calls.empty()) {

@@ -154,7 +154,7 @@ TEST_F(SharedClientRealTime, APersonsResponseIsNotRecordedAfterItsDelivery) {
 TEST_F(SharedClientRealTime, RenewsALeaseThroughFailuresUntilTheReport) {
     open();
     TestCall call;
-    arrive(call, Claimed{{7}, false, "fence"}, {.lease = 15ms});
+    arrive(call, Claimed{.generation = {7}, .reexecution = false, .fence = "fence"}, {.lease = 15ms});
     EXPECT_EQ(call.as<Forward>()->fence, "fence");
     for (const RenewReply& with : {RenewReply(Renewed{}), RenewReply(CommandFailed{}), RenewReply(Busy{})})
         reply(next(backend->renewals), with);

@@ -24,9 +24,15 @@ TEST(RateLimit, ABurstIsAllowedAtOnceAndThenTheRate) {
         Duration retry_after;
         Duration reset;
     } rows[] = {
-        {0ms, true, 2, 0ms, 100ms},    {0ms, true, 1, 0ms, 200ms},     {0ms, true, 0, 0ms, 300ms},
-        {0ms, false, 0, 100ms, 300ms}, {40ms, false, 0, 60ms, 260ms},  {100ms, true, 0, 0ms, 300ms},
-        {250ms, true, 0, 0ms, 250ms},  {290ms, false, 0, 10ms, 210ms}, {10s, true, 2, 0ms, 100ms},
+        {.at = 0ms, .allowed = true, .remaining = 2, .retry_after = 0ms, .reset = 100ms},
+        {.at = 0ms, .allowed = true, .remaining = 1, .retry_after = 0ms, .reset = 200ms},
+        {.at = 0ms, .allowed = true, .remaining = 0, .retry_after = 0ms, .reset = 300ms},
+        {.at = 0ms, .allowed = false, .remaining = 0, .retry_after = 100ms, .reset = 300ms},
+        {.at = 40ms, .allowed = false, .remaining = 0, .retry_after = 60ms, .reset = 260ms},
+        {.at = 100ms, .allowed = true, .remaining = 0, .retry_after = 0ms, .reset = 300ms},
+        {.at = 250ms, .allowed = true, .remaining = 0, .retry_after = 0ms, .reset = 250ms},
+        {.at = 290ms, .allowed = false, .remaining = 0, .retry_after = 10ms, .reset = 210ms},
+        {.at = 10s, .allowed = true, .remaining = 2, .retry_after = 0ms, .reset = 100ms},
     };
     for (const auto& row : rows) {
         const RateDecision decision = bucket.take(scale, t0 + row.at);

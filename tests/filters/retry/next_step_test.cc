@@ -58,7 +58,7 @@ struct NextStep : testing::Test {
     std::uint32_t attempts_until_end(const AttemptResult& result, const CallSituation& call,
                                      const std::optional<RouteRetry>& retry = {}) {
         CallHistory history;
-        while (++history.attempts < 100) {
+        for (history.attempts = 1; history.attempts < 100; ++history.attempts) {
             const Step step = next_step(history, result, call, retry);
             history.record(result, step);
             if (step.action != Action::kResend) break;

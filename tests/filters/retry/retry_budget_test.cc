@@ -7,6 +7,7 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
+#include "tests/base/draw.h"
 #include "tests/filters/retry/budget_window.h"
 
 namespace outrider::filters::retry_budget_test {
@@ -143,10 +144,10 @@ class BudgetRun {
         : random_(seed), ratio_(ratio), floor_(floor), budget_(ratio, floor) {}
 
     void run() {
-        const std::uint64_t kind = random_.below(4);
+        const Traffic traffic = draw_case<Traffic>(random_, {{kEven}, {kBursts}, {kLongPauses}, {kSparse}});
         for (int event = 0; event < 1500; ++event) {
-            now_ += gap(kind);
-            for (std::uint64_t n = arrivals(kind); n > 0; --n) {
+            now_ += gap(traffic);
+            for (std::uint64_t n = arrivals(traffic); n > 0; --n) {
                 budget_.on_request(now_);
                 requests_.push_back(now_);
             }
@@ -164,14 +165,18 @@ class BudgetRun {
     std::size_t granted() const { return granted_.size(); }
 
   private:
-    Duration gap(std::uint64_t kind) {
-        if (kind == 0) return 1ms;                              // even
-        if (kind == 1 && random_.below(50) == 0) return 700ms;  // bursts and pauses
-        if (kind == 2 && random_.below(100) == 0) return 2s;    // pauses that clear the window
-        if (kind == 3) return Duration(static_cast<std::int64_t>(random_.below(100'000'000)));
+    enum Traffic { kEven, kBursts, kLongPauses, kSparse };
+
+    Duration gap(Traffic traffic) {
+        if (traffic == kEven) return 1ms;
+        if (traffic == kBursts && random_.below(50) == 0) return 700ms;
+        if (traffic == kLongPauses && random_.below(100) == 0) return 2s;  // clears the window
+        if (traffic == kSparse) return Duration(static_cast<std::int64_t>(random_.below(100'000'000)));
         return Duration(static_cast<std::int64_t>(random_.below(20'000'000)));
     }
-    std::uint64_t arrivals(std::uint64_t kind) { return kind == 1 ? random_.below(20) : random_.below(4); }
+    std::uint64_t arrivals(Traffic traffic) {
+        return traffic == kBursts ? random_.below(20) : random_.below(4);
+    }
 
     static std::size_t until(const std::vector<Instant>& times, Instant end) {  // in (-inf, end]
         return static_cast<std::size_t>(std::upper_bound(times.begin(), times.end(), end) - times.begin());

@@ -44,12 +44,17 @@ TEST_F(RetryCase, OnlyListedOutcomesAreRetried) {
         bool by_none;
         bool by_default;
     } rows[] = {
-        {End::kReset, 0, true, false, true},      {End::kTimeout, 0, true, false, true},
-        {End::kOther, 0, false, false, false},    {End::kOther, 503, false, false, false},
-        {End::kStatus, 200, false, false, false}, {End::kStatus, 429, false, false, true},
-        {End::kStatus, 500, true, false, false},  {End::kStatus, 503, true, false, true},
-        {End::kStatus, 599, true, false, false},  {End::kStatus, 600, false, false, false},
-        {End::kStatus, 0, false, false, false},
+        {.end = End::kReset, .status = 0, .by_all = true, .by_none = false, .by_default = true},
+        {.end = End::kTimeout, .status = 0, .by_all = true, .by_none = false, .by_default = true},
+        {.end = End::kOther, .status = 0, .by_all = false, .by_none = false, .by_default = false},
+        {.end = End::kOther, .status = 503, .by_all = false, .by_none = false, .by_default = false},
+        {.end = End::kStatus, .status = 200, .by_all = false, .by_none = false, .by_default = false},
+        {.end = End::kStatus, .status = 429, .by_all = false, .by_none = false, .by_default = true},
+        {.end = End::kStatus, .status = 500, .by_all = true, .by_none = false, .by_default = false},
+        {.end = End::kStatus, .status = 503, .by_all = true, .by_none = false, .by_default = true},
+        {.end = End::kStatus, .status = 599, .by_all = true, .by_none = false, .by_default = false},
+        {.end = End::kStatus, .status = 600, .by_all = false, .by_none = false, .by_default = false},
+        {.end = End::kStatus, .status = 0, .by_all = false, .by_none = false, .by_default = false},
     };
     const RetryLimits usual = limits;
     for (const auto& row : rows) {
@@ -74,9 +79,11 @@ TEST_F(RetryCase, AnUnsafeRequestIsRetriedOnlyIfUnsent) {
         bool safe;
         bool again;
     } rows[] = {
-        {End::kReset, true, true, true},     {End::kReset, true, false, false},
-        {End::kReset, false, false, true},   {End::kTimeout, true, false, false},
-        {End::kTimeout, false, false, true},
+        {.end = End::kReset, .left = true, .safe = true, .again = true},
+        {.end = End::kReset, .left = true, .safe = false, .again = false},
+        {.end = End::kReset, .left = false, .safe = false, .again = true},
+        {.end = End::kTimeout, .left = true, .safe = false, .again = false},
+        {.end = End::kTimeout, .left = false, .safe = false, .again = true},
     };
     for (const auto& row : rows) {
         situation.retryable = row.safe;
@@ -94,8 +101,10 @@ TEST_F(RetryCase, AttemptsCountTheFirstOne) {
         std::uint32_t attempts;
         std::uint32_t made;
         bool again;
-    } rows[] = {{0, 1, false}, {1, 1, false}, {2, 1, true}, {2, 2, false},
-                {3, 2, true},  {3, 3, false}, {3, 9, false}};
+    } rows[] = {{.attempts = 0, .made = 1, .again = false}, {.attempts = 1, .made = 1, .again = false},
+                {.attempts = 2, .made = 1, .again = true},  {.attempts = 2, .made = 2, .again = false},
+                {.attempts = 3, .made = 2, .again = true},  {.attempts = 3, .made = 3, .again = false},
+                {.attempts = 3, .made = 9, .again = false}};
     for (const auto& row : rows) {
         limits.attempts = row.attempts;
         situation.attempts_made = row.made;
@@ -199,8 +208,13 @@ TEST_F(RetryCase, AWaitThatMeetsTheDeadlineIsRefused) {
         Duration retry_after;
         std::optional<Duration> left;
         bool again;
-    } rows[] = {{1s, std::nullopt, true}, {1s, 1001ms, true}, {1s, 1s, false}, {1s, 0s, false},
-                {0s, 1ns, true},          {0s, 0s, false},    {0s, -1s, false}};
+    } rows[] = {{.retry_after = 1s, .left = std::nullopt, .again = true},
+                {.retry_after = 1s, .left = 1001ms, .again = true},
+                {.retry_after = 1s, .left = 1s, .again = false},
+                {.retry_after = 1s, .left = 0s, .again = false},
+                {.retry_after = 0s, .left = 1ns, .again = true},
+                {.retry_after = 0s, .left = 0s, .again = false},
+                {.retry_after = 0s, .left = -1s, .again = false}};
     for (const auto& row : rows) {
         result.retry_after = row.retry_after;
         situation.time_left = row.left;

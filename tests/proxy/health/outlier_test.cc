@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
+#include "tests/base/draw.h"
 
 namespace outrider::proxy::outlier_test {
 namespace {
@@ -212,13 +213,14 @@ TEST(Outlier, TheCapHoldsThroughAnyHistory) {
         Instant now = t0;
         for (int i = 0; i < 2000; ++i) {
             now += Duration(static_cast<Duration::rep>(random.below(300'000'000)));
-            const std::uint64_t what = random.below(10);
-            if (what == 0) handles.push_back(policy.add());
-            if (what == 1 && !handles.empty()) {
+            enum Action { kAdd, kRemove, kFail };
+            const Action action = draw_case<Action>(random, {{kAdd, 1}, {kRemove, 1}, {kFail, 8}});
+            if (action == kAdd) handles.push_back(policy.add());
+            if (action == kRemove && !handles.empty()) {
                 policy.remove(handles.back());
                 handles.pop_back();
             }
-            if (what > 1 && !handles.empty())
+            if (action == kFail && !handles.empty())
                 policy.on_failure_streak(handles[random.below(handles.size())], now);
             if (policy.next_return() && *policy.next_return() <= now) policy.return_due(now);
             ASSERT_LE(ejected_count(policy), policy.max_ejected()) << "seed " << seed;
@@ -232,8 +234,13 @@ TEST(Outlier, ThePanicThresholdIsStrict) {
         std::size_t total;
         std::uint32_t percent;
         bool panic;
-    } rows[] = {{0, 10, 0, false}, {5, 10, 50, false}, {4, 10, 50, true},   {0, 1, 1, true},
-                {0, 0, 50, false}, {9, 10, 100, true}, {10, 10, 100, false}};
+    } rows[] = {{.usable = 0, .total = 10, .percent = 0, .panic = false},
+                {.usable = 5, .total = 10, .percent = 50, .panic = false},
+                {.usable = 4, .total = 10, .percent = 50, .panic = true},
+                {.usable = 0, .total = 1, .percent = 1, .panic = true},
+                {.usable = 0, .total = 0, .percent = 50, .panic = false},
+                {.usable = 9, .total = 10, .percent = 100, .panic = true},
+                {.usable = 10, .total = 10, .percent = 100, .panic = false}};
     for (const auto& row : rows) {
         EXPECT_EQ(panic(row.usable, row.total, row.percent), row.panic) << row.usable << "/" << row.total;
     }

@@ -18,6 +18,7 @@
 #include "proxy/layers/batch_layer.h"
 #include "proxy/layers/idempotency_layer.h"
 #include "proxy/server/worker.h"
+#include "tests/base/draw.h"
 
 namespace outrider::proxy::layers_test {
 namespace {
@@ -48,9 +49,14 @@ class Upstream::Response final : public ResponseSource {
         if (late_) return;
         // A call lacks the budget for some late attempts.
         late_ = request->continues_after_timeout && ++upstream_.timeouts % 4 != 0;
-        if (late_) return sink().on_overdue({Failure::kRouteTimeout, {}, {}, true});
+        if (late_)
+            return sink().on_overdue({.failure = Failure::kRouteTimeout,
+                                      .detail = {},
+                                      .retry_after = {},
+                                      .may_have_executed = true});
         over();
-        sink().on_failed({Failure::kRouteTimeout, {}, {}, true});
+        sink().on_failed(
+            {.failure = Failure::kRouteTimeout, .detail = {}, .retry_after = {}, .may_have_executed = true});
     }
     void over() { std::erase(upstream_.running, this); }
 
@@ -73,12 +79,13 @@ class Store final : public idempotency::StoreClient {
   public:
     void arrive(idempotency::Claimant& claimant, const idempotency::KeyedRequest& request,
                 const idempotency::IdempotencyPolicy&, Instant) override {
-        open_.push_back({&claimant, request.key.hex(), false, {}});
+        open_.push_back({.claimant = &claimant, .key = request.key.hex(), .settles = false, .report = {}});
     }
     void cancel_request(idempotency::Claimant&) override {}
     void settle(idempotency::Claimant& claimant, const idempotency::Digest& key, const idempotency::Owner&,
                 idempotency::Report report) override {
-        open_.push_back({&claimant, key.hex(), true, std::move(report)});
+        open_.push_back(
+            {.claimant = &claimant, .key = key.hex(), .settles = true, .report = std::move(report)});
     }
     bool overtake(const idempotency::Digest&, std::function<void(bool)>) override { return false; }
     void close() override {}
@@ -98,7 +105,8 @@ class Store final : public idempotency::StoreClient {
         } else if (const auto done = done_.find(operation.key); done != done_.end()) {
             operation.claimant->on_claim_result(done->second);
         } else if (claimed_.insert(operation.key).second) {
-            operation.claimant->on_claim_result(idempotency::Forward{{}, now + 1h, false});
+            operation.claimant->on_claim_result(
+                idempotency::Forward{.owner = {}, .attempt_end = now + 1h, .reexecution = false});
         } else {
             operation.claimant->on_claim_result(idempotency::Conflict{});
         }
@@ -256,27 +264,32 @@ class Layers : public testing::Test, private Timer {
     }
 
     void step(Instant now) {
-        const std::uint64_t what = random_.below(10);
-        if (what < 2 && left_ > 0) {
+        enum Actor { kNewClient, kOldClient, kStore, kUpstream };
+        const Actor actor =
+            draw_case<Actor>(random_, {{kNewClient, 2}, {kOldClient, 2}, {kStore, 2}, {kUpstream, 4}});
+        // If the drawn actor has nothing to do, the next one in the list acts.
+        if (actor == kNewClient && left_ > 0) {
             clients_.push_back(std::make_unique<Client>(random_.below(2) == 0));
             clients_.back()->handle(*stack_, request());
-        } else if (what < 4 && !clients_.empty()) {
+        } else if (actor <= kOldClient && !clients_.empty()) {
             // Most of the older clients have their responses.
             const std::size_t among = random_.below(2) == 0 ? clients_.size() : 4;
             const std::size_t at = clients_.size() - 1 - random_.below(std::min(among, clients_.size()));
             Client& client = *clients_[at];
-            switch (random_.below(4)) {
-                case 0:
+            enum Action { kLeave, kExpire, kChangeSpeed };
+            const Action action = draw_case<Action>(random_, {{kLeave, 1}, {kExpire, 1}, {kChangeSpeed, 2}});
+            switch (action) {
+                case kLeave:
                     client.leave();
                     clients_.erase(clients_.begin() + static_cast<std::ptrdiff_t>(at));
                     break;
-                case 1:
+                case kExpire:
                     client.expire();
                     break;
-                default:
+                case kChangeSpeed:
                     client.read_slowly(left_ > 0 && random_.below(2) == 0);
             }
-        } else if (what < 6 && !store_.idle()) {
+        } else if (actor <= kStore && !store_.idle()) {
             store_.complete_one(random_, now);
         } else if (!upstream_->running.empty()) {
             respond(*upstream_->running[random_.below(upstream_->running.size())]);
@@ -307,16 +320,23 @@ class Layers : public testing::Test, private Timer {
         }
         // A 2xx with a body ends the joining of lines, so bodies come only late in a seed.
         const bool bodiless = settings_.batch->keeps_format() && left_ > 150;
-        switch (random_.below(bodiless || response.sent_body.size() > 40 ? 2 : 8)) {
-            case 0:
+        const bool must_end = bodiless || response.sent_body.size() > 40;
+        enum Action { kEnd, kFail, kSendBody };
+        const Action action =
+            draw_case<Action>(random_, {{kEnd, 1}, {kFail, 1}, {kSendBody, must_end ? 0U : 6U}});
+        switch (action) {
+            case kEnd:
                 response.over();
                 response.sink().on_end({});
                 break;
-            case 1:
+            case kFail:
                 response.over();
-                response.sink().on_failed({Failure::kUpstreamIncomplete, {}, {}, true});
+                response.sink().on_failed({.failure = Failure::kUpstreamIncomplete,
+                                           .detail = {},
+                                           .retry_after = {},
+                                           .may_have_executed = true});
                 break;
-            default: {
+            case kSendBody: {
                 response.sent_body += "0123456789";
                 const std::string_view piece = "0123456789";
                 response.sink().on_body({&piece, 1}, SliceLifetime::kEventEnd);

@@ -39,7 +39,12 @@ class StateDirectory : public testing::Test {
 };
 
 TEST_F(StateDirectory, KeepsVersionsAndCrashesForItsServiceAlone) {
-    const Saved saved{numbered(3), numbered(4), numbered(3).id, 2, false, "2026-01-01T00:00:00Z/ab"};
+    const Saved saved{.current = numbered(3),
+                      .accepted = numbered(4),
+                      .trying = numbered(3).id,
+                      .crashes = 2,
+                      .never_rolled_out = false,
+                      .signature = "2026-01-01T00:00:00Z/ab"};
     ASSERT_EQ(save(saved), "");
     EXPECT_EQ(load(), saved);
     EXPECT_EQ(*load().current.text, "routes 3");

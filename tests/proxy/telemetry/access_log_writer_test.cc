@@ -68,8 +68,9 @@ class AccessLogWriterTest : public ::testing::Test {
     static std::string read_to_end(int fd) {
         std::string all;
         char chunk[4096];
-        ssize_t n = 0;
-        while ((n = ::read(fd, chunk, sizeof chunk)) > 0) {
+        for (;;) {
+            const ssize_t n = ::read(fd, chunk, sizeof chunk);
+            if (n <= 0) break;
             all.append(chunk, static_cast<std::size_t>(n));
         }
         return all;
@@ -206,8 +207,9 @@ TEST_F(AccessLogWriterTest, AFifoWithoutAReaderIsAnErrorAtOnce) {
 void drop_then_read(AccessLogWriter& writer, int read_fd, int write_fd, int count, std::string& read) {
     std::thread reader([&] {
         char chunk[4096];
-        ssize_t n = 0;
-        while ((n = ::read(read_fd, chunk, sizeof chunk)) > 0) {
+        for (;;) {
+            const ssize_t n = ::read(read_fd, chunk, sizeof chunk);
+            if (n <= 0) break;
             read.append(chunk, static_cast<std::size_t>(n));
         }
     });

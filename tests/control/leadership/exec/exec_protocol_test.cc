@@ -25,7 +25,12 @@ TEST(ExecProtocol, KeepsItsFormat) {
 }
 
 TEST(ExecProtocol, CarriesTheLargestValues) {
-    const WrapperReport report{~std::uint64_t{0}, kTokenMax, true, true, kExecDurationMax, kExecDurationMax};
+    const WrapperReport report{.wrapper = ~std::uint64_t{0},
+                               .token = kTokenMax,
+                               .running = true,
+                               .leaving = true,
+                               .start_timeout = kExecDurationMax,
+                               .stop_timeout = kExecDurationMax};
     EXPECT_EQ(decode_report(encode(report)), report);
 }
 

@@ -29,7 +29,12 @@ class WrapperRules : public testing::Test {
 };
 
 TEST_F(WrapperRules, ReportsAtIntervalsAndOneAtATime) {
-    EXPECT_EQ(report(0s), (WrapperReport{7, 0, false, false, 60s, 20s}));
+    EXPECT_EQ(report(0s), (WrapperReport{.wrapper = 7,
+                                         .token = 0,
+                                         .running = false,
+                                         .leaving = false,
+                                         .start_timeout = 60s,
+                                         .stop_timeout = 20s}));
     EXPECT_FALSE(step(500ms).report);
     wrapper_.on_no_order();
     EXPECT_FALSE(exchange(600ms, stop(0, 0s)));
@@ -39,7 +44,12 @@ TEST_F(WrapperRules, ReportsAtIntervalsAndOneAtATime) {
 
 TEST_F(WrapperRules, ReportsAChangeAtOnce) {
     start();
-    EXPECT_EQ(report(1ms), (WrapperReport{7, 5, true, false, 60s, 20s}));
+    EXPECT_EQ(report(1ms), (WrapperReport{.wrapper = 7,
+                                          .token = 5,
+                                          .running = true,
+                                          .leaving = false,
+                                          .start_timeout = 60s,
+                                          .stop_timeout = 20s}));
 }
 
 TEST_F(WrapperRules, CountsTheLeaseFromBeforeTheReport) {
@@ -100,7 +110,12 @@ TEST_F(WrapperRules, StartsOneProgramForEachToken) {
 
 TEST_F(WrapperRules, ConfirmsALeadThatEndedBeforeItsProgramStarted) {
     EXPECT_FALSE(exchange(0s, stop(5, 10s)));
-    EXPECT_EQ(report(1ms), (WrapperReport{7, 5, false, false, 60s, 20s}));
+    EXPECT_EQ(report(1ms), (WrapperReport{.wrapper = 7,
+                                          .token = 5,
+                                          .running = false,
+                                          .leaving = false,
+                                          .start_timeout = 60s,
+                                          .stop_timeout = 20s}));
     EXPECT_FALSE(wrapper_.on_order(run(5, 10s), at(2ms)));
 }
 
@@ -168,7 +183,12 @@ TEST_F(WrapperRules, ExitsAfterTheHandOverAndNotifiesTheSidecar) {
     EXPECT_TRUE(step(1300ms).terminate);
     wrapper_.on_no_order();
     wrapper_.on_gone();
-    EXPECT_EQ(report(1301ms), (WrapperReport{7, 5, false, true, 60s, 20s}));
+    EXPECT_EQ(report(1301ms), (WrapperReport{.wrapper = 7,
+                                             .token = 5,
+                                             .running = false,
+                                             .leaving = true,
+                                             .start_timeout = 60s,
+                                             .stop_timeout = 20s}));
     EXPECT_FALSE(step(1302ms).exit);
     EXPECT_FALSE(wrapper_.on_order(stop(0, 0s), at(1303ms)));
     EXPECT_TRUE(step(1303ms).exit);
@@ -178,7 +198,12 @@ TEST_F(WrapperRules, ALeavingWrapperStartsNothingAndSaysSo) {
     report(0s);
     wrapper_.leave();
     EXPECT_FALSE(wrapper_.on_order(run(5, 10s), at(1ms)));
-    EXPECT_EQ(report(1ms), (WrapperReport{7, 5, false, true, 60s, 20s}));
+    EXPECT_EQ(report(1ms), (WrapperReport{.wrapper = 7,
+                                          .token = 5,
+                                          .running = false,
+                                          .leaving = true,
+                                          .start_timeout = 60s,
+                                          .stop_timeout = 20s}));
     wrapper_.on_no_order();
     EXPECT_TRUE(step(2ms).exit);
 }

@@ -111,31 +111,49 @@ TEST(StatusWire, AStatusAndAMessageOfTheElectionAreNeverConfused) {
 }
 
 MemberStatus largest_status(std::size_t name_bytes, std::size_t others) {
-    const TransferRequest request{kTokenMax, std::string(name_bytes, 'n'), true, ~0ull};
+    const TransferRequest request{
+        .leader = kTokenMax, .to = std::string(name_bytes, 'n'), .force = true, .id = ~0ull};
     const Position highest{kTokenMax, ~0ull};
     const MemberSet all{std::vector<std::uint32_t>(others, ~0u)};
-    return {true,
-            kTokenMax,
-            request,
-            TransferReply{request, TransferReply::Stage::kRefused, std::string(kRefusalBytesMax, 'r')},
-            ~0ull,
-            true,
-            Standing{highest, true, true, {kTokenMax, highest, highest}},
-            {std::string(kHostBytesMax, 'h'), 65535, std::string(kNameBytesMax, 'l'), all, all, all, true}};
+    return {
+        .may_lead = true,
+        .leads = kTokenMax,
+        .transfer = request,
+        .reply = TransferReply{request, TransferReply::Stage::kRefused, std::string(kRefusalBytesMax, 'r')},
+        .confirms = ~0ull,
+        .knows_positions = true,
+        .standing =
+            Standing{
+                .position = highest, .willing = true, .paused = true, .heard = {kTokenMax, highest, highest}},
+        .reach = {.host = std::string(kHostBytesMax, 'h'),
+                  .port = 65535,
+                  .leader = std::string(kNameBytesMax, 'l'),
+                  .unreachable = all,
+                  .reporters = all,
+                  .reached = all,
+                  .aside = true}};
 }
 
 TEST(StatusWire, TheLargestStatusArrives) {
     const MemberStatus by_quorum = largest_status(kNodeNameBytesMax, MemberSet::kSizeMax);
     EXPECT_EQ(decode_status(encode(by_quorum)), by_quorum);
-    const StatusMessage by_datagram{
-        std::string(kNameBytesMax, 'g'), ~0ull, ~0ull, largest_status(kNameBytesMax, 4), ~0ull, ~0ull, true};
+    const StatusMessage by_datagram{.group = std::string(kNameBytesMax, 'g'),
+                                    .boot = ~0ull,
+                                    .version = ~0ull,
+                                    .status = largest_status(kNameBytesMax, 4),
+                                    .seen_boot = ~0ull,
+                                    .seen_version = ~0ull,
+                                    .wants_reply = true};
     EXPECT_TRUE(decode_status_message(encode(by_datagram)));
 }
 
 TEST(StatusWire, RefusesWhatIsOutOfBounds) {
     MemberStatus status;
     const Position highest{kTokenMax, ~0ull};
-    status.standing = {highest, true, true, {kTokenMax, highest, {kTokenMax - 1, ~0ull}}};
+    status.standing = {.position = highest,
+                       .willing = true,
+                       .paused = true,
+                       .heard = {kTokenMax, highest, {kTokenMax - 1, ~0ull}}};
     EXPECT_EQ(decode_status(encode(status)), status);
     ++status.standing->position->token;
     EXPECT_FALSE(decode_status(encode(status)));

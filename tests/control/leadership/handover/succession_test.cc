@@ -119,9 +119,11 @@ class Group {
                 member.core.on_leader_position(theirs.in_checks ? theirs.highest : Position{}, now);
         }
         // Regular checks are rare, but precede a member's first step.
-        if (member.responds && (!std::exchange(member.started, true) || now.time_since_epoch() % 1s == 0s) &&
-            !hand_over)
-            check(member);
+        if (member.responds) {
+            const bool check_is_due = !member.started || now.time_since_epoch() % 1s == 0s;
+            member.started = true;
+            if (check_is_due && !hand_over) check(member);
+        }
         MemberStatuses others = member.connected && has_statuses ? all : MemberStatuses{};
         others.erase(name);
         member.decision = member.core.step({.others = others,
@@ -234,8 +236,15 @@ TEST(Succession, AWriteOnOldDataDoesNotOutrankTheLostWritesOfAnEarlierTerm) {
     const MemberStatuses none;
     const Instant now{100s};
     const Position lost{7, 100}, written_on_old{8, 11};
-    core.step({.others = none, .leader = 8, .leads = true, .reported = {lost, lost, true}}, now);
-    const Succession::Input vacant{.others = none, .reported = {written_on_old, lost, true, written_on_old}};
+    core.step({.others = none,
+               .leader = 8,
+               .leads = true,
+               .reported = {.latest = lost, .highest = lost, .in_checks = true}},
+              now);
+    const Succession::Input vacant{
+        .others = none,
+        .reported = {
+            .latest = written_on_old, .highest = lost, .in_checks = true, .fell_to = written_on_old}};
     ASSERT_TRUE(core.step(vacant, now).checks);
     core.on_checked(written_on_old, now);
     EXPECT_EQ(core.step(vacant, now).standing.value().position, (Position{7, 11}));
@@ -297,7 +306,8 @@ TEST(Succession, ASuccessorKeepsStandingWhenTheFormerLeaderWithdrawsItsStatus) {
     const Instant now{100s};
     MemberStatuses others;
     others["a"].standing = Standing{.position = last, .paused = true, .heard = {100, last, {}}};
-    const Succession::Input input{.others = others, .willing = true, .reported = {last, last, true}};
+    const Succession::Input input{
+        .others = others, .willing = true, .reported = {.latest = last, .highest = last, .in_checks = true}};
     EXPECT_TRUE(core.step(input, now).checks);
     core.on_checked(last, now);
     EXPECT_TRUE(core.step(input, now).stands);

@@ -47,15 +47,15 @@ struct Group {
     }
     Transfers::Input input(const std::string& name, const MemberStatuses& others) {
         const Member& member = members.at(name);
-        return {others,
-                true,
-                true,
-                member.delivered,
-                member.willing,
-                leader,
-                token,
-                leader == name,
-                leader == name && hands_over};
+        return {.others = others,
+                .has_statuses = true,
+                .has_successor = true,
+                .delivered = member.delivered,
+                .willing = member.willing,
+                .leader = leader,
+                .token = token,
+                .leads = leader == name,
+                .hands_over = leader == name && hands_over};
     }
     void step(const std::string& name, const MemberStatuses& others) {
         Member& member = members.at(name);

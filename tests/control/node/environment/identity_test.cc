@@ -69,7 +69,7 @@ TEST(Identity, RefusesAnotherClustersData) {
     config::ControlSettings named = settings("a");
     named.cluster = "blue";
     EXPECT_THAT(refused(named, theirs, *theirs.founders), testing::HasSubstr("control.cluster"));
-    raft::Configuration strangers{{{{9}, true, "z=h:9"}}};
+    raft::Configuration strangers{{{.id = {9}, .voter = true, .address = "z=h:9"}}};
     EXPECT_THAT(refused(other, theirs, strangers), testing::HasSubstr("another cluster"));
 }
 
@@ -77,7 +77,7 @@ TEST(Identity, TheListMayFollowTheMembersAndMayLagBehind) {
     const Identity a = bootstrap_identity(settings("a"));
     raft::Configuration now = *a.founders;
     std::erase_if(now.members, [](const raft::Member& m) { return m.address == "c=h:3"; });
-    now.members.push_back({{~std::uint64_t{0}}, true, "d=h:4"});
+    now.members.push_back({.id = {~std::uint64_t{0}}, .voter = true, .address = "d=h:4"});
     config::ControlSettings updated = settings("a");
     updated.peers = {{"a", {"h", 1}}, {"b", {"h", 2}}, {"d", {"h", 4}}};
     EXPECT_EQ(refused(updated, a, now), "");
@@ -97,15 +97,18 @@ TEST(Identity, OneAddressOfAMemberIsEnough) {
 }
 
 TEST(Identity, TheLastNodeToMoveMayStillListTheFirstAddressesOfTheOthers) {
-    const raft::Configuration known{{{{1}, true, "a=h:1"}, {{2}, true, "b=h:22"}, {{3}, true, "c=h:33"}}};
+    const raft::Configuration known{{{.id = {1}, .voter = true, .address = "a=h:1"},
+                                     {.id = {2}, .voter = true, .address = "b=h:22"},
+                                     {.id = {3}, .voter = true, .address = "c=h:33"}}};
     config::ControlSettings file = settings("a");
     file.peers["a"] = {"h", 11};
     EXPECT_EQ(refused(file, bootstrap_identity(settings("a")), known), "");
 }
 
 TEST(MemberAddress, RoundTrips) {
-    for (const MemberAddress& address : {MemberAddress{"a", "h:1", false}, MemberAddress{"", "[::1]:2", true},
-                                         MemberAddress{"n", "h:3", true}}) {
+    for (const MemberAddress& address : {MemberAddress{.name = "a", .peer = "h:1", .promote = false},
+                                         MemberAddress{.name = "", .peer = "[::1]:2", .promote = true},
+                                         MemberAddress{.name = "n", .peer = "h:3", .promote = true}}) {
         const MemberAddress back = parse_member_address(to_string(address));
         EXPECT_EQ(back.name, address.name);
         EXPECT_EQ(back.peer, address.peer);

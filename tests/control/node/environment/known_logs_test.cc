@@ -34,10 +34,13 @@ TEST(KnownLogs, DetectAMemberThatLostItsLog) {
 
 TEST(KnownLogs, OnlyMembersAreRemembered) {
     KnownLogs logs = known();
-    const raft::Configuration both{{{{1}, true, "a"}, {{2}, false, "b"}, {{3}, true, "c"}}};
+    const raft::Configuration both{{{.id = {1}, .voter = true, .address = "a"},
+                                    {.id = {2}, .voter = false, .address = "b"},
+                                    {.id = {3}, .voter = true, .address = "c"}}};
     EXPECT_FALSE(logs.forget_others(both));
     EXPECT_EQ(logs, known());
-    const raft::Configuration one{{{{2}, true, "b"}, {{3}, true, "c"}}};
+    const raft::Configuration one{
+        {{.id = {2}, .voter = true, .address = "b"}, {.id = {3}, .voter = true, .address = "c"}}};
     EXPECT_TRUE(logs.forget_others(one));
     EXPECT_EQ(logs.match({1}, 12), LogMatch::kNew);
     EXPECT_EQ(logs.match({2}, 22), LogMatch::kKnown);

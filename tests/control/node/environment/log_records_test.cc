@@ -10,7 +10,8 @@ using raft::Entry;
 using raft::LogIndex;
 
 raft::ConfigurationRef founders() {
-    return std::make_shared<const raft::Configuration>(raft::Configuration{{{{1}, true, "a=h:1"}}});
+    return std::make_shared<const raft::Configuration>(
+        raft::Configuration{{{.id = {1}, .voter = true, .address = "a=h:1"}}});
 }
 
 Identity identity() {

@@ -10,7 +10,9 @@ using namespace raft;  // NOLINT
 
 ConfigurationRef three() {
     return std::make_shared<const Configuration>(
-        Configuration{{{{1}, true, "a=h:1"}, {{2}, true, "b=h:2"}, {{3}, false, "=h:3"}}});
+        Configuration{{{.id = {1}, .voter = true, .address = "a=h:1"},
+                       {.id = {2}, .voter = true, .address = "b=h:2"},
+                       {.id = {3}, .voter = false, .address = "=h:3"}}});
 }
 
 Entry command(std::uint64_t index) {
@@ -55,18 +57,19 @@ TEST(Wire, EveryMessageRoundTrips) {
     noop.index = {9};
     const SnapshotMeta meta{{40}, {3}, three()};
     const std::vector<Body> bodies{
-        VoteRequest{true, false, {8}, {2}},
-        VoteRequest{false, true, {8}, {2}},
-        VoteResponse{true, true, {9}},
+        VoteRequest{.pre = true, .transfer = false, .last_index = {8}, .last_term = {2}},
+        VoteRequest{.pre = false, .transfer = true, .last_index = {8}, .last_term = {2}},
+        VoteResponse{.pre = true, .granted = true, .asked = {9}},
         AppendRequest{{8}, {2}, {noop, command(10), configuration(11)}, {7}},
-        AppendResponse{true, {8}, {6}, {2}},
+        AppendResponse{.rejected = true, .index = {8}, .hint_index = {6}, .hint_term = {2}},
         Heartbeat{{7}, 99},
         HeartbeatResponse{99},
-        SnapshotChunk{meta, 512, std::make_shared<const std::string>("bytes"), true},
+        SnapshotChunk{
+            .meta = meta, .offset = 512, .data = std::make_shared<const std::string>("bytes"), .last = true},
         SnapshotResponse{{40}, 1024},
         TimeoutNow{},
         ReadRequest{5},
-        ReadResponse{5, true, {6}},
+        ReadResponse{.context = 5, .refused = true, .index = {6}},
         StaleTerm{},
     };
     static_assert(std::variant_size_v<Body> == 12, "a new message needs a line above");

@@ -8,6 +8,7 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
+#include "tests/base/draw.h"
 #include "tests/base/wal/virtual_disk.h"
 #include "tests/filters/idempotency/local/engine_fixture.h"
 #include "tests/filters/idempotency/log_text.h"
@@ -419,16 +420,18 @@ TEST_F(LocalArchive, AKeyIsExecutedExactlyWhenItHasExpiredOrWasFreed) {
     std::map<std::uint64_t, Duration> ends;
     for (int step = 0; step < 10'000; ++step) {
         const std::uint64_t key = random.below(60);
-        const std::uint64_t choice = random.below(100);
+        enum Action { kRestart, kClockJump, kResolve, kRequest };
+        const Action action =
+            draw_case<Action>(random, {{kRestart, 3}, {kClockJump, 1}, {kResolve, 10}, {kRequest, 86}});
         const bool live = store_.time < ends[key];
-        if (choice < 3) {
+        if (action == kRestart) {
             store_.time += random.below(60) * 1s;
             restart();
-        } else if (choice < 4) {
+        } else if (action == kClockJump) {
             store_.wall_error += 5h;
             store_.round({});
             store_.pass_time(1s);
-        } else if (choice < 14) {
+        } else if (action == kResolve) {
             ASSERT_EQ(resolve(key, Resolution::kForceNotExecuted).value(),
                       live ? Resolved::kResolved : Resolved::kAbsent)
                 << step;

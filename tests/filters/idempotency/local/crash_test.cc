@@ -13,6 +13,7 @@
 
 #include "base/random.h"
 #include "filters/idempotency/local/engine.h"
+#include "tests/base/draw.h"
 #include "tests/base/wal/virtual_disk.h"
 #include "tests/filters/idempotency/local/engine_fixture.h"
 
@@ -128,13 +129,14 @@ class Model {
         const std::size_t at = random_.below(owners_.size());
         const auto [key, owner] = owners_[at];
         owners_.erase(owners_.begin() + static_cast<std::ptrdiff_t>(at));
-        Report_ told{key, {}, false};
+        Report_ told{.key = key, .body = {}, .released = false};
         Report what = Aborted{};
-        const std::uint64_t choice = random_.below(4);
-        if (choice < 2) {
+        enum Ending { kCompleted, kReleased, kAborted };
+        const Ending ending = draw_case<Ending>(random_, {{kCompleted, 2}, {kReleased, 1}, {kAborted, 1}});
+        if (ending == kCompleted) {
             told.body = std::to_string(++responses_) + std::string(random_.below(700), 'x');
             what = Completed{{200, response(*told.body)}};
-        } else if (choice == 2) {
+        } else if (ending == kReleased) {
             told.released = true;
             what = Released{};
             // From here on another may run, whether the store hears of it or not.

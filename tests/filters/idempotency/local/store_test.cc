@@ -361,8 +361,13 @@ class Hammer {
     };
 
     void next(Exchange& exchange) {
-        if (left_-- > 0) return exchange.begin();
-        if (++finished_ == exchanges_.size()) loop_.stop();
+        if (left_ > 0) {
+            --left_;
+            exchange.begin();
+            return;
+        }
+        ++finished_;
+        if (finished_ == exchanges_.size()) loop_.stop();
     }
 
     LocalStore& store_;

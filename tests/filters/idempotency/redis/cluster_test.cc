@@ -61,10 +61,13 @@ TEST(RedisCluster, ARedirectNamesTheNextServer) {
         reply.len = text.size();
         return read_redirect(reply, from);
     };
-    EXPECT_EQ(read("MOVED 3999 10.0.0.1:6381"), (RedisRedirect{{"10.0.0.1", 6381}, false}));
-    EXPECT_EQ(read("ASK 3999 node.example:7"), (RedisRedirect{{"node.example", 7}, true}));
-    EXPECT_EQ(read("MOVED 3999 2001:db8::1:7"), (RedisRedirect{{"2001:db8::1", 7}, false}));
-    EXPECT_EQ(read("MOVED 3999 :7"), (RedisRedirect{{"seed", 7}, false}));
+    EXPECT_EQ(read("MOVED 3999 10.0.0.1:6381"),
+              (RedisRedirect{.server = {"10.0.0.1", 6381}, .asking = false}));
+    EXPECT_EQ(read("ASK 3999 node.example:7"),
+              (RedisRedirect{.server = {"node.example", 7}, .asking = true}));
+    EXPECT_EQ(read("MOVED 3999 2001:db8::1:7"),
+              (RedisRedirect{.server = {"2001:db8::1", 7}, .asking = false}));
+    EXPECT_EQ(read("MOVED 3999 :7"), (RedisRedirect{.server = {"seed", 7}, .asking = false}));
     for (const char* text : {"MOVED ", "MOVED 1 h", "MOVED 1 h:0", "MOVED 1 h:65536", "MOVED 1 ?:7",
                              "MOVED 1 unix:/run/x:7", "CLUSTERDOWN The cluster is down", ""})
         EXPECT_FALSE(read(text)) << text;

@@ -8,6 +8,7 @@
 
 #include "base/random.h"
 #include "filters/idempotency/rules/table.h"
+#include "tests/base/draw.h"
 #include "tests/filters/idempotency/redis/fixture.h"
 
 namespace outrider::idempotency::test::redis_model_test {
@@ -117,12 +118,14 @@ class Comparison {
         now_ += std::chrono::milliseconds(random_.below(3) == 0 ? random_.below(30'000) : random_.below(200));
         redis_.set_clock(now_);
         const std::size_t key = random_.below(owners_.size());
-        const std::uint64_t choice = random_.below(20);
-        if (choice < 10) {
+        enum Action { kArrive, kSettle, kRenew, kResolve };
+        const Action action =
+            draw_case<Action>(random_, {{kArrive, 10}, {kSettle, 5}, {kRenew, 3}, {kResolve, 2}});
+        if (action == kArrive) {
             arrives(key);
-        } else if (choice < 15) {
+        } else if (action == kSettle) {
             settles(key);
-        } else if (choice < 18) {
+        } else if (action == kRenew) {
             renews(key);
         } else {
             resolves(key);
@@ -229,8 +232,9 @@ class Comparison {
         Generation generation = granted->generation;
         Report report;
         OwnerEffects expected;
-        const std::uint64_t choice = random_.below(6);
-        if (choice < 3) {
+        enum Ending { kCompleted, kReleased, kAborted };
+        const Ending ending = draw_case<Ending>(random_, {{kCompleted, 3}, {kReleased, 1}, {kAborted, 2}});
+        if (ending == kCompleted) {
             Completed said = completed_with(
                 std::string(random_.below(3) == 0 ? 100 : 0, '\xfe') + "\0" + std::to_string(random_.next()),
                 random_.below(3) == 0 ? 503 : 200);
@@ -238,7 +242,7 @@ class Comparison {
             said.completion.rejected = random_.below(3) == 0;
             expected = table_.completed(digest_of(number), owner, said.completion, now_);
             report = std::move(said);
-        } else if (choice < 4) {
+        } else if (ending == kReleased) {
             expected = table_.released(digest_of(number), owner, now_);
             report = Released{};
         } else {

@@ -8,10 +8,10 @@ namespace outrider::idempotency::test::sentinel_choice_test {
 namespace {
 
 SentinelState names(const std::string& host, std::uint64_t epoch) {
-    return {.info = MasterInfo{{host, 6379}, epoch, false}};
+    return {.info = MasterInfo{.master = {host, 6379}, .epoch = epoch, .promoting = false}};
 }
 SentinelState promotes(const std::string& host, std::uint64_t epoch) {
-    return {.info = MasterInfo{{host, 6379}, epoch, true}};
+    return {.info = MasterInfo{.master = {host, 6379}, .epoch = epoch, .promoting = true}};
 }
 SentinelState down() {
     return {.failure = "down"};

@@ -16,6 +16,7 @@
 #include "base/random.h"
 #include "filters/idempotency/rules/table.h"
 #include "filters/idempotency/rules/waiting.h"
+#include "tests/base/draw.h"
 
 namespace outrider::idempotency::idempotency_model_test {
 namespace {
@@ -46,26 +47,46 @@ class World {
 
     void step() {
         time_ += std::chrono::milliseconds(random_.below(1500));
-        const std::uint64_t choice = random_.below(100);
-        if (choice < 40) {
+        enum Action {
+            kRequest,
+            kEndExchange,
+            kFlush,
+            kRenew,
+            kResolve,
+            kAdvance,
+            kTrim,
+            kClientLeaves,
+            kCrash,
+            kPassTime
+        };
+        const Action action = draw_case<Action>(random_, {{kRequest, 40},
+                                                          {kEndExchange, 30},
+                                                          {kFlush, 14},
+                                                          {kRenew, 2},
+                                                          {kResolve, 2},
+                                                          {kAdvance, 5},
+                                                          {kTrim, 2},
+                                                          {kResolve, 1},
+                                                          {kClientLeaves, 2},
+                                                          {kCrash, 1},
+                                                          {kPassTime, 1}});
+        if (action == kRequest) {
             request();
-        } else if (choice < 70) {
+        } else if (action == kEndExchange) {
             end_exchange();
-        } else if (choice < 84) {
+        } else if (action == kFlush) {
             flush(1 + random_.below(6));
-        } else if (choice < 86) {
+        } else if (action == kRenew) {
             renew();
-        } else if (choice < 88) {
+        } else if (action == kResolve) {
             operator_resolves();
-        } else if (choice < 93) {
+        } else if (action == kAdvance) {
             advance();
-        } else if (choice < 95) {
+        } else if (action == kTrim) {
             trim();
-        } else if (choice < 96) {
-            operator_resolves();
-        } else if (choice < 98) {
+        } else if (action == kClientLeaves) {
             client_leaves();
-        } else if (choice < 99) {
+        } else if (action == kCrash) {
             crash();
         } else {
             time_ += std::chrono::seconds(random_.below(90));

@@ -205,8 +205,9 @@ TEST(IdempotencyRecord, GarbageIsReadWithinBounds) {
             }
             if (!bytes.empty()) bytes[0] = static_cast<char>(random.below(40));
         } else {
+            constexpr std::size_t kLargeRecord = 3;  // in one_of_each()
             const std::size_t pick = random.below(records.size());
-            if (pick == 3) continue;
+            if (pick == kLargeRecord) continue;
             bytes = encoded(records[pick]);
             for (std::uint64_t changes = 1 + random.below(3); changes > 0; --changes) {
                 bytes[random.below(bytes.size())] = static_cast<char>(random.next());

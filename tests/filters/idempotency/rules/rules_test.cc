@@ -293,7 +293,7 @@ TEST_F(IdempotencyCase, ExecutedMakesAKeyDoneAtOnceAndOnlyALateResponseChangesIt
     EXPECT_EQ(abort_at(owner, 6s), "too late");
     EXPECT_EQ(complete(Owner{}, 6s, 200, "x"), "too late");
     EXPECT_EQ(arrive_at(40s), "409 done 0");
-    EXPECT_EQ(completed(key, owner, {400, nullptr, true}, t0 + 41s).settled,
+    EXPECT_EQ(completed(key, owner, {.status = 400, .response = nullptr, .rejected = true}, t0 + 41s).settled,
               Settled::kRecordedWithoutResponse);
     EXPECT_EQ(arrive_at(42s), "409 done 400");
     EXPECT_TRUE(key.holds_operation());

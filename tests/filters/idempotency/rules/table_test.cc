@@ -9,7 +9,9 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "base/contains.h"
 #include "base/random.h"
+#include "tests/base/draw.h"
 
 namespace outrider::idempotency::idempotency_table_test {
 namespace {
@@ -258,7 +260,7 @@ TEST_F(IdempotencyTableCase, TheOldestResponsesGoBeforeAKeyIsRefused) {
     for (std::uint64_t fresh = 100; std::holds_alternative<Forward>(arrive(table, fresh, t0 + 9s).result);
          ++fresh) {
         for (std::uint64_t key = 0; key < sizes.size(); ++key) {
-            if (table.find(digest_of(key))->response == nullptr && std::ranges::count(given_up, key) == 0)
+            if (table.find(digest_of(key))->response == nullptr && !contains(given_up, key))
                 given_up.push_back(key);
         }
     }
@@ -317,12 +319,14 @@ TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
             const std::size_t pick = random.below(owners.size());
             const auto [owned, owner] = owners[pick];
             owners.erase(owners.begin() + static_cast<std::ptrdiff_t>(pick));
-            const std::uint64_t choice = random.below(8);
-            if (choice < 2) {
+            enum Action { kRelease, kAbort, kRenew, kFinish };
+            const Action action =
+                draw_case<Action>(random, {{kRelease, 2}, {kAbort, 1}, {kRenew, 1}, {kFinish, 4}});
+            if (action == kRelease) {
                 table.released(digest_of(owned), owner, now);
-            } else if (choice == 2) {
+            } else if (action == kAbort) {
                 table.aborted(digest_of(owned), owner, now);
-            } else if (choice == 3) {
+            } else if (action == kRenew) {
                 table.renewed(digest_of(owned), owner, 10s, now);
             } else {
                 finish(table, owned, owner, random.below(2000), now);

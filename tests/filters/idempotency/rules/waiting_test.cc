@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
+#include "tests/base/draw.h"
 
 namespace outrider::idempotency::idempotency_waiting_test {
 namespace {
@@ -93,19 +94,21 @@ TEST(WaitingList, EachIsReturnedExactlyOnceUnlessItLeft) {
     Instant now = t0;
     for (int step = 0; step < 20'000; ++step) {
         now += Duration(random.below(1'000'000));
-        switch (random.below(4)) {
-            case 0:
+        enum Action { kWake, kTimeOut, kCancel, kPark };
+        const Action action = draw_case<Action>(random, {{kWake}, {kTimeOut}, {kCancel}, {kPark}});
+        switch (action) {
+            case kWake:
                 returned(list.wake(digest_of(static_cast<std::uint8_t>(random.below(8)))));
                 break;
-            case 1:
+            case kTimeOut:
                 returned(list.time_out(now));
                 break;
-            case 2:
+            case kCancel:
                 if (waiting.empty()) break;
                 EXPECT_TRUE(list.cancel_request(*waiting.begin()));
                 waiting.erase(waiting.begin());
                 break;
-            default:
+            case kPark:
                 const std::optional<WaiterId> id =
                     list.park(digest_of(static_cast<std::uint8_t>(random.below(8))),
                               now + Duration(random.below(20'000'000)));
