@@ -23,14 +23,20 @@ namespace outrider {
 
 class Budget {
   public:
-    // Each value is a threshold, in sixteenths of the limit. Above the threshold, the named use is declined.
+    // Each value is a threshold, in sixteenths of the limit. Its comment says what is allowed up to there.
     enum class Level : std::uint8_t {
-        kFullWindows = 4,  // read-ahead for waiting streams
-        kOptional = 8,     // retry copies, enlarged windows
-        kStalled = 12,     // requests without progress
-        kNewStream = 13,   // further HTTP/2 streams
-        kStream = 14,      // bytes of open streams
-        kBody = 16,        // bodies that are buffered whole
+        // HTTP/2 streams keep their full receive windows, even while many of them are paused.
+        kFullWindows = 4,
+        // Bodies are copied for retries, and HTTP/2 windows grow.
+        kOptional = 8,
+        // Requests that make no progress may stay.
+        kStalled = 12,
+        // A connection that has a request in flight may start another.
+        kNewStream = 13,
+        // An open HTTP/2 stream may buffer more bytes.
+        kStream = 14,
+        // A body may be buffered whole.
+        kBody = 16,
     };
 
     // Holds the limits and the totals of the whole process.

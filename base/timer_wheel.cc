@@ -78,11 +78,13 @@ void TimerWheel::place(Timer& timer) {
 }
 
 void TimerWheel::link(Timer& timer, std::uint64_t tick) {
-    // The highest six-bit digit in which the tick differing_bits from the current one says the level.
+    // Each level stands for one six-bit digit of a tick. The timer goes to the level of the highest digit in
+    // which `tick` differs from the current tick.
     const std::uint64_t differing_bits = tick ^ current_;
     unsigned level = static_cast<unsigned>(63 - std::countl_zero(differing_bits | 1)) / kSlotBits;
     if (level >= kLevels) {
-        // Only the top level wraps: its slots cover the next 63 spans. Later deadlines are placed again then.
+        // Only the top level wraps around, so it reaches 63 slots ahead. A later deadline waits in the
+        // farthest slot, and is placed again from there.
         level = kLevels - 1;
         const std::uint64_t now_span = current_ >> (kSlotBits * level);
         if ((tick >> (kSlotBits * level)) - now_span >= kSlots)

@@ -143,7 +143,7 @@ std::string_view keys_lost(const Route& old_route, const Route* new_route, const
                              after.cookies.end()))
         return "forgets its keys, because its cookies change";
     if (!same_selectors(before.key, after.key)) return "forgets its keys, because its key changes";
-    // Content mode keeps the keys that clients send.
+    // A change to content mode keeps the keys that clients send, but not the keys of webhooks.
     if (before.mode != after.mode && (before.webhook() || !after.content()))
         return "forgets its keys, because its mode changes";
     if (!contains(after.methods, method)) return "forgets the keys of one of its methods";
@@ -260,8 +260,8 @@ class Comparison {
             }
 
             std::optional<MatchSettings> both = overlap(*wanted, new_route.match, work_);
-            // A route with idempotency keys also takes, from a route with a prefix, the paths that differ
-            // from its own only in letter case.
+            // A route with idempotency keys also gets the paths that differ from its own only in letter case.
+            // So the new route may take such requests from an old route that matches by prefix.
             if (!both && guardrail == kKeys && new_route.idempotency && old_route.match.path.empty())
                 both = overlap(in_lower_case(*wanted), in_lower_case(new_route.match), work_);
             if (!both) continue;
@@ -298,7 +298,8 @@ class Comparison {
         };
 
         std::vector<std::string> methods = std::move(requests.methods);
-        if (methods.empty()) methods.emplace_back();  // one that no route lists
+        // An empty list matches all methods. The empty name stands for a method that no route lists.
+        if (methods.empty()) methods.emplace_back();
         for (const std::string& method : methods) {
             const std::string_view why =
                 judge(new_index < new_.routes.size() ? &new_.routes[new_index] : nullptr, method);

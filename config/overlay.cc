@@ -91,6 +91,7 @@ bool is_allowed_by_own_file(const RouteSettings& route, const CoveringRoutes& co
         if (!route.leader_guard.empty() && own_route->leader_guard == route.leader_guard) return true;
         if (own_route->listener != route.listener) continue;
         if (!own_route->leader_guard.empty()) {
+            // Both pointers lead into the version's routes, so the lower one is the earlier route.
             shielded = shielded && covering.at(own_route) < &route;
             continue;
         }

@@ -96,7 +96,8 @@ bool reaches(const HostPort& to, const HostPort& listen) {
                                       (listen.host == "::" && is_loopback(to.host)));
 }
 
-// A platform that runs one command connects from outside, to the port that it names in PORT.
+// With a command, outrider probably runs on a hosting platform. Such a platform connects from outside, to the
+// port in the variable PORT.
 Result<HostPort> listen_address_for(const Shorthand& options, const std::string& directory,
                                     const EnvLookup& env) {
     if (!options.listen.empty()) return parse_own_address(options.listen, directory);

@@ -30,7 +30,9 @@ enum class FieldId : std::uint8_t {
     kHost,
     kKeepAlive,
     kOutrider,  // any "Outrider-*" field
-    kProxy,     // HTTP_PROXY to CGI (CVE-2016-5385)
+
+    // A CGI application sees this field as the variable HTTP_PROXY (CVE-2016-5385).
+    kProxy,
     kProxyConnection,
     kTe,
     kTraceparent,
@@ -159,8 +161,12 @@ struct RequestHead : Head {
     std::uint32_t method_begin = 0;
     std::uint32_t target_begin = 0;
     std::uint32_t target_size = 0;
-    std::uint32_t path_begin = 0;  // path_total 0 means "/"
-    std::uint32_t path_total = 0;  // path and query
+
+    // The path begins at this offset of `bytes`.
+    std::uint32_t path_begin = 0;
+
+    // This is the size of path and query together. 0 stands for the path "/".
+    std::uint32_t path_total = 0;
     std::uint32_t path_size = 0;
     const char* other_path = nullptr;  // set by replace_path()
     std::uint32_t authority_begin = 0;

@@ -10,8 +10,9 @@
 //   * a refusal has no Via. A sidecar adds Via to every response that it passes on, and so do the releases
 //     that do not know the field
 //
-// A caller cannot keep a large body for a resend. On a connection's first request it therefore asks for a
-// go-ahead (RequestBody::kBeforeGoAhead), which the right sidecar sends at once.
+// A caller cannot keep a large body for a resend. So on a connection's first request, the caller holds the
+// body back until the receiver confirms that it is the right sidecar. That confirmation is called the
+// go-ahead (RequestBody::kBeforeGoAhead).
 #pragma once
 
 #include <cstdint>

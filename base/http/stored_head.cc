@@ -10,7 +10,7 @@ namespace {
 constexpr std::string_view kLineEnd = "\r\n";
 constexpr std::size_t kUsualFields = 16;
 
-// The sender chooses the framing, so a record with a framing field is invalid.
+// The stream that replays a response adds its own framing fields, so a stored head must have none.
 bool is_framing_field(FieldId id) {
     return id == FieldId::kTransferEncoding || id == FieldId::kConnection || id == FieldId::kTrailer ||
            id == FieldId::kUpgrade || id == FieldId::kKeepAlive;

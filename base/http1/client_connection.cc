@@ -88,7 +88,6 @@ bool ClientConnection::detach() {
     return true;
 }
 
-// Tells the owner, and closes the socket. The handler is not told.
 void ClientConnection::drop() {
     if (state_ == State::kClosing) return;
     state_ = State::kClosing;
@@ -121,7 +120,6 @@ void ClientConnection::fail(const ClientFailure& failure) {
     if (handler != nullptr) handler->on_failed(failure);
 }
 
-// Fails the exchange, unless the handler chooses to wait without a timeout.
 void ClientConnection::report_stall(ClientError error, const char* reason) {
     read_timeout_ = Duration(0);
     const ClientFailure failure{
@@ -154,7 +152,8 @@ void ClientConnection::on_connected() {
     state_ = State::kOpen;
     loop().cancel(connect_timer_);
 
-    // A request that is not written to a closed connection can still go elsewhere, whatever its method.
+    // The upstream may have closed the connection already. If we notice that before writing the request, even
+    // a POST can be retried on another endpoint.
     if (secured() ? unread() != 0 : end_arrived()) {
         if (unread() == 0) {
             fail(ClientError::kReset, "the upstream closed the connection");
@@ -245,7 +244,6 @@ void ClientConnection::on_final_response_end(std::string_view rest) {
     finish_response(/*ended_cleanly=*/rest.empty());
 }
 
-// Returns false if the caller must stop reading.
 bool ClientConnection::on_head() {
     ResponseHead& head = parser_.response();
     if (head.status == 101) {
@@ -450,7 +448,6 @@ void ClientConnection::on_upload_ended() {
     if (!keep_waiting_for_upload()) finish_response(/*ended_cleanly=*/false);
 }
 
-// If queued request bytes have moved since the last check, restarts the stall timer and returns true.
 bool ClientConnection::keep_waiting_for_upload() {
     if (!blocked() || kept() == unsent_at_last_check_) return false;
     unsent_at_last_check_ = kept();

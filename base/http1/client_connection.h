@@ -166,9 +166,16 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
 
     void fail(ClientError error, const char* reason);
     void fail(const ClientFailure& failure);
+
+    // Fails the exchange, unless the handler chooses to wait without a timeout.
     void report_stall(ClientError error, const char* reason);
+
     void finish_response(bool ended_cleanly);
+
+    // Tells the owner, and closes the socket. The handler is not told.
     void drop();
+
+    // Returns false if the caller must stop reading.
     bool on_head();
     void on_final_response_end(std::string_view rest);
     void begin_response(Response next);
@@ -178,6 +185,8 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void on_connect_failed();
     void on_stall_timeout();
     void on_upload_ended();
+
+    // If queued request bytes have moved since the last check, restarts the stall timer and returns true.
     bool keep_waiting_for_upload();
 
     ClientOwner& owner_;
@@ -188,7 +197,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     Duration idle_timeout_{};
     Instant idle_since_{};
 
-    // bind() ran in this turn of the loop.
+    // Holds the number of the loop's turn in which bind() last ran.
     std::uint64_t bound_turn_ = 0;
 
     std::uint32_t uses_ = 0;
@@ -215,7 +224,8 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     // Fires when the upstream has made no progress for read_timeout_.
     MemberTimer<&ClientConnection::on_stall_timeout> stall_timer_{*this};
 
-    // Ends an exchange in Response::kEndedEarly, since the caller of finish() expects no callback.
+    // In Response::kEndedEarly, the request's last byte ends the exchange. The caller of finish() expects no
+    // callback, so this timer delivers that end later.
     MemberTimer<&ClientConnection::on_upload_ended> upload_end_timer_{*this};
 
     MemberTimer<&ClientConnection::drop> idle_timer_{*this};

@@ -451,7 +451,6 @@ Step Http1Parser::fail_from_llhttp(int code, std::size_t consumed) {
     return fail(ParseError::kMalformed, reason, consumed);
 }
 
-// Returns true if `framing` bytes are out of proportion to `payload` bytes.
 bool Http1Parser::is_framing_flood(std::uint64_t framing, std::uint64_t payload) const {
     const bool request = side_ == Side::kRequest;
     const std::uint64_t default_grace = request ? kRequestFramingGrace : kResponseFramingGrace;

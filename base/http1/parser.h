@@ -52,8 +52,8 @@ struct ParserLimits {
     std::size_t target_bytes_max = 8 * 1024;
     std::uint64_t body_bytes_max = 0;  // 0 = none
 
-    // Chunk framing may exceed its allowance per body byte by this many bytes in all. 0 selects a default,
-    // which is larger for responses than for requests.
+    // A chunked body may have a few bytes of framing for each byte of payload, plus this many bytes. 0
+    // selects a default, which is larger for responses than for requests.
     std::uint64_t framing_grace = 0;
 
     // If this is false, the parser accepts any value of Host, and the caller applies is_host_and_port().
@@ -140,7 +140,10 @@ class Http1Parser {
     Step skip_leading_crlf(std::string_view& input);
     void begin_message();
     Step parse_head(std::string_view input);
+
+    // Returns false for an invalid line. A line that is valid so far, but incomplete, gives true.
     bool read_request_line(std::string_view bytes);
+
     bool read_version(std::string_view rest);
     Step parse_body(std::string_view input);
     Step fail(ParseError error, const char* reason, std::size_t consumed);
@@ -160,6 +163,8 @@ class Http1Parser {
     bool read_transfer_coding(Head& head, const FieldFacts& facts);
     void read_connection(Head& head, const FieldFacts& facts);
     bool reject(ParseError error, const char* reason);
+
+    // Returns true if `framing` bytes are out of proportion to `payload` bytes.
     bool is_framing_flood(std::uint64_t framing, std::uint64_t payload) const;
 
     llhttp_t parser_;

@@ -217,7 +217,8 @@ void Http1Parser::read_connection(Head& head, const FieldFacts& facts) {
     bool keep_alive = false;
     bool upgrade = false;
 
-    // A head may hold hundreds of thousands of options, so they are not compared with each field.
+    // Each other token of Connection names a field to drop. A head may hold hundreds of thousands of tokens,
+    // so the fields are looked up in a map.
     std::optional<FieldsByName> by_name;
     if (facts.connection) {
         for (const FieldRef& f : head.all()) {
@@ -364,7 +365,8 @@ bool Http1Parser::finish_response_head() {
     if (!read_transfer_coding(head, facts) || !read_content_length(head, facts)) return false;
     read_connection(head, facts);
     if (response_to_head_ || is_bodiless_status(head.status)) {
-        // The length describes the body of a GET (RFC 9110 section 8.6). 1xx and 204 must not have one.
+        // This Content-Length says how long the body of a GET would be, and is forwarded. A 1xx or 204
+        // response must not have one (RFC 9110 section 8.6).
         if (facts.content_length != nullptr && head.status >= 200 && head.status != 204) {
             head.fields[facts.content_length - head.fields].dropped = false;
         }

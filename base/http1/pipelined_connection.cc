@@ -109,7 +109,8 @@ void PipelinedConnection::cancel_request(Id id) {
 
     if (gone_) return;
 
-    // An unwritten request gets no response. If it stayed in the queue, it would take the next request's.
+    // An unwritten request gets no response. If it stayed in the queue, it would receive the response to the
+    // next request.
     if (queue_.size() > begun_count_ && queue_.back().id == id && queue_.back().end == 0) {
         queue_.pop_back();
         on_request_abandoned(id);
@@ -119,8 +120,10 @@ void PipelinedConnection::cancel_request(Id id) {
     for (std::size_t i = 0; i < queue_.size(); ++i) {
         if (queue_[i].id != id) continue;
         queue_[i].handler = nullptr;
-        if (i < begun_count_) on_request_abandoned(id);  // otherwise when it is written
-        if (i == 0) read_enable(id);                     // discards its response
+        // For a request that is not sent yet, on_turn_end() calls the hook.
+        if (i < begun_count_) on_request_abandoned(id);
+        // A paused response must be read to its end, so that it can be discarded.
+        if (i == 0) read_enable(id);
         return;
     }
 }
@@ -222,7 +225,6 @@ void PipelinedConnection::read_responses(std::string_view data) {
     }
 }
 
-// Returns false if the caller must stop reading.
 bool PipelinedConnection::on_head() {
     ResponseHead& head = parser_.response();
     if (head.status < 200) return on_informational(head);
@@ -281,7 +283,6 @@ void PipelinedConnection::on_body() {
     }
 }
 
-// The first request's response is complete. Returns false if the caller must stop reading.
 bool PipelinedConnection::on_end() {
     ClientHandler* handler = queue_.front().handler;
     const bool goes_on = on_response_complete() && parser_.error() == ParseError::kNone;
@@ -487,7 +488,8 @@ void PipelinedConnection::remove_request(Id id, const ClientFailure& failure) {
 void PipelinedConnection::deliver_failures() {
     if (delivering_failures_) return;
     delivering_failures_ = true;
-    for (std::size_t i = 0; i < pending_failures_.size(); ++i) {  // may grow
+    // A handler may add failures, which would invalidate an iterator.
+    for (std::size_t i = 0; i < pending_failures_.size(); ++i) {
         const ClientFailure failure = pending_failures_[i].failure;
         ClientHandler* const handler = std::exchange(pending_failures_[i].handler, nullptr);
         if (handler != nullptr) handler->on_failed(failure);

@@ -178,10 +178,17 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
     void on_turn_end() override;
 
     void read_responses(std::string_view data);
+
+    // Returns false if the caller must stop reading.
     bool on_head();
+
+    // Does the work of on_head() for a 1xx response.
     bool on_informational(ResponseHead& head);
     void on_body();
+
+    // The first request's response is complete. Returns false if the caller must stop reading.
     bool on_end();
+
     void report_sent_requests();
     void restart_read_or_idle_timer();
     void restart_read_timer();
@@ -195,7 +202,11 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
     void fail_to_connect(const ClientFailure& failure);
     void fail_front(ClientError error, const char* reason);
     void on_connection_lost(const char* reason);
+
+    // Lets on_pipeline_end() decide about the queued requests, and then calls drop().
     void finish(EndReason why);
+
+    // Stops the timers, calls on_gone() and closes the socket. No handler is told.
     void drop();
     void remove_request(Id id, const ClientFailure& failure);
     void deliver_failures();
@@ -221,10 +232,16 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
     std::size_t begun_count_ = 0;  // requests at least partly sent
     std::size_t sent_count_ = 0;   // requests completely sent
     std::string outgoing_;
-    std::size_t reserved_at_ = 0;                   // offset in outgoing_
-    std::uint64_t written_ = 0;                     // bytes before outgoing_
+    std::size_t reserved_at_ = 0;  // offset in outgoing_
+
+    // Counts the bytes that have moved from outgoing_ to the TcpStream.
+    std::uint64_t written_ = 0;
+
     std::vector<PendingFailure> pending_failures_;  // delivered after the event
+
+    // return_request() and fail_request() give this text as the reason of the failure.
     const char* end_message_ = "";
+
     std::size_t held_bytes_ = 0;       // bytes delivered after read_disable()
     std::size_t discarded_bytes_ = 0;  // bytes of an abandoned response
     std::size_t informational_bytes_ = 0;
@@ -232,10 +249,14 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
     std::uint8_t informational_count_ = 0;
     bool connected_ = false;
     bool gone_ = false;
-    bool responding_ = false;     // reading a final response
-    bool read_disabled_ = false;  // by its handler
-    bool read_stalled_ = false;   // reading stopped by backpressure
-    bool write_failed_ = false;   // write failed; still reading
+    bool responding_ = false;  // reading a final response
+
+    // The handler of the current response has called read_disable().
+    bool read_disabled_ = false;
+
+    // Reading has stopped, because more than kHeldMax bytes followed read_disable().
+    bool read_stalled_ = false;
+    bool write_failed_ = false;  // write failed; still reading
     bool delivering_end_ = false;
     bool delivering_failures_ = false;
 };

@@ -47,8 +47,8 @@ Result<void> ServerConnection::start(int fd) {
 // ---- input ------------------------------------------------------------------------------------------------
 
 void ServerConnection::on_read(std::string_view data) {
-    // Input extends the lingering. The exception is a connection that was refused before its first byte,
-    // because that connection may exceed the listener's limit.
+    // Input extends the lingering, unless the connection was refused before its first byte. A refused
+    // connection may be above the listener's limit on connections, so it must end soon.
     if (state_ == State::kLingering && version_ != Version::kUndecided)
         linger_.on_input(loop().now(), data.size());
     if (state_ != State::kOpen) return;  // input is discarded
@@ -75,7 +75,8 @@ void ServerConnection::on_read(std::string_view data) {
     if (!closing()) schedule_deadline_check();
 }
 
-// The parser causes a 400 and a close. A TLS client cannot read that response, so the reason is logged.
+// A client has begun a TLS handshake on a plain port. The parser rejects those bytes with 400, which a TLS
+// client cannot read. So only the log can explain the failure.
 void ServerConnection::warn_of_tls() {
     thread_local Instant quiet_until{};
     if (loop().now() >= quiet_until) {
@@ -162,7 +163,6 @@ void ServerConnection::process(std::string_view input) {
     if (!closing() && state_ != State::kLingering) update_reading();
 }
 
-// Returns false when this input needs no more processing.
 bool ServerConnection::handle_step(const Step& step) {
     switch (step.kind) {
         case Step::Kind::kNeedMore:

@@ -6,7 +6,7 @@
 // Invariants:
 //   * responses are sent in request order. A later response is buffered, and its producer is blocked, until
 //     it reaches the front
-//   * a client that does not read its responses has at most pipelined_first requests in flight
+//   * a client that does not read its responses has few requests in flight (ServerLimits::pipelined_first)
 //   * requests after an unsafe one do not start before its response is complete (RFC 9112 section 9.3.2)
 //   * finish() before the request's end closes the connection; the rest is never parsed as a request
 //   * slow heads, slow bodies and slow readers are closed (ServerLimits)
@@ -39,7 +39,7 @@ struct ServerLimits {
     // A head must be complete within this time after its first byte.
     Duration header_timeout{};
 
-    // A new connection may wait this long for its first request, and at least header_timeout.
+    // A new connection may be silent before its first request for the larger of this and header_timeout.
     Duration first_byte_timeout{};
 
     // A client may be silent for this long between requests, and in a tunnel whose other direction has ended.
@@ -59,8 +59,8 @@ struct ServerLimits {
     // At most this many requests of one connection are in flight.
     unsigned pipelined_max = 16;
 
-    // A new connection starts with this limit. Each response read without delay adds
-    // one, up to pipelined_max.
+    // This is the initial limit on a connection's requests in flight. Each response raises the limit by one,
+    // up to pipelined_max. The limit returns to this value whenever the client's socket is full.
     unsigned pipelined_first = 16;
 
     // Clients may speak HTTP/2, if the owner implements ServerHandler::switch_to_http2().
@@ -73,9 +73,9 @@ struct ServerLimits {
     // no route matches hosts.
     bool any_grpc_authority = false;
 
-    // A FIN does not say whether the client still reads. If true, the client gets its responses however long
-    // they take. If false, the client counts as gone unless a response is in progress
-    // `fin_grace` after its FIN.
+    // A client's FIN does not say whether the client still reads. With `half_close`, the client gets its
+    // responses however long they take. Without it, we wait for the time `fin_grace` after the FIN. The
+    // client then counts as gone, unless its response has begun and we have written bytes since the FIN.
     bool half_close = true;
     Duration fin_grace = std::chrono::seconds(1);
     tls::Options tls{};  // for new connections
@@ -89,6 +89,7 @@ struct ServerLimits {
 class ServerConnection;
 
 // One request in the connection's queue. The stream frames its response (RFC 9112 sections 6 and 7).
+// base/http/server_stream.h explains the overridden functions and their arguments.
 class Http1ServerStream final : public ServerStream, private BodyWriter {
   public:
     std::string_view peer_ip() const override;
@@ -122,13 +123,23 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
 
     ServerConnection* connection_ = nullptr;
     Http1ServerStream* next_ = nullptr;
-    std::string held_;  // output waiting for earlier responses
-    std::size_t held_reserved_at_ = 0;
-    Charge charge_;          // only behind other requests
+
+    // While earlier responses are unfinished, this stream's output waits in this buffer.
+    std::string held_;
+
+    // The room that reserve() last returned begins at this offset of held_.
+    std::size_t held_reserve_offset_ = 0;
+
+    // Counts the stream's memory in the loop's budget, until the stream reaches the front of the queue.
+    Charge charge_;
+
     bool is_front_ = false;  // writes to the socket
     bool started_ = false;   // on_request() was called
     bool bodiless_ = false;  // HEAD, 204, 304
+
+    // Closing the connection marks the end of the response's body, because HTTP/1.0 has no chunks.
     bool until_close_ = false;
+
     bool keep_alive_ = true;
     bool keeps_receiving_ = false;
     bool tunnel_ = false;
@@ -233,7 +244,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     // The client's transfer rate is measured in consecutive windows of time.
     //
     //   kNone -> kGrace     we begin to wait for a body, or for the client to read
-    //   kNone -> kSteady    the kernel may hold unread output between requests
+    //   kNone -> kSteady    the last response is written, and much output is not known to be acknowledged
     //   kGrace -> kSteady   the first window has ended
     //   any -> kNone        the transfer has paused, resumed or ended
     enum class RateWindow : std::uint8_t { kNone, kGrace, kSteady };
@@ -251,9 +262,15 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     // These functions read and parse requests.
     void renew_limits();
     void warn_of_tls();
+
+    // Returns true if an HTTP/2 connection has taken over the socket and `data`.
     bool try_switch_to_http2(std::string_view data);
+
     void process(std::string_view input);
+
+    // Returns false when this input needs no more processing.
     bool handle_step(const Step& step);
+
     void process_pending();
     void buffer_input(std::string_view input);
     bool must_pause_parsing() const;
@@ -288,6 +305,8 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     void abort_all(AbortReason reason);
     void linger();
     void input_ended();
+
+    // Returns true if a FIN would make the client take the unfinished response for a complete one.
     bool truncation_undetectable() const;
 
     // These functions enforce the deadlines (server_deadlines.cc).
@@ -299,6 +318,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
         return window_ == RateWindow::kSteady ? limits_->rate_window * 3 / 5 : limits_->rate_window;
     }
 
+    // Returns the request body bytes received, or else the response bytes that the client has acknowledged.
     std::uint64_t progress() const;
 
     // Returns true while we wait for body bytes, and the body's timeouts apply.
@@ -310,13 +330,20 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     bool has_unread_output() const;
     Instant window_end() const { return window_began_ + window_length(); }
     Instant body_idle_deadline() const { return progress_at_ + limits_->body_idle_timeout; }
+
+    // Returns when the current wait ends: for the client's close, for the rest of a head, or for any input.
+    // `sending` is the result of has_unread_output().
     Instant phase_deadline(bool sending) const;
+
     Instant next_deadline();
     bool needs_disconnect_check() const;
     Instant next_disconnect_check() const;
     bool client_seems_gone() const;
     void check_for_disconnect(Instant now);
+
+    // Ends the current rate window, and begins the next if needed. Returns false if the client was too slow.
     bool advance_window(Instant now);
+
     void transfer_timed_out(AbortReason reason);
     void check_deadlines(Instant now);
 

@@ -41,14 +41,14 @@ bool ServerConnection::client_seems_gone() const {
     return !front_->response_started_ || bytes_written() == written_at_fin_;
 }
 
-// Returns the request body bytes received, or else the response bytes that the client has acknowledged.
 std::uint64_t ServerConnection::progress() const {
     return expects_body() ? body_received_ : bytes_written() - unsent();
 }
 
 bool ServerConnection::has_unread_output() const {
     if (blocked()) return true;
-    // The kernel has all output, but the client may not be reading. Only the timer checks that.
+    // The kernel has taken all output, but the client may not be reading. Finding out costs a system call, so
+    // the output counts as unread until advance_window() has asked the kernel.
     return front_ == nullptr && bytes_written() - acknowledged_bytes_ > kUnwatchedOutputMax;
 }
 
@@ -78,8 +78,6 @@ Instant ServerConnection::next_deadline() {
     return std::min(deadline, phase_deadline(sending));
 }
 
-// Returns when the current wait ends: for the client's close, for the rest of a head, or for any input.
-// `sending` is the result of has_unread_output().
 Instant ServerConnection::phase_deadline(bool sending) const {
     if (state_ == State::kLingering) {
         // While the client still reads the last response, only the rate window bounds the wait.
@@ -135,7 +133,6 @@ void ServerConnection::check_for_disconnect(Instant now) {
         front_->handler_->on_client_ended();
 }
 
-// Ends the current rate window, and begins the next if needed. Returns false if the client was too slow.
 bool ServerConnection::advance_window(Instant now) {
     const std::uint64_t transferred = progress();
     const bool client_has_everything = !expects_body() && unsent() == 0;

@@ -53,9 +53,9 @@ void Http1ServerStream::count_memory() {
 
 char* Http1ServerStream::reserve(std::size_t size) {
     if (is_front_) return connection_->reserve(size);
-    held_reserved_at_ = held_.size();
-    held_.resize(held_reserved_at_ + size);
-    return held_.data() + held_reserved_at_;
+    held_reserve_offset_ = held_.size();
+    held_.resize(held_reserve_offset_ + size);
+    return held_.data() + held_reserve_offset_;
 }
 
 void Http1ServerStream::commit(std::size_t size) {
@@ -63,7 +63,7 @@ void Http1ServerStream::commit(std::size_t size) {
         connection_->commit(size);
         return;
     }
-    held_.resize(held_reserved_at_ + size);
+    held_.resize(held_reserve_offset_ + size);
 }
 
 void Http1ServerStream::write(std::string_view data, bool stable) {

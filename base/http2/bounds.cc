@@ -46,14 +46,16 @@ std::optional<ErrorCode> FrameMonitor::begin_frame(Instant now) {
     const auto has = [&](std::uint8_t flag) { return (frame_header_[4] & flag) != 0; };
     const std::uint32_t id = big_endian(frame_header_.data() + 5) & INT32_MAX;
 
-    // Payload is free even on a stream that we have reset: the client may not know yet.
+    // A frame with body bytes costs no budget, even on a stream that we have reset. The client may not know
+    // of that reset yet.
     const bool carries_body =
         type == NGHTTP2_DATA && bytes_to_skip_ > (has(NGHTTP2_FLAG_PADDED) ? kPaddingMax : 0);
     if (!carries_body) --budget_;
 
     head_ends_ = (type == NGHTTP2_HEADERS || type == NGHTTP2_CONTINUATION) && has(NGHTTP2_FLAG_END_HEADERS);
     if (type == NGHTTP2_PRIORITY && id == 0) return ErrorCode::kProtocol;
-    if (head_began_ || id % 2 == 0) return std::nullopt;  // nghttp2 judges these
+    // nghttp2 checks the frames within a header block, and those whose id is not a client's stream.
+    if (head_began_ || id % 2 == 0) return std::nullopt;
     if (type == NGHTTP2_RST_STREAM) ended_id_ = id;
     if (type != NGHTTP2_HEADERS && type != NGHTTP2_DATA) return std::nullopt;
     if (id == ended_id_) return ErrorCode::kStreamClosed;

@@ -20,8 +20,8 @@ enum class FloodAction : std::uint8_t { kNone, kDrain, kEnd };
 // Reads the nine-byte header of each client frame, because nghttp2 does not report frames that it ignores.
 //
 // Frames that advance no request have a budget: a burst of 1,000, then 33 per second. Each useful frame
-// allows 10 more, since Go's gRPC clients send a PING for each response. A second
-// burst ends the connection.
+// allows 10 more, since Go's gRPC clients send a PING for each response. A client that uses up the budget is
+// drained. If the client then sends another such burst, the connection ends.
 class FrameMonitor {
   public:
     // Takes the connection's next bytes, starting with the preface. Returns a connection error that nghttp2
@@ -76,7 +76,10 @@ class EarlyResets {
     static constexpr std::uint32_t kStreams = 1000;
     std::bitset<kStreams> reset_;
     std::uint32_t opened_ = 0;
-    std::optional<std::uint32_t> drained_at_;  // the next stream's number
+
+    // This is the number of the first stream that opened after record() returned kDrain.
+    std::optional<std::uint32_t> drained_at_;
+
     std::uint32_t later_resets_ = 0;
 };
 

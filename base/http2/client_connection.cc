@@ -100,10 +100,12 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         bool settings_overdue = false;
         bool finished = false;
         bool response_begun = false;
-        bool response_ended = false;  // the request is still leaving
+        // The response is complete, and the stream stays open only for the rest of the request.
+        bool response_ended = false;
         std::uint8_t informational = 0;
         std::size_t informational_bytes = 0;
-        std::uint64_t sent_before = 0;  // when the timer was set
+        // This is payload_sent() at the last restart of the read timeout.
+        std::uint64_t sent_before = 0;
     };
 
     http::HeadWriter begin_head(const http::RequestHead& head, std::string_view target,
@@ -434,7 +436,8 @@ http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent,
         failure.error = http::ClientError::kProtocol;
         failure.reason = "the upstream does not speak HTTP/2";
     } else if (failure.unprocessed && settings_received()) {
-        // A GOAWAY or a limit on streams is no sign of bad health, also on a new connection.
+        // A GOAWAY or a limit on streams is no sign of bad health. `reused` marks a failure as ordinary, so
+        // that flag is set even on a new connection.
         failure.reused = got_response_ || !head_sent || !takes_requests();
         failure.reason = "the upstream refused the request, and has not processed it";
     } else if (code == ErrorCode::kProtocol || violation()) {

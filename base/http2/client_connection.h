@@ -103,7 +103,10 @@ class ClientConnection : public Session {
     Duration connect_timeout_{};
     Duration idle_timeout_{};
     Instant last_read_{};
-    const char* frozen_reason_ = nullptr;  // see ClientFailure::frozen
+
+    // Is null unless we ended the connection because the peer acknowledged nothing (ClientFailure::frozen).
+    const char* frozen_reason_ = nullptr;
+
     PingMonitor pings_;
 
     // Ends the attempt to connect: after the timeout, or at once if connect() has failed.

@@ -201,7 +201,8 @@ class Fetch::Call final : public std::enable_shared_from_this<Call>, private Cli
     }
 
     void on_stayed_open() {
-        // A loop that was held up has not read the close yet. That read will fail the fetch.
+        // If the loop was delayed, the server's close may still be unread. The fetch must not succeed then,
+        // and the next read will fail it.
         if (target_.http2 || !static_cast<ClientConnection*>(stream_)->peer_gone(/*fin_counts=*/true))
             finish();
     }

@@ -106,7 +106,8 @@ void FieldBlock::write_start_line() {
     if (facts_.started) return;
     facts_.started = true;
     facts_.head_begin = text_.size();
-    text_.reserve(3 * text_.size() + 64);  // the parts must not move
+    // The lines below append parts of text_ to text_ itself, so the string must not reallocate.
+    text_.reserve(3 * text_.size() + 64);
     if (facts_.status.size != 0) {
         const auto status = static_cast<int>(parse_decimal(part(facts_.status)).value_or(0));
         append(text_, "HTTP/1.1 ", part(facts_.status), " ", http::reason_phrase(status), "\r\n");

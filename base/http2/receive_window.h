@@ -3,8 +3,8 @@
 //
 // A stream carries at most one window in each round trip. So the window grows when most of it was forwarded
 // within two round trips, as in QUIC's auto-tuning. A stream with a slow sender or a slow consumer keeps its
-// window. HTTP/2 cannot take back what it granted to one stream, but only from all streams
-// of a connection (InitialWindow).
+// window. HTTP/2 cannot shrink the window of one stream. It can only shrink the windows of all streams of a
+// connection together (InitialWindow).
 #pragma once
 
 #include <algorithm>
@@ -97,7 +97,7 @@ class InitialWindow {
 
     // Takes the result of stream.on_forwarded() as `wanted`, and returns the size that the stream may have.
     // While windows are narrow, a large message whose consumer keeps up may still grow its window. Only one
-    // stream in each kGrowthPause may do so, or a whole burst would.
+    // stream in each kGrowthPause may grow. Otherwise all streams of a burst would undo the narrowing.
     std::uint32_t allow(Instant now, const ReceiveWindow& stream, std::uint32_t wanted) {
         if (!narrow_) return wanted;
         if (stream.needed() >= kStreamWindow) wanted = std::max(wanted, 2 * kStreamWindow);

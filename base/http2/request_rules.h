@@ -45,7 +45,10 @@ class RequestRules {
     bool head_ended_ = false;
     bool is_connect_ = false;
     bool is_options_ = false;
-    bool is_http_ = false;  // the scheme
+
+    // The scheme is "http" or "https".
+    bool is_http_ = false;
+
     bool path_is_absolute_ = false;
     bool path_is_asterisk_ = false;
 };

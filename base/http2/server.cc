@@ -30,10 +30,9 @@ Result<void> Server::listen_inherited(int fd, uv::Descriptors from) {
     return {};
 }
 
-// Evicts connections in favour of the newly accepted `fd`. Returns false if the server stays full.
 bool Server::make_room(int fd) {
-    // Each port gets a third of the reserved descriptors, and the rest keeps accept() working. Only a
-    // reserved descriptor is worth closing a connection for; any listener could take a lower one.
+    // Each port may use a third of the reserved descriptors, and the rest keeps accept() working. The evicted
+    // connection must have a reserved descriptor, because any listener could take a freed shared one.
     const uv::OpenFiles& files = capacity_.files;
     if (files.all > files.shared && std::cmp_greater_equal(fd, files.shared)) {
         std::uint64_t reserved_in_use = 0;
@@ -44,7 +43,8 @@ bool Server::make_room(int fd) {
 
     if (connection_count_ < capacity_.connections_max) return true;
 
-    // The count includes connections that are closing. Refused ones that linger may exceed the limit.
+    // connection_count_ includes connections that are closing, so the open ones are counted anew. Refused
+    // connections linger above the limit, so several evictions may be needed.
     std::size_t open = 0;
     for (const http::AcceptedConnection& connection : connections_)
         open += connection.transport().closing() ? 0 : 1;
@@ -53,7 +53,6 @@ bool Server::make_room(int fd) {
     return open < capacity_.connections_max;
 }
 
-// Closes one connection whose descriptor is at least `fd_min`. Returns false if none may be evicted.
 bool Server::evict(std::uint64_t fd_min) {
     http::AcceptedConnection* victim = nullptr;
     for (http::AcceptedConnection& connection : connections_) {
@@ -68,7 +67,7 @@ bool Server::evict(std::uint64_t fd_min) {
     if (victim == nullptr) return false;
     victim->kill(http::AbortReason::kShutdown);
 
-    // The first call makes HTTP/2 send GOAWAY and wait for the client.
+    // After one kill(), an HTTP/2 connection may still wait for its client. A second call closes the socket.
     if (!victim->transport().closing()) victim->kill(http::AbortReason::kShutdown);
     return true;
 }

@@ -71,7 +71,11 @@ class Server : public ServerHandler {
     }
 
     void serve(int fd);
+
+    // Evicts connections in favour of the newly accepted `fd`. Returns false if the server stays full.
     bool make_room(int fd);
+
+    // Closes one connection whose descriptor is at least `fd_min`. Returns false if none may be evicted.
     bool evict(std::uint64_t fd_min);
     void stop_listening();
     void notify_if_empty();

@@ -50,7 +50,6 @@ void ServerConnection::on_parsed() {
         end_with(ErrorCode::kEnhanceYourCalm, Violation::kFrameFlood);
 }
 
-// Drains the connection if `action` says so. Returns false if the caller must end the connection.
 bool ServerConnection::apply_flood_action(FloodAction action, Violation kind) {
     if (action == FloodAction::kDrain && !draining_) {
         owner_.on_violation(kind);
@@ -151,7 +150,6 @@ void ServerConnection::on_flushed() {
     if (!ended()) loop().timers().schedule(deadline_check_, next);
 }
 
-// Like the other checks, this enforces what is due now, and returns the time of the next check.
 Instant ServerConnection::check_streams(Instant now) {
     // A handler that is notified of a limit may add any stream to the watch list again.
     List<ServerStream::Watched> due;
@@ -256,7 +254,6 @@ void ServerConnection::on_error(int) {
     drop(http::AbortReason::kClientGone);
 }
 
-// Closes the connection without sending a GOAWAY.
 void ServerConnection::drop(http::AbortReason reason) {
     abort_reason_ = reason;
     if (ended()) {

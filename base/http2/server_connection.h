@@ -102,9 +102,14 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     void on_drained() override;
     void on_closed() override { owner_.on_connection_closed(*this); }
 
+    // Drains the connection if `action` says so. Returns false if the caller must end the connection.
     bool apply_flood_action(FloodAction action, Violation kind);
     bool has_stream_that_may_stall();
+
+    // Closes the connection without sending a GOAWAY.
     void drop(http::AbortReason reason);
+
+    // This check and the next two enforce what is due now, and return the time of their next check.
     Instant check_streams(Instant now);
     Instant check_connection(Instant now);
     Instant check_socket(Instant now);

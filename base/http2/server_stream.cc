@@ -59,7 +59,8 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     ServerHandler& owner = connection_->owner();
     Budget& budget = connection_->loop().budget();
 
-    // The earlier streams of this read have taken their memory and sockets since this one was accepted.
+    // accept_stream() has checked the budget already. Since then, earlier streams of the same read have
+    // started and taken memory and sockets, so the check is repeated.
     if (connection_->open_streams() > 1 && budget.above(Budget::Level::kNewStream)) {
         budget.record_shortage(began_);
         owner.on_violation(Violation::kRefusedStream);
@@ -71,7 +72,7 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     std::optional<BadHead> bad =
         head.to_request(more, limits, owner.limits()->any_grpc_authority, owner.scratch());
 
-    // With HPACK a large head costs the client only a few bytes.
+    // The head counts in the budget, because HPACK lets a client send a large head in a few bytes.
     if (!bad) state_.field_bytes = owner.scratch().request.bytes_size;
     if (!count_memory()) bad = kNoMemory;
     request_ = bad ? http::RequestHead() : owner.scratch().request;
@@ -241,6 +242,7 @@ void ServerStream::end_response() {
     state_.receiving = false;
     release_window();
     connection_->watch(watched_);
+    // The empty call closes the handler, unless one of the handler's callbacks is still running.
     call_handler([](http::RequestHandler&) {});
 }
 
@@ -290,13 +292,13 @@ Instant ServerStream::check_held_end(Instant now) {
     return Instant::max();
 }
 
-// Charges the stream's memory to the budget. Returns false if the budget has no room.
 bool ServerStream::count_memory() {
     // The growth of a window was charged when it was granted.
     const std::size_t withheld = withheld_bytes() - std::min(withheld_bytes(), window_growth());
     const std::size_t bytes = http::kStreamBytes + withheld + shrink_output() +
                               std::max(state_.field_bytes, kPooledHeadMax) - kPooledHeadMax;
     Budget& budget = connection_->loop().budget();
+    // A connection's only stream is never refused. After set(), try_set() has nothing to add and succeeds.
     if (connection_->open_streams() == 1) charge_.set(budget, bytes);
     if (charge_.try_set(budget, bytes, Budget::Level::kStream)) return true;
     budget.record_shortage(connection_->loop().now());
@@ -304,7 +306,6 @@ bool ServerStream::count_memory() {
     return false;
 }
 
-// Ends the request if its memory does not fit the budget.
 void ServerStream::check_memory() {
     if (count_memory()) return;
     if (response_started_) {
@@ -340,7 +341,8 @@ Instant ServerStream::check_reader(Instant now) {
     // Even the end of a body waits for the window.
     const bool waits = !stream_closed() && (unsent_bytes() != 0 || response_finished_);
 
-    // While only the socket holds a stream back, the connection is judged as a whole.
+    // If the window is open, only the socket holds the stream back. ServerConnection::check_socket() then
+    // measures the rate of the whole connection.
     if (!waits || connection_->window_is_open(*this)) reader_rate_.suspend();
     if (!waits) return Instant::max();
     RateMonitor::Rule rule = connection_->rate_rule(&http::ServerLimits::read_rate_min);
@@ -354,8 +356,8 @@ Instant ServerStream::check_reader(Instant now) {
 }
 
 // The response has ended before its request. RFC 9113 section 8.1 allows a reset at once, but curl, Java and
-// Node then drop the response. A gRPC call ends with its status, and a client that awaits 100 Continue has
-// nothing to finish. A full budget needs the stream's memory back at once.
+// Node then drop the response. So the reset waits, except in three cases. A gRPC call has ended with its
+// status. A client that awaits 100 Continue has no upload to finish. A full budget needs the memory now.
 Instant ServerStream::check_linger(Instant now) {
     if (!state_.linger) state_.linger.emplace(now);
     const Instant end =

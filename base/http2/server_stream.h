@@ -75,9 +75,16 @@ class ServerStream final : public http::ServerStream, public Stream {
     void end_response();
     void reject(int status, const char* reason);
     void abort_with(http::AbortReason reason);
+
+    // Charges the stream's memory to the budget. Returns false if the budget has no room.
     bool count_memory();
+
+    // Ends the request if its memory does not fit the budget.
     void check_memory();
+
+    // This function and the next three are parts of check(), and have the same kind of result.
     Instant check_body(Instant now);
+
     Instant check_reader(Instant now);
     Instant check_held_end(Instant now);
     Instant check_linger(Instant now);

@@ -34,9 +34,9 @@ std::string goaway_frame(std::int32_t last_id, ErrorCode code, std::string_view 
     return frame.append(text);
 }
 
-// nghttp2 would enforce a smaller window from its acknowledgement on. But a peer with several threads may
-// still send the DATA that it has prepared before. So nghttp2 gets empty SETTINGS to send, and
-// Session::send() replaces that frame.
+// We announce a narrow window to the peer, but hide it from nghttp2. nghttp2 would enforce that window as
+// soon as the peer acknowledges it, although a peer with several threads may still send older DATA. So
+// nghttp2 gets empty SETTINGS to send, and Session::send() replaces that frame with initial_window_frame().
 constexpr std::string_view kEmptySettings{"\0\0\0\4\0\0\0\0\0", 9};
 
 // RFC 9113 section 6.5.1 has the format.
@@ -125,7 +125,6 @@ void Session::mark_pending(Stream& stream) {
     send_later();
 }
 
-// Detaches the stream from nghttp2, which may keep the id for longer. on_stream_closed() follows later.
 void Session::mark_closed(Stream& stream, ErrorCode code) {
     Stream::Wire::State& state = stream.wire().state;
     if (state.id != 0) nghttp2_session_set_stream_user_data(session_.get(), state.id, nullptr);
@@ -157,7 +156,8 @@ void Session::open_window(Stream& stream, std::size_t bytes) {
     const std::uint32_t useful = window.on_forwarded(bytes, loop().now(), round_trip_);
     const std::uint32_t wanted = initial_window_.allow(loop().now(), window, useful);
 
-    // A series of large messages saves a round trip for each message after the first.
+    // The window grows at once to the size that the previous stream needed. In a series of large messages,
+    // that saves a round trip for each.
     if (wanted != window.size()) {
         grow_window(stream, std::max(wanted, last_window_needed_));
         last_window_needed_ = 0;
@@ -205,7 +205,8 @@ void Session::refill_narrow_window(Stream& stream) {
         nghttp2_submit_window_update(session_.get(), NGHTTP2_FLAG_NONE, id, used);
 }
 
-// A response's withheld bytes wait at the connection to its client, which counts them.
+// The budget was charged for a window's growth. A response's withheld bytes are queued at the downstream
+// connection, which charges for them too. So those bytes are subtracted, and count only once.
 void Session::count_window(Stream& stream) {
     Stream::Wire& wire = stream.wire();
     const std::size_t growth = wire.state.window.growth();
@@ -285,7 +286,8 @@ void Session::on_read(std::string_view data) {
 
     on_parsed();
 
-    // nghttp2 reveals some errors only by the frame that it sends. Such a request should not start.
+    // nghttp2 reveals some errors only when it sends RST_STREAM or GOAWAY. So the output goes first, which
+    // closes a faulty stream before its request can start.
     if (suspect_frames_ != 0 && side_ == Side::kServer) send();
     dispatch_pending();
     if (ended_) return;

@@ -184,6 +184,8 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void adjust_initial_window();
     void refill_narrow_window(Stream& stream);
     void send();
+
+    // Detaches the stream from nghttp2, which may keep the id for longer. on_stream_closed() follows later.
     void mark_closed(Stream& stream, ErrorCode code);
 
     // These two are defined in session_callbacks.cc.
@@ -195,7 +197,9 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     List<Stream> streams_;
     std::vector<Stream*> pending_streams_;
     std::vector<http::Field> trailers_;
-    Stream* decoding_ = nullptr;  // whose HEADERS is being read
+
+    // Points to the stream whose header block nghttp2 is decoding, or is null.
+    Stream* decoding_ = nullptr;
 
     // Counts the body bytes written since the loop's output was last flushed.
     std::size_t unflushed_ = 0;
@@ -214,7 +218,8 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
 
     Instant begun_at_{};
 
-    // The acknowledgement of our first SETTINGS measures this without a PING, also through TCP relays.
+    // This is the time from our first SETTINGS to their acknowledgement. The measurement needs no PING, and
+    // includes any TCP relay on the way.
     Duration round_trip_{};
 
     // The last stream that closed with a grown window needed this size. The next growth starts from there.

@@ -55,7 +55,8 @@ std::uint8_t* bytes_of(std::string_view text) {
             case http::FieldId::kTraceparent:
                 flags = NGHTTP2_NV_FLAG_NO_INDEX;
                 break;
-            // The table would let a client guess this password (RFC 7541 section 7.1).
+            // Outrider-Member holds a secret, which a client could guess by probing HPACK's table (RFC 7541
+            // section 7.1).
             case http::FieldId::kOutrider:
                 if (iequals(name, "outrider-member")) flags = NGHTTP2_NV_FLAG_NO_INDEX;
                 break;
@@ -100,6 +101,7 @@ struct Session::Callbacks {
     // ---- input
 
     static int on_frame_begins(nghttp2_session*, const nghttp2_frame_hd* head, void* user) {
+        // A DATA frame counts as suspect until on_frame() shows that nghttp2 has accepted it.
         if (head->type == NGHTTP2_DATA) ++self(user).suspect_frames_;
         return self(user).violation_ ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
     }
@@ -291,6 +293,7 @@ struct Session::Callbacks {
             if (frame->goaway.error_code != NGHTTP2_NO_ERROR) {
                 session.violation_ = Violation::kProtocol;
             } else if (frame->goaway.last_stream_id == INT32_MAX) {
+                // This was the GOAWAY of announce_goaway(), which a PING must follow.
                 nghttp2_submit_ping(raw, NGHTTP2_FLAG_NONE, nullptr);
             }
         }

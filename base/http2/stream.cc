@@ -8,8 +8,10 @@ namespace outrider::http2 {
 
 namespace {
 constexpr std::size_t kBlockedAt = 32 * 1024;  // unsent bytes
-// While memory is short, a stream must not collect many narrow windows.
+// While memory is short, a stream blocks its producer at this size. Otherwise the stream would buffer the
+// bytes that narrow windows are meant to leave with their sender.
 constexpr std::size_t kBlockedEarlyAt = InitialWindow::kNarrow / 4;
+// shrink_output() tolerates this many unused bytes, so that small buffers are never copied.
 constexpr std::size_t kSlack = 4096;
 constexpr std::size_t kSlicesKept = 64;
 }  // namespace
@@ -60,7 +62,7 @@ void Stream::dispatch_events(std::vector<http::Field>& trailers) {
 
     if (!state.closed && state.blocked && wire_.unsent() == 0) {
         state.blocked = false;
-        // A stream may be silent for hours behind one large message.
+        // The buffer is freed now, because a stream may be silent for hours after one large message.
         clear_buffer(wire_.body_out);
         state.body_begin = 0;
         on_stream_drained();

@@ -61,7 +61,8 @@ class Stream : public Linked {
             ReceiveWindow window;
             bool pending = false;  // queued for dispatch
             bool closed = false;
-            bool muted = false;  // only its close is dispatched
+            // The subclass gets no more input, but only on_stream_closed().
+            bool muted = false;
 
             // Input is first received from nghttp2, and then dispatched to the subclass.
             bool head_received = false;
@@ -80,8 +81,9 @@ class Stream : public Linked {
             bool deferred = false;  // nghttp2 awaits more body
             bool blocked = false;
             bool window_held = false;
-            bool grpc = false;   // a gRPC call
-            RequestRules rules;  // only a server's
+            bool grpc = false;  // a gRPC call
+            // A server checks the request with these rules. A client does not use them.
+            RequestRules rules;
         };
 
         State state;

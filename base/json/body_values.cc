@@ -80,7 +80,8 @@ std::vector<BodyValue> read_body_values(const EncodedBody& body, std::span<const
 }
 
 std::size_t memory_to_read(std::string_view body) {
-    // One of these bytes precedes each value, which takes simdjson's indexes and up to two words of its tape.
+    // The values are counted by the punctuation that precedes each of them. For each value, simdjson needs
+    // entries in its index, and up to two words in its parsed document.
     constexpr std::size_t kBytesPerValue = 24;
     const auto values = std::count_if(body.begin(), body.end(), [](char c) {
         return c == ',' || c == ':' || c == '[' || c == '{' || c == '%';

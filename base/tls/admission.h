@@ -8,8 +8,8 @@
 //   * a turn takes at least one step, and begins none after kTurnBudget
 //   * at most kSlots incoming handshakes are in progress. New ones wait in order, behind those in progress
 //   * only the oldest handshake is evicted, only for a new one, and only after its grace period
-// The grace period lets distant clients finish. It shrinks only when the queue is so long that its last
-// handshake would not be admitted within kWaitMax.
+// An incoming handshake keeps its slot for at least a grace period, so that distant clients can finish. That
+// period shrinks only when the queue's last handshake would otherwise wait longer than kWaitMax.
 #pragma once
 
 #include <algorithm>

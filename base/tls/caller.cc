@@ -79,7 +79,7 @@ bool is_listed(std::span<const std::string> patterns, std::string_view caller) {
     return !caller.empty() && std::any_of(patterns.begin(), patterns.end(), [&](std::string_view pattern) {
         if (!pattern.ends_with('*')) return caller == pattern;
         pattern.remove_suffix(1);
-        // "s*" means DNS names, and not every SPIFFE id.
+        // A pattern for DNS names must not match SPIFFE ids, although "s*" would match "spiffe://".
         const bool same_kind = pattern.empty() || pattern.starts_with(kSpiffe) == caller.starts_with(kSpiffe);
         return same_kind && caller.starts_with(pattern);
     });

@@ -79,7 +79,8 @@ class Context {
     std::vector<Certificate> roots_;
 };
 
-// Holds the current Context, which is replaced when the certificate files change. Any thread may use it.
+// Holds the current Context, which is replaced when the certificate files change. The Context may have only
+// trusted roots, and no certificate. Any thread may use an Identity.
 class Identity {
   public:
     // Returns null until usable files have been loaded.

@@ -79,7 +79,8 @@ struct Session::Callbacks {
     static Session& session_of(const SSL* ssl) { return *static_cast<Session*>(SSL_get_ex_data(ssl, 0)); }
     static Session& session_of(BIO* bio) { return *static_cast<Session*>(BIO_get_data(bio)); }
 
-    // This BIO works on the caller's buffers. A pair of memory BIOs would copy everything once more.
+    // A BIO is OpenSSL's interface for input and output. This one works on the caller's buffers, because a
+    // pair of memory BIOs would copy everything once more.
     static const BIO_METHOD* method() {
         static const BIO_METHOD* const kept = [] {
             BIO_METHOD* const made = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "outrider");
@@ -322,6 +323,7 @@ void Session::handle_ssl_error(int result) {
     if (reason == nullptr) reason = "the peer broke the TLS protocol";
     ERR_clear_error();
     const int alert = code - SSL_AD_REASON_OFFSET;
+    // In TLS 1.3 the client finishes its handshake before the server has checked the client's certificate.
     const bool refused_late =
         SSL_version(ssl_) == TLS1_3_VERSION && !got_plain_text_ && refuses_handshake(alert);
     const bool is_alert = alert >= 0 && alert <= UINT8_MAX;

@@ -24,7 +24,7 @@ namespace outrider::uv {
 namespace {
 constexpr int kBacklog = 4096;          // the kernel's somaxconn bounds it
 constexpr int kUnsentMax = 256 * 1024;  // unsent kernel bytes per connection
-// Keepalive stops after 60 s of silence and three unacknowledged probes.
+// Keepalive closes a connection after 60 s of silence and three unacknowledged probes.
 constexpr int kClientIdleSeconds = 60;
 constexpr int kProbeSeconds = 10;
 constexpr int kProbes = 3;
@@ -261,7 +261,6 @@ void Acceptor::accept_some(unsigned count_max) {
     }
 }
 
-// Returns the connection's descriptor, or -1 with errno.
 int Acceptor::accept_one() {
     const auto accept = [this] { return ::accept4(fd_, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC); };
     const int fd = accept();
@@ -282,8 +281,6 @@ std::uint64_t Acceptor::shed_total() {
     return shed.load(std::memory_order_relaxed);
 }
 
-// When descriptors run out, this accepts a connection with the spare one and closes it, so the client fails
-// fast. Returns false if another thread took that descriptor first.
 bool Acceptor::shed_one() {
     if (spare_fd_ >= 0) ::close(spare_fd_);
     const int fd = ::accept4(fd_, nullptr, nullptr, SOCK_CLOEXEC);

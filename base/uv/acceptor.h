@@ -101,7 +101,12 @@ class Acceptor final : private Timer {
     void listen();
     void on_timeout(Instant now) override;
     void accept_some(unsigned count_max);
+
+    // Returns the connection's descriptor, or -1 with errno.
     int accept_one();
+
+    // When descriptors run out, this accepts a connection with the spare one and closes it, so the client
+    // fails fast. Returns false if another thread took that descriptor first.
     bool shed_one();
 
     Loop& loop_;

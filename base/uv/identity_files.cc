@@ -14,7 +14,8 @@ namespace {
 
 constexpr std::size_t kPemBytesMax = 1 << 20;
 
-// A user may have pasted the secret as the path. So a message names only a path that ends like a PEM file's.
+// A user may have pasted a private key where its path belongs. So a message quotes a path only if the path
+// has the ending of a PEM file.
 std::string path_note(const std::string& path) {
     if (path.find('\n') != std::string::npos) return {};
     for (const char* ending : {".pem", ".crt", ".cer", ".cert", ".key"})

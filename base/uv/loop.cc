@@ -205,8 +205,8 @@ void Loop::add_turn_end(TurnEnd& hook) {
     turn_ends_.push_back(&hook);
 }
 
-// Hooks run in the prepare phase, not the check phase. Timers fire in between, and their output must not wait
-// for the poll.
+// Hooks run in libuv's prepare phase, which follows the timers and precedes the poll. In the check phase, a
+// timer's output would have to wait for that poll.
 void Loop::run_turn_ends() {
     const Event event(*this);
     for (std::size_t i = 0; i < turn_ends_.size(); ++i) {  // a hook may add hooks
@@ -258,7 +258,7 @@ void Loop::delete_deferred() {
     }
 }
 
-// A notified stream may block or break other streams, or write.
+// A notified stream may write, and so block or break other streams. The list can therefore grow in this loop.
 void Loop::notify_streams() {
     for (std::size_t i = 0; i < to_notify_.size(); ++i) {
         TcpStream* stream = to_notify_[i];

@@ -219,7 +219,11 @@ class Loop {
     void notify_streams();
     void flush_batch();
     void send_outbox();
+
+    // Calls the stream's notify_owner() at the end of the current event.
     void notify_later(TcpStream& stream);
+
+    // Discards the write batch and the pending notification of a stream that is closing.
     void forget(TcpStream& stream);
     void run_tasks();
     void run_turn_ends();
@@ -247,7 +251,9 @@ class Loop {
     std::unordered_map<Timer*, std::unique_ptr<Timer>> one_shots_;
     std::unique_ptr<char[]> read_buffer_;
     std::unique_ptr<TlsLoopState> tls_state_;  // created on first use
-    std::vector<TurnEnd*> turn_ends_;          // null once run or destroyed
+
+    // An entry becomes null when its hook has run or is destroyed.
+    std::vector<TurnEnd*> turn_ends_;
 
     std::mutex tasks_mutex_;
     std::vector<std::function<void()>> tasks_;

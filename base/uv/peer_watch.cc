@@ -72,7 +72,8 @@ class TcpStream::PeerWatch final : public Timer {
     }
 
     void fail() {
-        // After an orderly close, the kernel would deliver the failed request if the machine came back.
+        // This option makes close() discard the unsent bytes. Otherwise the kernel would still deliver the
+        // failed request if the peer's machine came back.
         set_option(SOL_SOCKET, SO_LINGER, linger{.l_onoff = 1, .l_linger = 0});
         const Loop::Event event(stream_.loop());
         stream_.on_error(kPeerVanished);

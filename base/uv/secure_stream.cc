@@ -10,7 +10,8 @@ namespace outrider::uv {
 namespace {
 // The owner is told this long before the peer's certificate expires, so that a busy connection can drain.
 constexpr std::chrono::microseconds kExpiryNotice = std::chrono::seconds(1);
-// A client closes early, so the server never closes during its next request, even with some clock skew.
+// A server closes a connection when the client's certificate expires. The client is told this much earlier,
+// so that it closes first and loses no request, even with some clock skew.
 constexpr std::chrono::microseconds kOwnExpiryNotice = std::chrono::seconds(3);
 // The expiry is checked this often, because the wall clock may be adjusted.
 constexpr std::chrono::microseconds kExpiryCheckInterval = std::chrono::minutes(1);

@@ -17,7 +17,8 @@ namespace outrider::uv {
 // The inherited timer checks whether a certificate is about to expire, for on_peer_expiring().
 class TcpStream::Secure final : private Timer {
   public:
-    // Limits each read during the handshake. A handshake that waits for admission buffers at most two reads.
+    // Limits each read during the handshake. A handshake may have to wait for admission to its next step
+    // (base/tls/admission.h), and then buffers at most two reads.
     static constexpr std::size_t kHandshakeRead = 4096;
 
     Secure(TcpStream& stream, const tls::Options& options, tls::End end);
@@ -84,7 +85,11 @@ class TcpStream::Secure final : private Timer {
     void encrypt(std::span<uv_buf_t> pieces);
     void send_ciphertext();
     void send_early_output();
+
+    // Records the failure, and frees the handshake's slot. The owner is not told.
     void abort_handshake(tls::Failure failure);
+
+    // Calls abort_handshake(), and then the owner's on_error().
     void fail(tls::Failure failure);
     Duration time_to_expiry_notice() const;
     void on_timeout(Instant now) override;
@@ -100,7 +105,10 @@ class TcpStream::Secure final : private Timer {
 
     // The peer's address is saved for the log, because the kernel no longer reports it after a reset.
     std::string peer_;
+
+    // Holds handshake bytes while the first record is incomplete, or while the handshake awaits admission.
     std::string waiting_input_;
+
     std::string early_output_;  // written before the handshake's end
     std::size_t undelivered_ = 0;
 };

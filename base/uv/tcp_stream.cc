@@ -436,8 +436,8 @@ void TcpStream::queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::
     loop_.notify_later(*this);
 }
 
-// A client that stops reading may be left with a whole HTTP/2 window, even after the upstream's stream has
-// closed. So a queue that is longer than back-pressure alone allows counts in the budget.
+// Back-pressure usually keeps the queue within two reads. But an HTTP/2 upstream may deliver a whole window
+// for a client that has stopped reading, and then close its stream. So the excess counts in the budget.
 void TcpStream::set_queued(std::size_t bytes) {
     const auto excess = [](std::size_t all) {
         return static_cast<std::int64_t>(all - std::min(all, 2 * kLargeRead));
@@ -446,7 +446,6 @@ void TcpStream::set_queued(std::size_t bytes) {
     queued_ = bytes;
 }
 
-// Tells the owner of a write error, or of a change of blocked(). The loop calls this at the end of an event.
 void TcpStream::notify_owner() {
     if (closing_) return;
     if (write_error_ != 0) {

@@ -228,24 +228,38 @@ class TcpStream {
     class PeerWatch;
 
     void init_handle();
+
+    // Starts to connect to one address, and returns what connect() returns.
     int dial(const SocketAddress& to);
+
     void on_dialled(int status);
     void dial_fallback();
+
+    // Schedules the callback for a Unix socket, which is connected already. Returns 0 or a libuv error.
     int notify_connected();
+
     void socket_connected();
     void poll_input(bool on);
     void notify_end(int error);
     const tls::Session* open_session() const;
     void push_piece(const char* data, std::size_t size);
     void claim_batch();
+
+    // Output passes three steps. send_batch() encrypts it if needed. send_to_socket() defers it or checks its
+    // deadline. send_now() makes the system call, and queues what the kernel does not take.
     void send_batch(std::span<uv_buf_t> pieces, std::size_t bytes);
+
     void send_to_socket(std::span<uv_buf_t> pieces, std::size_t bytes);
     void defer(std::span<uv_buf_t> pieces, std::size_t bytes);
     void stop_deferring();
     void send_now(std::span<uv_buf_t> pieces, std::size_t bytes);
     void queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes);
     void set_queued(std::size_t bytes);
+
+    // Tells the owner of a write error, or of a change of blocked(). The loop calls this at the end of an
+    // event.
     void notify_owner();
+
     void finish_shutdown();
     static void read_done(uv_stream_t* stream, ssize_t size, const uv_buf_t* buffer);
 

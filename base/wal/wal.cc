@@ -153,7 +153,6 @@ Result<void> Wal::rotate() {
     return create_segment(next_index_);
 }
 
-// Truncates the active segment to its records and syncs it. Readers expect that of all segments but the last.
 Result<void> Wal::seal() {
     Segment& active = segments_.back();
     const std::string file = path(active.first_index);

@@ -210,6 +210,9 @@ class Wal {
 
     Result<void> create_segment(Index first_index);
     Result<void> write_header(File& file, SegmentHeader& header, std::uint64_t& size) const;
+
+    // Truncates the active segment to its records and syncs it. Readers expect that of all segments but the
+    // last.
     Result<void> seal();
 
     // Writes `bytes` at `offset`, and then zeros up to the offset `goal`. The write has failed only if the
@@ -217,6 +220,7 @@ class Wal {
     File::Count write_and_preallocate(File& file, std::uint64_t offset, std::string_view bytes,
                                       std::uint64_t goal) const;
 
+    // Returns the size to which zeros should extend a file whose records end at the offset `end`.
     std::uint64_t preallocation_goal(std::uint64_t end) const;
     Error undo_append(const IoError& cause, std::uint64_t written);
 

@@ -85,8 +85,9 @@ void apply_webhook_rules(TableReader& table, IdempotencySettings& settings) {
     if (!table.has("max_request")) settings.max_request = Bytes{16 * kMiB};
 }
 
-// Checks that the scope of content mode tells people apart. A certificate or an unfamiliar field gets just a
-// warning, because only the operator knows whether it stands for one person.
+// Content mode treats equal requests within one scope as duplicates, so the scope must tell people apart. A
+// certificate or an unfamiliar field gets just a warning, because only the operator knows whether it stands
+// for one person.
 void check_scope_identifies_person(TableReader& table, const std::vector<Selector>& scope) {
     const auto may_be_personal = [](const Selector& entry) {
         return can_name_person(entry) && !names_group(entry);
@@ -230,8 +231,8 @@ void apply_idempotency_rules(TableReader& table, IdempotencySettings& settings) 
     warn_about_guarantees(table, settings);
 }
 
-// With "fence", the application marks the key's claim in its own transaction. That mark needs a claim, and
-// succeeds only once for each claim. So every attempt must have a claim of its own.
+// A claim is the store's record that one request owns a key. With "fence", the application marks that claim
+// in its own transaction. The mark succeeds only once, so every attempt must have a claim of its own.
 void apply_fence_rules(TableReader& table, RouteSettings& settings) {
     IdempotencySettings& keys = *settings.idempotency;
     if (keys.on_unknown != OnUnknown::kFence) return;

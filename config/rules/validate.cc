@@ -281,7 +281,8 @@ class Checks {
         }
     }
 
-    // A request that waits longer than its route allows gets the route's 504 instead.
+    // limits.hold lets a request wait for an endpoint, and ends with 503. If the route's timeout is shorter,
+    // the request gets 504 before then.
     void warn_about_long_holds() {
         for (std::size_t i = 0; i < settings_.clusters.size(); ++i) {
             const ClusterSettings& cluster = settings_.clusters[i];

@@ -11,7 +11,8 @@
 namespace outrider::config {
 namespace {
 
-constexpr std::size_t kMembersBytesMax = 768;  // sent in every datagram
+// The list of members must be short, because every datagram of the election carries it.
+constexpr std::size_t kMembersBytesMax = 768;
 
 template <typename T>
 const T* find_named(const std::vector<T>& all, const std::string& name) {

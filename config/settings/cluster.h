@@ -32,7 +32,10 @@ struct HealthSettings {
     std::string path = "/";
     std::string host;
     std::string service{};
-    std::uint32_t port = 0;  // 0: the endpoint's
+
+    // With 0, a check goes to the endpoint's own port.
+    std::uint32_t port = 0;
+
     std::vector<std::pair<std::string, std::string>> headers{};
     std::vector<std::string> expect_status{"2xx"};
     std::string expect_body{};

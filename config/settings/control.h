@@ -51,9 +51,14 @@ struct ControlSettings {
     // Old revisions can be read and watched for this long (1s to 87600h), or less if they take too
     // much of max_store.
     Duration history = 1h;
-    std::uint32_t max_connections = 10'000;  // clients; 16 to 1,000,000
-    std::uint32_t max_watchers = 100'000;    // 1 to 10,000,000
-    tls::Mode tls = tls::Mode::kOff;         // for API and peers
+
+    // Limits the connections of clients (16 to 1,000,000).
+    std::uint32_t max_connections = 10'000;
+
+    std::uint32_t max_watchers = 100'000;  // 1 to 10,000,000
+
+    // This mode applies to the API, and to the connections between nodes.
+    tls::Mode tls = tls::Mode::kOff;
 
     // Lists the callers with full access, as patterns of base/tls/caller.h. If the list is empty, every
     // caller is an operator.

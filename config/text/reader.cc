@@ -80,6 +80,7 @@ std::optional<std::string_view> removal_advice(std::string_view path, std::strin
 TableReader::TableReader(ReadContext& context, const Value& table, std::string path)
     : context_(context), table_(&table), path_(std::move(path)), asked_(table.members.size()) {
     require(table.kind == Value::Kind::kTable, "a TableReader reads a table");
+    // The table's position is recorded, so that later checks can point at its header.
     if (!path_.empty()) context_.diagnostics.locate(path_, table.at);
 }
 
@@ -405,7 +406,9 @@ void TableReader::finish() {
         if (asked_[i]) continue;
 
         ++unknown;
-        if (unknown > kDiagnosticsMax + 1) return;  // diagnostics are capped anyway
+        // Further diagnostics would be dropped. One beyond the limit is needed to trigger the overflow
+        // notice.
+        if (unknown > kDiagnosticsMax + 1) return;
 
         const Member& member = table_->members[i];
         if (const auto advice = removal_advice(path_, member.key)) {

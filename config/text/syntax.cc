@@ -153,7 +153,7 @@ Result<std::string> parse_node_name(std::string_view text) {
 }
 
 Result<std::string> parse_header_value(std::string_view text) {
-    // A value often ends with a secret, as in "Bearer ${TOKEN}".
+    // A value often ends with a secret, as in "Bearer ${TOKEN}". Such a variable may bring a newline along.
     text = bare_secret(text);
     if (!http::is_field_text(text)) {
         return Error{"a header value cannot contain control characters or line breaks"};
