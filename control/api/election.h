@@ -43,7 +43,7 @@ store::TxnRequest enter(const Candidate& candidate);
 Entered entered_at(const store::Response& response);
 
 // Returns the transaction that deletes the key of an abandoned call. It deletes nothing if another call with
-// the same lease may hold the lock. So it may be repeated, and may arrive at any later time.
+// the same lease may hold the lock. So the transaction may be repeated, and may arrive at any later time.
 store::TxnRequest withdraw(const Candidate& candidate, Entered entered);
 
 // Returns the read of the candidate's predecessor in line. `entered` is the create revision of the

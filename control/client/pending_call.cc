@@ -260,8 +260,9 @@ void Client::PendingCall::on_deadline() {
     end_failed();
 }
 
-// The call fails over, but a write that may have taken effect keeps waiting until its deadline. The last
-// untried endpoint gets more time, because a node without a leader is slow to report that it has none.
+// Moves the call to another endpoint. A write that cannot safely be repeated waits until its deadline
+// instead. The last untried endpoint gets more time, because a node without a leader is slow to report that
+// it has none.
 void Client::PendingCall::on_attempt_timeout(Instant now) {
     // After a pause of the process, the deadline may have passed too.
     if (now >= deadline_) {

@@ -70,9 +70,11 @@ class Client::PendingCall final : public http::ClientHandler {
     // Retries the call or ends it. The call may be destroyed when this function returns.
     void end_attempt(const AttemptEnd& end, std::string reason);
 
+    // Ends the call with the endpoint's response or refusal, which destroys the call.
     void deliver(const AttemptEnd& end, std::string reason);
     void note_reason(const AttemptEnd& end, const std::string& reason, Instant now);
     bool refusal_is_final(Instant now) const;
+    // Ends the call with the most informative failure of all attempts, which destroys the call.
     void end_failed();
     void cancel_request();
 
@@ -129,7 +131,8 @@ class Client::PendingCall final : public http::ClientHandler {
 
     bool awaiting_session_ = false;
     bool connecting_ = false;
-    bool maybe_applied_ = false;  // by any attempt so far
+    // True if any attempt so far may have taken effect.
+    bool maybe_applied_ = false;
 
     MemberTimer<&PendingCall::on_deadline> deadline_timer_{*this};
     MemberTimer<&PendingCall::on_attempt_timeout> attempt_timer_{*this};

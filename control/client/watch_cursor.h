@@ -132,8 +132,10 @@ class WatchCursor {
     Result<void> add_page(const v3::RangeResponse& response);
     WatchUpdate finish_read();
     Result<void> take_events(const v3::WatchResponse& message, const Deliver& deliver);
+    // Delivers the first `count` events of pending_ as one update.
     void deliver_up_to(std::size_t count, const Deliver& deliver);
     Result<void> check_event(const v3::Event& event) const;
+    // Applies a delivered event to known_.
     void remember(const v3::Event& event);
 
     const Options options_;
@@ -145,6 +147,7 @@ class WatchCursor {
 
     // True once next_ comes from a response of the cluster, and not only from the options.
     bool began_ = false;
+    // These identify the cluster of the delivered revisions, and the cluster of the read in progress.
     std::uint64_t cluster_id_ = 0;
     std::uint64_t read_cluster_id_ = 0;
 

@@ -9,6 +9,8 @@
 namespace outrider::client {
 
 std::string token_field(std::span<const std::string> secrets) {
+    // The secrets themselves are never sent. The token lists a proof for each secret: an HMAC of a fixed
+    // text, which the node computes too.
     return secrets.empty() ? "" : "Token: " + proofs_of(secrets, api::kTokenText) + "\r\n";
 }
 

@@ -54,7 +54,8 @@ OUTRIDER_RPC(MemberAdd, "cluster/member/add", kOnce);
 OUTRIDER_RPC(MemberRemove, "cluster/member/remove", kOnce);
 OUTRIDER_RPC(MemberUpdate, "cluster/member/update", kOnce);
 OUTRIDER_RPC(MemberPromote, "cluster/member/promote", kOnce);
-OUTRIDER_RPC(SessionOpen, "session/open", kRead);  // unused sessions expire
+// Opening a session is retried like a read, because a surplus session only expires unused.
+OUTRIDER_RPC(SessionOpen, "session/open", kRead);
 OUTRIDER_RPC(SessionClose, "session/close", kRepeatable);
 #undef OUTRIDER_RPC
 

@@ -85,6 +85,7 @@ void Candidacy::on_quiesced(Instant now) {
 
 void Candidacy::on_stuck(Instant now) {
     now_ = now;
+    // Outside a hand-over the report is obsolete, so renewals continue.
     renews_ = !hand_over_;
     if (!renews_) abort_round();
 }

@@ -39,13 +39,15 @@ enum class State : std::uint8_t {
 struct Leader {
     std::string name;
 
-    // These name the listener of the leader's guarded routes; ElectionBackend::address_of() makes an address
-    // of them. The port is 0 if the leader has no guarded route.
+    // A guarded route is one that the group's leader serves. These name the leader's listener for those
+    // routes; ElectionBackend::address_of() makes an address of them. The port is 0 if the leader has no
+    // guarded route.
     std::string host;
     std::uint16_t port = 0;
 
     Token token = 0;
-    Instant since{};  // first known to this process
+    // This process first learned of the term at this time.
+    Instant since{};
     Instant until{};  // lease end; Instant::max(): unknown
 };
 
@@ -142,12 +144,14 @@ class Candidacy {
     Instant now_{};  // of the latest input
     HybridClock tokens_;
     std::optional<Leader> lead_;  // this process's own term
-    bool renews_ = true;          // false: let the lease expire
+    // False after on_stuck(): the leader then lets its lease expire.
+    bool renews_ = true;
     bool healthy_ = false;
     bool draining_ = false;
     bool eligible_ = true;
-    Instant aside_until_{};    // no campaign before then
-    Instant next_round_at_{};  // the next round
+    // After a transfer, this process does not campaign before this time.
+    Instant aside_until_{};
+    Instant next_round_at_{};
 
   private:
     void step_down(HandOver kind);

@@ -142,7 +142,8 @@ const std::string& Election::disagreement() const {
 void Election::vote(const Message& message) {
     const bool prepare = message.kind == Kind::kPrepare;
     if (!votes(now_)) {
-        // This member cannot vote yet, but its time may outvote the wrong clock of an older pod.
+        // This member cannot vote yet, but still reports its wall time. A token needs a majority of clocks
+        // (hybrid_clock.h), and a voting member's clock may be wrong.
         if (prepare) reply(message, make_message(Kind::kHello, message.ballot));
         return;
     }
@@ -156,6 +157,8 @@ void Election::vote(const Message& message) {
     const bool is_stale = message.ballot < promised_ || (prepare ? reused : token_too_low);
     if (held_by_other || is_stale) {
         Message refusal = make_message(Kind::kRefuse, message.ballot);
+        // The candidate gives up its round only for a higher promise, so a reused ballot is reported as one
+        // higher.
         refusal.promised = promised_ + (reused ? 1 : 0);
         refusal.token = tokens_.highest();
         reply(message, std::move(refusal));

@@ -33,7 +33,7 @@ struct Settings {
     std::string members_text;          // Message::members
     Duration lease{};
 
-    // This is the port of this member's guarded listener, or 0 without one.
+    // This is the port of this member's guarded listener (see Leader), or 0 without one.
     std::uint16_t port = 0;
 
     std::string host{};  // Message::host
@@ -67,7 +67,8 @@ struct Lease {
 struct Round {
     bool proposed = false;  // false: still preparing
     Token token = 0;
-    Instant sent{};  // the first Propose
+    // The round's first Propose was sent at this time, from which the lease counts (rule 3).
+    Instant sent{};
     Instant resend_at{};
     Instant ends{};
 
@@ -139,13 +140,16 @@ class Election final : public Candidacy {
     const std::uint64_t boot_;
     std::uint32_t member_index_ = 0;  // in `members`
     Effects effects_;
-    Token wall_ = 0;  // of the latest input
+    // Holds the wall time of the latest input, in milliseconds since 1970.
+    Token wall_ = 0;
 
     Instant votes_at_{};  // end of rule 4's wait
     Instant hello_at_{};
     std::string disagreement_;
-    Ballot promised_ = 0;            // a lower ballot is refused
-    std::uint64_t promised_to_ = 0;  // the process
+    // These hold the highest promised ballot, and the process that got the promise. A lower ballot is
+    // refused.
+    Ballot promised_ = 0;
+    std::uint64_t promised_to_ = 0;
 
     // Holds the highest accepted token. A new leader with a lower token is refused.
     Token accepted_ = 0;
@@ -165,7 +169,8 @@ class Election final : public Candidacy {
     // nothing, and so prepares for ever, would block the election.
     std::optional<Instant> yields_until_;
 
-    Ballot ballot_ = 0;          // the latest of this process
+    // Holds the ballot of this process's latest round.
+    Ballot ballot_ = 0;
     std::uint64_t counter_ = 0;  // highest ballot counter seen
     int failures_ = 0;           // since the last success
     std::optional<Round> round_;

@@ -27,7 +27,8 @@ inline constexpr Duration kSuccessorWaitMax = std::chrono::seconds(5);
 // Derives the time limits of one group from its settings.
 struct HandOverLimits {
     Duration lease{};
-    Duration configured_hold{};  // 0: the default
+    // Holds the setting `hold`: how long a request may wait for a leader. With 0, hold() computes a default.
+    Duration configured_hold{};
     Duration drain_timeout{};
 
     // These belong to the program of a cold standby, and are 0 for a hot one.

@@ -1,9 +1,9 @@
 // Makes fencing tokens rise, even when every member has lost its state. Pure.
 //
 // A token is a hybrid clock (Kulkarni et al., "Logical Physical Clocks", 2014): the wall time in
-// milliseconds, or one more than the highest token seen. While state survives, the second part makes tokens
-// rise, whatever the clocks say. After a loss of state only the wall time is left. With L as the lease, and
-// a majority of clocks within L/8 of true time:
+// milliseconds, or one more than the highest token seen. While state survives, the highest token seen makes
+// tokens rise, whatever the clocks say. After a loss of state only the wall time is left. With L as the
+// lease, and a majority of clocks within L/8 of true time:
 //
 //   1. A token uses a wall time that a majority has reached. Each majority has an accurate clock, so no token
 //      is more than L/8 ahead of true time.

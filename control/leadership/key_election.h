@@ -27,8 +27,9 @@ using LeaseId = std::int64_t;  // 0: none
 
 // Holds the values of a group's keys.
 struct Keys {
-    std::optional<Leader> leader;     // empty: the key is absent
-    LeaseId lease = 0;                // to which `leader` is attached
+    std::optional<Leader> leader;  // empty: the key is absent
+    // Identifies the lease to which the key `leader` is attached.
+    LeaseId lease = 0;
     Token token = 0;                  // the highest one so far
     std::int64_t token_revision = 0;  // `token`'s mod_revision; 0: absent
 };
@@ -119,6 +120,7 @@ class KeyElection final : public Candidacy {
     void send_request(Kind kind);
     void record_leader(const std::optional<Leader>& leader, bool own);
     void campaign_if_vacant(const Keys& keys, WallTime wall);
+    // Sends kTake, or first kGrant if this process has no lease.
     void write_keys();
     void win(Token token);
     void end_round(Duration delay_min, Duration delay_max);
@@ -134,7 +136,8 @@ class KeyElection final : public Candidacy {
     const Settings settings_;
     std::vector<Request> requests_;
     LeaseId lease_ = 0;
-    LeaseId taken_with_ = 0;               // of the latest kTake
+    // Holds the lease of the latest kTake. The key `leader` may still be attached to that lease.
+    LeaseId taken_with_ = 0;
     std::optional<Leader> other_leader_;   // another process that leads
     std::optional<Instant> vacant_since_;  // no known leader since then
     Duration takeover_delay_{};
@@ -146,7 +149,8 @@ class KeyElection final : public Candidacy {
     Step step_ = Step::kNone;
     bool changed_ = false;     // the keys changed meanwhile
     Instant lease_sent_at_{};  // when kGrant/kRenew was sent
-    Token token_ = 0;          // of kTake
+    // kTake writes this token, provided that the key `token` still has this revision.
+    Token token_ = 0;
     std::int64_t token_revision_ = 0;
 };
 

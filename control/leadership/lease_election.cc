@@ -96,7 +96,6 @@ LeaseRecord LeaseElection::record_for(Step step, WallTime wall) {
     out.token = record_.token;
     if (!settings_.new_secret.empty()) out.secret = secret_.empty() ? settings_.new_secret : secret_;
 
-    // A write that changes nothing keeps the version, so the others would not see it.
     const std::int64_t step_micros = bug(Bug::kRenewsUnchanged) ? 0 : 1;
     // The time always advances. A write that changed nothing would keep the version, so the other members
     // would not see the renewal.
@@ -161,7 +160,7 @@ void LeaseElection::on_read(const LeaseRecord& record) {
     expired_ = now_ >= expires_at_;
     if (expired_) other_leader_.reset();
 
-    // Only a person, or a clock that stood still, lets another holder in before this lease has ended.
+    // A leader finds another holder only if a person has edited the Lease, or the leader's clock stood still.
     const bool other_holder = !record.holder.empty() && record.holder != identity_;
     if (lead_ && (other_holder || record.token > lead_->token)) end_lead(/*released=*/false);
 }

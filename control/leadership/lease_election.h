@@ -33,7 +33,8 @@ namespace outrider::leadership {
 // Describes one request to the API server.
 struct LeaseRequest {
     std::optional<LeaseRecord> write{};  // none: read the Lease
-    Duration timeout{};                  // then on_failed()
+    // Without a response within this time, the caller reports on_failed().
+    Duration timeout{};
 };
 
 class LeaseElection final : public Candidacy {
@@ -107,6 +108,7 @@ class LeaseElection final : public Candidacy {
     void observe(const LeaseRecord& record);
     void plan_next_step();
     bool is_own() const;
+    // True if rule 2 lets this process take the Lease.
     bool is_free() const;
 
     void abort_round() override {}
@@ -118,22 +120,28 @@ class LeaseElection final : public Candidacy {
 
     // These describe the Lease as last seen.
     LeaseRecord record_;
-    Instant expires_at_{};   // end of rule 2's wait
-    bool expired_ = false;   // confirmed by a read
-    bool must_read_ = true;  // before the next write
+    Instant expires_at_{};  // end of rule 2's wait
+    // True once a read has found the Lease unchanged after expires_at_.
+    bool expired_ = false;
+    // True if record_ may be outdated, so a read must precede the next write.
+    bool must_read_ = true;
     bool informed_ = false;
-    Token recorded_token_ = 0;  // the highest in any Lease
-    Duration holder_lease_{};   // of the latest holder
+    // Holds the highest token in any version of the Lease that this process has seen.
+    Token recorded_token_ = 0;
+    // Holds the lease that the latest holder has recorded.
+    Duration holder_lease_{};
     std::string secret_;
     std::optional<Leader> other_leader_;  // another process that leads
 
     // These describe this process's writes.
     bool seeks_ = false;  // see seek_successor()
+    // Identifies the Lease in which this process last tried to name itself as the holder.
     std::string claimed_uid_;
 
     // True from a write that names this process as the holder, until the Lease's state is known again.
     bool claim_in_doubt_ = false;
 
+    // Holds the version that the latest successful kTake or kRenew has produced.
     std::string renewed_version_;
     Instant renew_at_{};
     WallTime written_at_{};

@@ -169,6 +169,7 @@ std::string encode_lease(const LeaseRecord& record, const std::string& name) {
     set_or_erase(annotations, kReleasedAnnotation, record.released ? record.uid : std::string());
     set_or_erase(annotations, kSuccessorAnnotation, record.successor);
     set_or_erase(annotations, kSecretAnnotation, record.secret);
+    // A sidecar that does not know its own workload must not erase the owner that another sidecar recorded.
     if (!record.workload.empty()) annotations[kWorkloadAnnotation] = record.workload;
 
     LeaseJson& spec = lease_table(out, "spec");

@@ -28,7 +28,8 @@ struct LeaseRecord {
     std::string version{};  // the opaque resourceVersion
     std::string holder{};   // empty: none
     Duration lease{};       // whole seconds; 0: unknown
-    WallTime renewed{};     // written, but never decoded
+    // encode_lease() writes this time, but decode_lease() does not read it.
+    WallTime renewed{};
     Token token = 0;
     std::string host{};  // an IP address
     std::uint16_t port = 0;

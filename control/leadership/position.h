@@ -29,8 +29,10 @@ inline bool is_behind(Position position, Position earlier) {
 // Summarises the Outrider-Applied fields of the local application.
 struct ReportedPositions {
     Position latest{};
-    Position highest{};      // since this member's term began
-    bool in_checks = false;  // health checks carry them, too
+    // Holds the highest position since this member's term began.
+    Position highest{};
+    // True if the responses to health checks carry a position too.
+    bool in_checks = false;
 
     // Holds the position to which the application fell back, if it lost writes in this member's latest term.
     // `highest` then stops changing.

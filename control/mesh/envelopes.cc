@@ -33,6 +33,8 @@ Envelopes::Packet Envelopes::unwrap(std::string_view datagram) {
 
 Window& Envelopes::window_of(const std::string& sender) {
     if (recent_.size() > kSendersKept) earlier_ = std::exchange(recent_, {});
+    // Moves the sender's window to recent_. If earlier_ has none, the node is empty and insert() does
+    // nothing.
     recent_.insert(earlier_.extract(sender));
     return recent_[sender];
 }

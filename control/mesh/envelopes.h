@@ -55,6 +55,7 @@ class Envelopes {
     Packet unwrap(std::string_view datagram);
 
   private:
+    // Returns the sender's replay window, which is created if it is missing.
     Window& window_of(const std::string& sender);
 
     const std::vector<std::string> keys_;
@@ -102,6 +103,7 @@ class Conversation {
 
   private:
     std::string frame(Kind kind, std::string_view body);
+    // Returns an empty string or the reason for a failure, as read() does.
     std::string_view on_packet(const Envelopes::Packet& packet);
 
     Envelopes envelopes_;

@@ -61,8 +61,9 @@ class Mesh : private Timer {
     // reported. Does nothing before open() and after close().
     void send(const std::string& to, std::string_view payload);
 
-    // Sets the notice of this process, of at most kPayloadMax bytes. Any process with the secret gets the
-    // notice when the two exchange a Ping, even if their lists of members differ.
+    // Sets the notice: a text of at most kPayloadMax bytes that this process offers to other processes. Any
+    // process with the secret gets the notice when the two exchange a Ping, even if their lists of members
+    // differ.
     void announce(std::string notice);
 
     // Sets the receiver of other processes' notices. The rules of OnPayload apply.

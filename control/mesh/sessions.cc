@@ -37,6 +37,7 @@ std::string Sessions::send(const std::string& to, std::string_view payload) {
         ++replaced_;
     }
     session.waiting.emplace_back(payload);
+    // The common secret is not known yet, so each Ping tries the next one.
     session.secret = (session.secret + 1) % secrets_.size();
     return ping(session.secret);
 }

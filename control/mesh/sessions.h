@@ -99,6 +99,7 @@ class Sessions {
   private:
     struct Session {
         std::string id;  // empty: not known
+        // Holds the id that `id` has replaced, to detect two processes that run as one member.
         std::string previous_id;
         Window window;                    // replay window of `id`
         std::uint64_t acked = 0;          // our newest acknowledged counter
@@ -110,6 +111,7 @@ class Sessions {
     std::string seal_next(std::size_t secret, std::string_view receiver, Kind kind, std::string_view body);
     std::string ping(std::size_t secret) { return seal_next(secret, kAnyReceiver, Kind::kPing, {}); }
     std::string ack(std::size_t secret, const Opened& datagram);
+    // Returns the Notice that responds to `datagram`, or nullopt before announce().
     std::optional<std::string> notice_for(std::size_t secret, const Opened& datagram);
     Received on_notice(std::string_view body);
     Received on_opened(std::size_t secret, const Opened& datagram);

@@ -217,6 +217,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void tick() { step(raft::Tick{}); }
     std::string name_of(raft::NodeId node) const;
     void on_turn_end() override;
+    // Reports the first failure to fatal_. The node takes no further Raft step.
     void fail(const std::string& reason, End end = End::kFailed);
     void on_frame(raft::NodeId from, proto::Frame& frame) override;
     void on_peer_connected(raft::NodeId peer) override;
@@ -265,6 +266,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     static bool is_transient(raft::Refusal refusal);
 
     void park(std::uint64_t sequence, RequestTable::Entry& entry);
+    // Queues all parked requests for dispatch at the end of this turn.
     void unpark();
     void begin_proposals();
     void refuse_proposal(const Proposal& proposal, raft::Refusal refusal);
@@ -304,6 +306,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     const std::uint64_t client_id_;  // tags this node's proposals
     std::unique_ptr<store::Store> store_;
     StateHasher hasher_;
+    // Holds the callback of a backup that advance_walks() has yet to start, or null.
     NodeStorage::OnBackup backup_waiting_;
     store::WatchHub hub_;
     store::LeaseClock lease_clock_;

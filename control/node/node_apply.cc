@@ -240,8 +240,9 @@ void Node::on_installed(const raft::SnapshotMeta& meta, std::unique_ptr<store::S
     is_member_ = meta.configuration->find(identity_.node) != nullptr;
     if (meta.index >= core_->log().configuration_index()) peers_->forget_others(*meta.configuration);
 
-    // The snapshot may or may not contain the requests in flight. An index proves nothing, because its entry
-    // may be another leader's.
+    // The snapshot may or may not contain the requests in flight. Even a request's log index proves nothing,
+    // because another leader may have overwritten that entry. Passing the next term ends the requests of the
+    // current term too.
     refuse_sent_before(raft::Term{core_->term().value + 1});
     complete_reads();
     schedule_turn();

@@ -69,6 +69,8 @@ void Node::on_member_ask(raft::NodeId from, const proto::MemberAsk& ask) {
     change.kind = static_cast<raft::ChangeMembership::Kind>(ask.kind());
     change.node = {ask.node()};
     change.address = ask.address();
+    // No Refusal describes a kind from a newer version. kTooManyMembers stands in, because the follower does
+    // not retry it.
     const bool is_known_kind =
         ask.kind() <= static_cast<std::uint32_t>(raft::ChangeMembership::Kind::kUpdate);
     const raft::Outcome outcome = is_known_kind ? append_member_change(std::move(change))

@@ -183,6 +183,8 @@ void Node::on_forward(raft::NodeId from, proto::Forward& forward) {
     // Every member must be able to read the log's commands.
     if (const auto command = api::decode_command(*proposal.command.data); !command) {
         log_warning("refused a command from {}: {}", peers_->status(from).name, command.error());
+        // No Refusal describes an unreadable command. kTooLarge stands in, because the follower does not
+        // retry it.
         refuse_proposal(proposal, raft::Refusal::kTooLarge);
         return;
     }

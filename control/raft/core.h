@@ -155,6 +155,7 @@ class Core {
     // would hear of a campaign.
     bool hard_state_pending() const { return hard_state_write_.has_value(); }
 
+    // Switches between learner and follower, as may_campaign() says.
     void update_role();
     const Configuration& configuration() const { return *configuration_; }
     void append(Entry entry);
@@ -162,6 +163,7 @@ class Core {
     std::size_t majority() const;
 
     // election.cc
+    // True if this node leads, or has heard a leader within an election timeout.
     bool has_recent_leader() const;
     void campaign(bool transfer);
     void request_votes(bool pre, bool transfer);
@@ -229,6 +231,7 @@ class Core {
     Effects effects_;
 
     HardState hard_state_;
+    // Holds the hard state that the shell was last told to write, which may not be durable yet.
     HardState hard_state_written_;
 
     // The last term in which this node knew a leader.

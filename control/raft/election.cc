@@ -23,6 +23,7 @@ bool Core::has_recent_leader() const {
 void Core::campaign(bool transfer) {
     if (!may_campaign()) return;
 
+    // The votes of the current term stay valid during the pre-vote (has_open_candidacy).
     std::vector<NodeId> granted = std::move(votes_);
     become_follower(hard_state_.term, kNoNode);  // resets the previous role
     if (transfer) {

@@ -108,8 +108,9 @@ void Core::send_chunk(Progress& peer) {
     send(peer.id(), SnapshotChunk{.meta = peer.snapshot()->meta, .offset = peer.snapshot()->offset});
 }
 
-// The chunk or its response was lost. Switching to a newer snapshot restarts at offset 0, so a slow transfer
-// might never finish. The leader therefore switches only when the shell seems to have deleted the old one.
+// Sends a chunk again, after that chunk or its response was lost. Switching to a newer snapshot restarts at
+// offset 0, so a slow transfer might never finish. The leader therefore switches only when a resent chunk
+// gets no response either, which suggests that the shell has deleted the old snapshot.
 void Core::resend_chunk(Progress& peer) {
     Progress::Transfer& transfer = *peer.snapshot();
     if (transfer.resent && transfer.meta.index < log_.snapshot().index) {

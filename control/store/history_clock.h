@@ -9,7 +9,7 @@
 // than necessary.
 //
 // Invariants
-//   * History within its bound is kept for `keep`, plus at most a tenth.
+//   * History has a bound on its size. Within that bound, it is kept for 1 to 1.1 times the duration `keep`.
 //   * The bound is the size of the newest values, and at least 64 MiB. History is in memory, but a client
 //     that reads a large store needs a long history to watch from that read's revision.
 //   * The bound is at most half of the space that the newest values leave free. So history alone never fills

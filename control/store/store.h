@@ -184,7 +184,8 @@ class Store {
     // Returns the keys in the range, except those that `planned` (if any) touches.
     Found find(const RangeRequest& request, const PlannedWrites* planned) const;
 
-    // Reads at a valid revision. A revision above all others includes uncommitted changes.
+    // Reads at a valid revision. With a revision above revision(), the result includes the changes of the
+    // running transaction.
     RangeResponse range_at(const RangeRequest& request) const;
 
     Response execute(std::uint64_t index, const Command& command);

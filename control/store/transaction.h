@@ -20,9 +20,9 @@ inline constexpr std::uint64_t kTxnResponseBytesMax = std::uint64_t{64} << 20;
 // The charge for each key in a response, in addition to its bytes.
 inline constexpr std::uint64_t kTxnResponseKeyCharge = 64;
 
-// Each value that a comparison, a range or any deletion but the first scans counts this many bytes, even if
-// it is not returned. Otherwise 128 counts over all keys would stall every member. Scanning 8 million values
-// takes about a second.
+// Each scanned value counts this many bytes against kTxnResponseBytesMax, even if it is not returned. The
+// charge applies to comparisons, ranges, and all deletions after the first. Otherwise 128 counts over all
+// keys would stall every member. Scanning 8 million values takes about a second.
 inline constexpr std::uint64_t kTxnScanCharge = 8;
 
 // Holds the writes of a transaction's earlier operations, which a later range sees instead of the stored

@@ -165,6 +165,7 @@ void Swim::conclude(Inquiry& inquiry) {
     dead.state = State::kDead;
     // A target that is only paused reads this message first when it resumes, and refutes its death.
     send({id, dead.address}, {.kind = Message::Kind::kNews, .members = {dead}});
+    // The death is gossiped only if a helper has confirmed it.
     merge_member(std::move(dead), inquiry.witness || bug(Bug::kOneWitness));
 }
 

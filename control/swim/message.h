@@ -13,9 +13,10 @@
 namespace outrider::swim {
 
 inline constexpr std::size_t kLivingMax = 16384;  // further members are ignored
-inline constexpr std::size_t kGoneMax = 4096;     // then the oldest is forgotten
-inline constexpr std::size_t kMarksMax = 1024;    // further marks are refused
-inline constexpr std::size_t kAuthorsMax = 24;    // in one version vector
+// Bounds the remembered members that have died or left. A further one evicts the oldest.
+inline constexpr std::size_t kGoneMax = 4096;
+inline constexpr std::size_t kMarksMax = 1024;  // further marks are refused
+inline constexpr std::size_t kAuthorsMax = 24;  // in one version vector
 
 // Bounds an encoded message that travels by UDP, before its encryption.
 inline constexpr std::size_t kDatagramBytesMax = 1140;
@@ -23,7 +24,8 @@ inline constexpr std::size_t kDatagramBytesMax = 1140;
 // Bounds how long one mark avoids an endpoint.
 inline constexpr Duration kAvoidMax = std::chrono::hours(24 * 30);
 
-// Each process draws its id at random, so the order of ids is a hash ring. All zeros mean no member.
+// Identifies a member. Each process draws its id at random. The members, sorted by id, form the ring (ring.h)
+// in which each member pings its neighbour. All zeros mean no member.
 struct Id {
     std::uint64_t high = 0;
     std::uint64_t low = 0;
@@ -53,7 +55,8 @@ struct Member {
     bool operator==(const Member&) const = default;
 };
 
-// An operator marks an endpoint as avoided or allowed. Times travel as durations, so no clocks are compared.
+// An operator marks an endpoint as avoided or allowed. A mark's instants use the local clock. encode() sends
+// the time that remains until each instant, so the members' clocks need not agree.
 struct Mark {
     struct Version {
         std::uint64_t author = 0;
@@ -68,12 +71,14 @@ struct Mark {
     // marks that its author had seen.
     std::vector<Version> versions{};
 
-    Instant until{};       // `avoid` ends
-    Instant kept_until{};  // the mark is forgotten
+    // The endpoint is avoided until `until`, and the mark is remembered until `kept_until`.
+    Instant until{};
+    Instant kept_until{};
     bool operator==(const Mark&) const = default;
 };
 
-// The order matters: among the helpers' reports, kRefused outranks kTimedOut.
+// Says how a probe of a member ended. A member that gets no ack asks other members, its helpers, to probe
+// too. If their reports differ, the later value in this list counts.
 enum class ProbeResult : std::uint8_t { kTimedOut, kRefused, kAcked };
 
 // Maps the subject of a health check, which is a hash of cluster and endpoint, to true if that
@@ -83,7 +88,8 @@ using HealthResults = std::map<std::uint64_t, bool>;
 // Says which rolled-out configuration a member serves.
 struct VersionStatus {
     std::uint64_t serves = 0;  // the version's number
-    bool registered = false;   // in the quorum
+    // True if the member has registered itself in the quorum.
+    bool registered = false;
 
     // Holds the member's record of a committed version, or is empty. Gossip does not interpret the text; its
     // receiver verifies it.
@@ -95,19 +101,22 @@ struct VersionStatus {
 struct Message {
     // The comment beside each kind lists the members of Message that the kind uses.
     enum class Kind : std::uint8_t {
-        kPing,           // number (0: to any receiver)
+        kPing,           // number
         kAck,            // number, digest, members
         kPingReq,        // number, the member to ping
         kReport,         // number, finding
         kNews,           // members, marks
         kHealthResults,  // health_results
         kState,          // all members and marks
-        kVersion,        // version, number (0: a response)
+        kVersion,        // version, number
     };
 
     Kind kind = Kind::kPing;
-    std::uint64_t clock = 0;   // the sender's Lamport number
-    std::uint64_t number = 0;  // echoed in the response
+    std::uint64_t clock = 0;  // the sender's Lamport number
+    // In kPing and kPingReq, this identifies the sender's inquiry (swim.h), and kAck and kReport echo the
+    // value. A kPing with 0 belongs to no inquiry: its sender looks for unknown members. In kVersion, 1 marks
+    // a request and 0 marks a response.
+    std::uint64_t number = 0;
     std::uint64_t digest = 0;  // hashes living members and marks
     ProbeResult finding = ProbeResult::kTimedOut;
     std::vector<Member> members{};

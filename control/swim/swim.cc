@@ -18,15 +18,17 @@ constexpr Duration kRound = 1s;
 constexpr Duration kNewsEvery = 200ms;
 constexpr std::size_t kFanOut = 3;
 constexpr std::size_t kLeaveFanOut = 8;
-constexpr std::size_t kNewsMax = 256;  // full exchanges bring the rest
+// Bounds the queue of news. An evicted item still spreads by full exchanges.
+constexpr std::size_t kNewsMax = 256;
 constexpr Duration kDeadKept = 24h;
 constexpr Duration kLeftKept = 5min;
 
-// An Ack with a different digest adds 2, and a matching one subtracts 1. So news has three seconds to arrive
-// before a full exchange starts.
+// A full exchange starts when mismatch_score_ reaches this value. An Ack with a different digest adds 2, and
+// a matching one subtracts 1. So news has three seconds to arrive before a full exchange starts.
 constexpr int kMismatchScoreMax = 14;
 
-// An ack by TCP alone adds 2, and one by UDP subtracts 1. So blocked UDP shows after eight seconds.
+// UDP counts as blocked when tcp_only_score_ reaches this value. An ack by TCP alone adds 2, and one by UDP
+// subtracts 1. So blocked UDP shows after eight seconds.
 constexpr int kTcpOnlyScoreMax = 30;
 
 // A repair is a full exchange after differing digests. The pause between repairs grows with the number of
@@ -148,6 +150,7 @@ void Swim::on_ping(const Peer& from, const Message& ping) {
 }
 
 void Swim::on_ack(const Peer& from, const Message& ack) {
+    // The number 0 marks the response to a ping of look_for_others().
     if (ack.number == 0) {
         if (living_.find(from.id) != nullptr || ack.members.empty() || now_ < meet_at_) return;
         meet_at_ = now_ + kRound / 2;

@@ -54,10 +54,12 @@ struct Effects {
     // Reports an event about a member, for the log and for discovery.
     struct Note {
         enum class Kind : std::uint8_t {
-            kState,         // new member, or new state
-            kDetails,       // new incarnation
-            kUnreachable,   // only a helper reaches it
-            kNameConflict,  // alive, with our name
+            kState,    // new member, or new state
+            kDetails,  // new incarnation
+            // A helper reaches the member, but this member does not.
+            kUnreachable,
+            // Another living member has this member's name and service.
+            kNameConflict,
             kDeclaredDead,  // others declared us dead
         };
         Kind kind = Kind::kState;
@@ -67,7 +69,7 @@ struct Effects {
     // Passes on another member's VersionStatus::commit. The configuration's text can be
     // fetched from `address`.
     struct Offer {
-        std::string address;  // has the text
+        std::string address;
         std::string commit;
     };
 
@@ -169,7 +171,8 @@ class Swim {
     using Item = std::variant<Member, Mark>;
     struct News {
         Item item;
-        int rounds = 0;  // sent so far
+        // Counts how often send_news() has sent the item.
+        int rounds = 0;
     };
 
     // Pings one member until it responds or is found dead: for this member, for others, or for both.
@@ -211,8 +214,10 @@ class Swim {
     void note_ack(Id member, std::optional<std::uint64_t> peer_digest);
     void merge_all(const Message& message);
     void merge_member(Member member, bool spreads);
+    // Puts the record into living_ or gone_, and ends any inquiry about that member.
     void store(const Member& member);
     void raise_incarnation();
+    // Queues the item as news. A member's record replaces older news about that member.
     void spread(Item item);
     void send_news();
     void look_for_others();
@@ -221,9 +226,11 @@ class Swim {
     Inquiry* inquire(const Member& target, bool own);
     void step_inquiry(Inquiry& inquiry);
     void step_inquiries();
+    // Takes the result of this member's own probe, by UDP or TCP, for the inquiry with this number.
     void on_result(Id member, std::uint64_t number, ProbeResult finding);
     void on_ping_req(const Peer& from, const Message& request);
     void on_report(const Message& message);
+    // Sends `finding` to all requesters that this member helps.
     void report(const Inquiry& inquiry, ProbeResult finding);
     void conclude(Inquiry& inquiry);
     bool has_same_name(const Member& other) const {
@@ -267,13 +274,15 @@ class Swim {
     mutable std::optional<Id> prober_;  // nothing: not yet computed
     HealthResults health_results_;      // not yet sent
     Instant health_results_at_{};
-    std::uint64_t health_results_clock_ = 0;  // highest received
+    // Holds the highest Message::clock with which health results have arrived.
+    std::uint64_t health_results_clock_ = 0;
 
     VersionStatus version_;
     bool spreads_commits_ = false;
     Instant versions_at_ = Instant::max();
     std::uint64_t version_ticks_ = 0;
-    int eager_ticks_ = 0;  // quick ticks left
+    // After a change of version_, statuses are swapped at every tick. This counts the remaining such ticks.
+    int eager_ticks_ = 0;
 
     // Caches the ring indexes of the service's other members, starting after this member. The cache is valid
     // for the ring with this digest.

@@ -13,8 +13,10 @@ namespace outrider::swim {
 namespace {
 
 constexpr Duration kVersionTick = std::chrono::milliseconds(200);
-constexpr std::uint64_t kIdleTicks = 5;  // between requests, without changes
-constexpr int kEagerTicks = 10;          // after a change
+// While nothing changes, this many ticks pass between two requests.
+constexpr std::uint64_t kIdleTicks = 5;
+// For kEagerTicks after a change, each tick sends requests to kEagerFanOut random members.
+constexpr int kEagerTicks = 10;
 constexpr int kEagerFanOut = 3;
 constexpr std::size_t kWatchDatagramsMax = 100;  // in one tick
 constexpr std::size_t kWatchCallsMax = 4;        // in one tick

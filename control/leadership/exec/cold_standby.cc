@@ -35,6 +35,8 @@ void ColdStandby::advance(const Lead& lead, Instant now) {
     if (program_->token != lead_.token) stop_program();
     if (now >= gone_at()) {
         fail(kWrapperSilent);
+        // fail() ignores a program that is stopping. But the silence also explains that program's earlier
+        // failure.
         if (program_->failed) failure_ = kWrapperSilent;
         end_program();
         return;

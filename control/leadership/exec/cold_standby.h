@@ -62,7 +62,8 @@ class ColdStandby {
         kStandingBy,  // a wrapper awaits an order
         kStarting,    // not yet healthy
         kServing,
-        kFailed,    // requests finish before the stop
+        // The program has failed, and is stopped once its requests have finished.
+        kFailed,
         kStopping,  // the wrapper must stop it
         kAside,     // backing off after a failure
         // A wrapper runs a program that this process has not ordered for the current term.
@@ -156,7 +157,8 @@ class ColdStandby {
         Instant reported_at{};
         std::optional<Instant> healthy_since{};
         std::optional<Instant> stopping{};  // when the stop was ordered
-        std::string check_failure{};        // during the start
+        // Says why the starting program fails its health check.
+        std::string check_failure{};
         Instant check_fails_since{};
         std::optional<bool> ready{};  // see WrapperReport
         bool healthy = false;
@@ -172,10 +174,14 @@ class ColdStandby {
         Instant until{};
     };
 
+    // Responds to the wrapper that was ordered to run program_.
     WrapperOrder on_own_report(const WrapperReport& report);
     void update_sighting(Sighting& sighting, std::uint64_t wrapper, bool seen) const;
     void count_wrappers(std::uint64_t wrapper);
+    // True if a start need not wait for begin_probe()'s check: that check has ended, is overdue, or is not
+    // needed.
     bool port_probed() const;
+    // Marks program_ as failed, unless its stop was already ordered.
     void fail(std::string reason);
     void end_program();
     Instant gone_at() const;

@@ -27,10 +27,11 @@ class Wrapper {
     static constexpr Duration kTerminateDelay = std::chrono::milliseconds(300);
 
     enum class StopReason : std::uint8_t {
-        kOrdered,    // by the sidecar
-        kLeaseEnds,  // no order has extended it
-        kExited,     // only descendants remain
-        kNotLive,    // the liveness probe failed
+        kOrdered,  // by the sidecar
+        // The lease ends soon, because no order has extended it.
+        kLeaseEnds,
+        kExited,   // only descendants remain
+        kNotLive,  // the liveness probe failed
     };
 
     // Lists what the caller must do now.
@@ -101,6 +102,7 @@ class Wrapper {
         Instant stop_ends = Instant::max();  // end of the stop timeout
     };
 
+    // These return when the program gets SIGKILL and SIGTERM, unless an order extends its lease.
     Instant lease_kill_at() const;
     Instant lease_terminate_at() const;
     std::optional<StopReason> stop_reason() const;

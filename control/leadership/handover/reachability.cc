@@ -103,7 +103,8 @@ std::vector<std::string> Reachability::probe_targets(const Elections& elections,
     return out;
 }
 
-// While all is well the status does not change, because with a quorum each change is a write.
+// Rebuilds status_. With backend = "control", each change of a status is a write to the quorum. So successful
+// probes are listed only while a member is unreachable or stands aside.
 void Reachability::compose_status(const Elections& elections, const MemberStatuses& others) {
     ReachStatus out;
     out.aside = status_.aside;

@@ -81,7 +81,8 @@ class Reachability {
         };
         Kind kind{};
         std::string leader;
-        bool unready = true;  // false: only an alert
+        // If false, the problem only raises an alert, and the member stays ready.
+        bool unready = true;
     };
 
     explicit Reachability(Settings settings) : settings_(std::move(settings)) {}
@@ -136,9 +137,11 @@ class Reachability {
     std::vector<std::string> reporters_;
     std::optional<Instant> unserved_since_;  // no known leader admits requests
     std::optional<Instant> unheard_since_;   // see Problem::Kind::kUnheard
-    std::optional<Instant> reported_since_;  // by every running member
+    // Since this time, all other running members have reported this leader as unreachable.
+    std::optional<Instant> reported_since_;
     Instant stepped_down_at_{};
-    Duration backoff_{};  // before the next step down
+    // This member waits this much longer before it steps down again.
+    Duration backoff_{};
 };
 
 }  // namespace outrider::leadership

@@ -79,7 +79,8 @@ class StatusExchange {
         std::uint64_t boot = 0;
         std::uint64_t version = 0;
 
-        std::uint64_t acknowledged = 0;   // a version of this process
+        // Holds the highest version of this process's status that the peer has acknowledged.
+        std::uint64_t acknowledged = 0;
         std::optional<Instant> heard_at;  // empty: not in statuses_
         Instant send_at{};
     };

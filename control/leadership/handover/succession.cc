@@ -62,7 +62,8 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
 
     out.knows_positions = knows_positions();
     if (input.leader != 0 && group_has_positions(input)) {
-        // A lease may end between two steps, and the campaign must not begin before the comparison.
+        // The leader's lease may end between two steps. This member must not campaign then, until campaign()
+        // has compared the members' positions.
         out.stands = false;
         wake_by(out, input.leader_until);
         wake_by(out, now + settings_.max_staleness / 4);  // the next sample
@@ -271,9 +272,11 @@ void Succession::on_checked(std::optional<Position> position, Instant now) {
     const std::optional<Instant> asked = std::exchange(checking_since_, std::nullopt);
     if (!inquiry_ || asked < inquiry_->since) return;
 
-    // Responses to reads may be the only source of positions.
+    // Some applications report no position in health checks. The latest position in any other response then
+    // counts.
     position_ = position == Position{} && !reported_.in_checks ? reported_.latest : position;
-    // A write on top of old data must not outrank the replicas that have the lost writes.
+    // The application lost writes in this member's term, and may have written on top of the old data. That
+    // position must not outrank the replicas that have the lost writes.
     if (reported_.fell_to && position_ && position_->token == term_)
         position_->token = reported_.highest.token;
 

@@ -127,11 +127,14 @@ class Succession {
         Position last{};
     };
 
+    // These four fill `out` for one situation each: this member leads, it hands over, another member leads,
+    // or no member leads.
     void lead(const Input& input, Instant now, Decision& out);
     void hand_over(const Input& input, Instant now, Decision& out);
     void follow(const Input& input, Instant now, Decision& out);
     void campaign(const Input& input, Instant now, Decision& out);
     void begin_term(const Input& input, Instant now, Decision& out);
+    // Starts or continues the inquiry, and sets Decision::checks if a check is due.
     void inquire(Instant now, Decision& out);
     void end_inquiry();
     void merge_leader_position(const LeaderPosition& news);
@@ -139,11 +142,13 @@ class Succession {
     bool knows_positions() const;
     bool group_has_positions(const Input& input) const;
     bool hears_majority(const Input& input) const;
+    // Returns the operator's message for a transfer whose successor has not caught up.
     std::string refusal(const Input& input, Duration waited) const;
 
     Settings settings_;
     Token leader_ = 0;  // as of the last step
     ReportedPositions reported_;
+    // Holds what this member knows of the latest leader's writes.
     LeaderPosition heard_;
     std::deque<Sample> samples_;  // younger than max_staleness
 

@@ -198,7 +198,8 @@ void Transfers::respond(const Input& input, Instant now, Decision& out) {
     if (reply_ && reply_->stage == Stage::kOffered) decide_offer(input, now, out);
 
     if (announced_) return;
-    // `delivered` covers the reply only after a step has published the reply.
+    // Instant::max() marks a reply that is not published yet. `delivered` then still refers to the previous
+    // status, and counts only from the next step.
     if (announce_until_ == Instant::max()) {
         announce_until_ = now + kAnnounceMax;
     } else {
@@ -227,7 +228,8 @@ void Transfers::decide_offer(const Input& input, Instant now, Decision& out) {
         return;
     }
     const std::string silent = unconfirmed(input);
-    // The deadline comes first, because a leader that was frozen reads old confirmations.
+    // After the deadline even a confirmed offer is refused, because a leader that was frozen reads old
+    // confirmations.
     const bool late = deadline_passed(replied_at_ + 2 * reply_time(lease_), now);
 
     if (const std::string why = objection(input); !why.empty()) {

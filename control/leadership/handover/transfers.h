@@ -63,7 +63,8 @@ class Transfers {
 
         bool has_successor = true;
         bool delivered = true;  // see ElectionBackend::status_delivered()
-        bool willing = false;   // may lead, unless failed
+        // True if this member could lead, apart from /health/fail.
+        bool willing = false;
         std::string leader{};
         Token token = 0;          // 0: no leader is known
         bool leads = false;       // this member is that leader
@@ -145,6 +146,7 @@ class Transfers {
     // These act for the requester.
     void begin_request(const TransferCommand& command, const Input& input, Instant now);
     std::optional<TransferResult> follow_request(const Input& input, Instant now);
+    // Acts like follow_request(), once the term for which the request was made has ended.
     std::optional<TransferResult> await_successor(const Input& input, Instant now);
     void step_down_if_failed(const Input& input, Instant now);
     void end_request(TransferResult result, Instant now, Decision& out);
@@ -156,6 +158,7 @@ class Transfers {
     void decide_offer(const Input& input, Instant now, Decision& out);
     std::string objection(const Input& input) const;
     std::string unconfirmed(const Input& input) const;
+    // True while the requester still publishes the request in reply_.
     bool still_wanted(const Input& input) const;
 
     // These act for every member.
@@ -188,14 +191,16 @@ class Transfers {
     Duration step_down_backoff_{};
 
     std::optional<TransferReply> reply_;
-    std::string requester_;  // of reply_
-    Instant replied_at_{};   // when its stage began
+    // These say which member made the request in reply_, and when that request was offered or refused.
+    std::string requester_;
+    Instant replied_at_{};
 
     // The leader keeps its lease until the other members know the target, or until the deadline.
     bool announced_ = true;
     Instant announce_until_{};
 
-    std::deque<std::uint64_t> seen_ids_;  // the latest ids
+    // Holds the ids of the latest requests, so that no request is handled twice.
+    std::deque<std::uint64_t> seen_ids_;
 
     // Holds the transfer whose target this member waits for.
     std::optional<TransferRequest> awaited_;

@@ -127,6 +127,7 @@ bool ApiCall::allowed(const api::Request& request) const {
 store::Status ApiCall::admit(store::Command& command) {
     using store::Status;
     const Status status = node().store().admit(command, node().limits());
+    // A service within its share may write even to a full store, so kNoSpace is not final for a service.
     if (!is_service() || (status != Status::kOk && status != Status::kNoSpace)) return status;
     if (auto* grant = std::get_if<store::LeaseGrantRequest>(&command.request))
         return admit_lease(*grant) ? Status::kOk : Status::kNoSpace;

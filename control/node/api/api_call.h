@@ -130,7 +130,9 @@ class ApiCall : public http::RequestHandler, public Request {
     }
 
     void check_leader();
+    // Returns false if it has refused the call for a missing or wrong secret.
     bool check_token();
+    // True if the shares of services (control/api/shares.h) limit this client's writes.
     bool is_service() const { return restricted() && !server_.settings().services.empty(); }
     bool admit_lease(store::LeaseGrantRequest& grant);
 

@@ -39,6 +39,7 @@ class Candidacy final : private Request {
     ~Candidacy() override { server_.candidacy_ended(); }
 
     void on_applied(const store::Response& response) override {
+        // With entered_ set, the response belongs to withdraw(), and otherwise to enter().
         const bool entering = !entered_;
         entered_.reset();
         if (entering && response.status == store::Status::kOk) entered_ = api::entered_at(response);

@@ -128,7 +128,8 @@ class Peers final : public NodePeers {
         unsigned failures = 0;
         std::string last_problem;  // last connection failure
         LogThrottle problems;
-        LogThrottle lost_log;  // rejections for a lost log
+        // Throttles the warning that this peer has lost its write-ahead log.
+        LogThrottle lost_log;
         MemberTimer<&Peer::dial> dial_timer{*this};
     };
 
@@ -154,6 +155,7 @@ class Peers final : public NodePeers {
     void on_reject(Link& link, const proto::Reject& reject);
     bool may_stop_this_node(const Link& link) const;
     void admit(Link& link);
+    // Calls admit() for each link that waits for its peer's log id to become durable.
     void admit_held();
     void save_logs();
     void hold_new_member(Peer& peer);

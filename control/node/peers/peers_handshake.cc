@@ -223,8 +223,10 @@ void Peers::reject(Link& link, const std::string& why, proto::Reject::Cause caus
     bool should_log = false;
     if (cause == proto::Reject::LOST_LOG) {
         Peer& member = peer({link.peer_hello().node_id()});
-        should_log = member.lost_log.allows(loop_.now());  // the log id may vary
-        member.last_problem = why;                         // avoids a second log line
+        // The throttle ignores the text, because the log id in that text may differ at each attempt.
+        should_log = member.lost_log.allows(loop_.now());
+        // This keeps note_problem() from logging the same text again.
+        member.last_problem = why;
     } else {
         should_log = !link.dialled() && refusals_.allows(loop_.now(), why);
     }

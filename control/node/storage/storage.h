@@ -128,8 +128,10 @@ class Storage final : public NodeStorage {
     void report_failure(const std::string& reason);
 
     void begin_save(store::Store& store, raft::SnapshotMeta meta, OnBackup backup);
+    // Encodes further frames for the file thread, until its queue is full or the snapshot is complete.
     void save_more();
     Result<bool> finish_saved_file(Saver& saver);
+    // Reports the result of the snapshot or backup. `done` is true if its file is complete.
     void end_save(bool done, const std::string& problem = {});
     void abort_save(const std::shared_ptr<Saver>& saver, const std::string& problem);
 
