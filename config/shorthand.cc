@@ -5,6 +5,7 @@
 #include <string_view>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/units.h"
 #include "config/text/environment.h"
 #include "config/text/field_printer.h"
