@@ -1,6 +1,7 @@
-// Extracts what two requests are compared by if they have no idempotency key: the person who sent them, the
-// client's address, and the content. Content mode executes equal requests once, and `observe_duplicates` only
-// counts them. Both use these functions, so the counts predict what content mode would do.
+// Requests without an idempotency key are compared by three things, which this file extracts. These are the
+// person who sent the request, the client's address, and the content. Content mode executes equal requests
+// once, and `observe_duplicates` only counts them. Both use these functions, so the counts predict what
+// content mode would do.
 //
 // Invariant: each function reads the request as it was received, so it may run before or after the filters.
 #pragma once

@@ -139,7 +139,9 @@ struct Context : SharedContext {
     http::RequestHead* request = nullptr;  // edits.head()
     FilterSet filters = kAllFilters;       // from Chain::filters_for()
     std::size_t position = 0;              // the next filter to run
-    std::optional<std::uint32_t> range;    // indexes [route.ranges] starts
+
+    // Holds the index of the range of [route.ranges] into which the request falls. Empty without ranges.
+    std::optional<std::uint32_t> range;
 
     // Holds the value of the header field that [route.ranges] names, if any (request_identity.h).
     std::string_view ranges_field;
@@ -169,7 +171,9 @@ struct Context : SharedContext {
     bool dropped_forwarding = false;
 
     KeyOutcome key_outcome = KeyOutcome::kNone;
-    BatchOutcome why_unbatched = BatchOutcome::kRequest;  // if batch_group is empty
+
+    // Says why the request cannot be batched. The value counts only if batch_group is empty.
+    BatchOutcome why_unbatched = BatchOutcome::kRequest;
 
     // Says why the request has no key, if that suggests a mistake in the route's `key`. The text lives
     // in the arena.

@@ -25,7 +25,7 @@ namespace {
 // This many passes indicate a routing loop.
 constexpr unsigned kOwnHopsMax = 8;
 
-// A far larger Max-Forwards is left unchanged.
+// A Max-Forwards that is far above this value is passed on unchanged.
 constexpr std::uint64_t kMaxForwardsLimit = 1'000'000;
 
 std::string_view own_scheme(const Context& context) {
@@ -179,7 +179,8 @@ class Forwarding final : public Filter {
             return;
         }
 
-        // The member that forwarded the request has already appended the address, which may have to go again.
+        // The member that forwarded the request has already appended the address. An address that must be
+        // omitted is therefore removed.
         if (!omits) return;
         http::FieldRef* const field = context.request->find(http::FieldId::kXForwardedFor);
         if (field == nullptr) return;

@@ -31,7 +31,7 @@ IdempotencyKey key_of(const Context& context, const config::IdempotencySettings&
         const idempotency::ScopeValue value{context.arena->copy(config::to_string(entry)),
                                             select_scope(entry, context)};
         if (entry.kind != config::Selector::Kind::kCaller) sender_scope.push_back(value);
-        // Credentials change between a request and its retry, so they do not separate operations.
+        // Credentials change between a request and its retry, so IdempotencyKey::shared omits them.
         if (entry.kind != config::Selector::Kind::kCredentials) shared.push_back(value);
     }
 

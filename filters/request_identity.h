@@ -21,8 +21,9 @@ struct RequestIdentity {
     // Holds the name in the client's certificate. Empty for an anonymous client.
     std::string_view caller;
 
-    // These hold the header values that chose the range and the partition. They are empty for a key in the
-    // path or the query, because the target is compared anyway.
+    // [route.ranges] and partition_by each choose a shard by one value of the request. These members hold
+    // that value if it comes from a header field. They are empty for a value in the path or the query, which
+    // are compared anyway.
     std::string_view range_key;
     std::string_view partition_key;
 
@@ -30,7 +31,7 @@ struct RequestIdentity {
     std::string text() const;
 };
 
-// Returns the identity of the request, whose range and partition must already have been chosen.
+// Returns the identity of the request, whose shard must already have been chosen.
 RequestIdentity identity_of(const Context& context);
 
 }  // namespace outrider::filters

@@ -181,9 +181,10 @@ bool is_compared_credential(const Context& context, const http::FieldRef& field)
     if (field.dropped || field_kind(name) != FieldKind::kCredential) return false;
     if (iequals(name, "Idempotency-Key") || (context.keys() && context.keys()->key_in_field(name)))
         return false;
-    // A retry may carry a newer session.
+    // The session field says how new a replica's data must be. A retry may carry a newer value.
     if (iequals(name, http::kSessionField)) return false;
-    // A member that forwards the request drops these fields, and a retry may pass through a member.
+    // A member of a leadership group drops untrusted forwarding fields when it forwards to the leader. A
+    // retry may take that way, so a guarded route does not compare those fields.
     const bool guarded = !context.route->leader_guard.empty();
     return !guarded || context.trusted() || !http::is_forwarding_field(name) || is_passed(context, field);
 }

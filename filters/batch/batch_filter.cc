@@ -119,7 +119,7 @@ BatchOutcome set_batch_group(Context& context) {
 
         if (field.dropped || is_per_request_field(context, field)) continue;
         if (iequals(name, "Baggage")) {
-            // Sentry's members describe the trace. Any other member may name a tenant.
+            // Sentry's entries in this list only describe the trace. Any other entry may name a tenant.
             for_each_list_element(request.value(field), [&](std::string_view member) {
                 if (!member.starts_with("sentry-")) add("baggage", member);
             });

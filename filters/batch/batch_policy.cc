@@ -14,8 +14,12 @@ constexpr std::size_t kCrowdMin = 8;
 // A call of this size has saved most of what batching can save.
 constexpr std::size_t kWantedSizeMax = 8;
 
+// Bounds the connections that are expected to send another request.
 constexpr std::size_t kExpectedMax = 256;
+
+// An empty queue may forget its crowd after this time.
 constexpr Duration kCrowdIdleMax = std::chrono::milliseconds(250);
+
 constexpr Duration kSuspensionMax = std::chrono::seconds(10);
 
 // A server is quick if it needs less than this for each member. A quick server gains more from larger calls
@@ -39,6 +43,7 @@ bool BatchQueue::arrive(const Member& member, Instant now) {
                                        [](const auto& one) { return one.first; });
     if (own == expected_.rend()) return true;
 
+    // The connections that got their response at about the same time as this one, or later, should follow.
     const auto follows = [from = own->second - kPatience](const auto& one) { return one.second > from; };
     expected_.erase(std::next(own).base());
     crowd_ += static_cast<std::size_t>(std::ranges::count_if(expected_, follows));
@@ -63,7 +68,6 @@ void BatchQueue::cancel_request(MemberId id) {
     std::erase_if(waiting_, [id](const Waiting& one) { return one.member.id == id; });
 }
 
-// Returns true if waiting cannot make the next call larger.
 bool BatchQueue::full() const {
     if (waiting_.front().half != 0 || waiting_.size() >= limits_.waiting_max) return true;
     std::size_t items = 0;
@@ -75,17 +79,12 @@ bool BatchQueue::full() const {
     });
 }
 
-// Returns the number of members for which a call waits. That is at most half of the crowd, so that the
-// clients and the server work at the same time. A call never waits for the members of another call, whose
-// endpoint may be frozen.
 std::size_t BatchQueue::wanted_size() const {
     if (crowd_ < kCrowdMin || crowd_ <= members_in_flight_) return 1;
     const std::size_t calls = last_finished_ < quick_until_ ? 2 : std::max<std::size_t>(2, calls_max());
     return std::min({kWantedSizeMax, crowd_ / calls, crowd_ - members_in_flight_});
 }
 
-// Returns the size of a call that spreads the members evenly. It leaves members for the other free endpoints,
-// and for busy endpoints that have less than their share.
 std::size_t BatchQueue::even_size() const {
     const std::size_t free_endpoints = std::min(endpoints_.usable, calls_max() - calls_in_flight_);
     return std::min(divide_up(waiting_.size(), free_endpoints), divide_up(present(), endpoints_.usable));
@@ -97,6 +96,7 @@ std::optional<Instant> BatchQueue::next_deadline() const {
     if (limits_.linger != Duration(0)) return waiting_.front().since + limits_.linger;
     if (!ready_since_ || *ready_since_ < suspended_until_ || waiting_.size() >= wanted_size())
         return std::nullopt;
+    // The call waits kPatience after the latest arrival, but at most twice that time in all.
     return std::clamp(waiting_.back().since, *ready_since_, *ready_since_ + kPatience) + kPatience;
 }
 
@@ -112,8 +112,6 @@ std::vector<MemberId> BatchQueue::next(Instant now) {
     return take_call();
 }
 
-// Suspends the waiting for crowds if the call that is sent now has `waited` until its deadline in vain. A
-// call that has reached its wanted size ends the suspension.
 void BatchQueue::update_suspension(bool waited, Instant now) {
     const bool few = waiting_.size() < kCrowdMin / 2;
     if (waited && (few || now >= waiting_.back().since + kPatience)) {
@@ -125,7 +123,6 @@ void BatchQueue::update_suspension(bool waited, Instant now) {
     }
 }
 
-// Removes the members of one call from the front of the queue, and counts them as in flight.
 std::vector<MemberId> BatchQueue::take_call() {
     const std::size_t size = std::max(wanted_size(), even_size());
     std::vector<MemberId> call;

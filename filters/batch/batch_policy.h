@@ -117,18 +117,37 @@ class BatchQueue {
         return endpoints_.usable * limits_.in_flight_max + endpoints_.stranded_calls;
     }
     bool may_send() const { return !waiting_.empty() && calls_in_flight_ < calls_max(); }
+
+    // Counts the members that wait or are in flight.
     std::size_t present() const { return waiting_.size() + members_in_flight_; }
+
+    // Returns the number of members for which a call waits. That is at most half of the crowd, so that the
+    // clients and the server work at the same time. A call never waits for the members of another call, whose
+    // endpoint may be frozen.
     std::size_t wanted_size() const;
+
+    // Returns the size of a call that spreads the members evenly. It leaves members for the other free
+    // endpoints, and for busy endpoints that have less than their share.
     std::size_t even_size() const;
+
+    // Returns true if waiting cannot make the next call larger.
     bool full() const;
+
+    // Suspends the waiting for crowds if the call that is sent now has `waited` until its deadline in vain. A
+    // call that has reached its wanted size ends the suspension.
     void update_suspension(bool waited, Instant now);
+
+    // Removes the members of one call from the front of the queue, and counts them as in flight.
     std::vector<MemberId> take_call();
 
     const BatchLimits limits_;
     std::deque<Waiting> waiting_;
     std::size_t calls_in_flight_ = 0;
     std::size_t members_in_flight_ = 0;
+
+    // Holds the highest Waiting::half that was assigned.
     std::uint64_t last_half_ = 0;
+
     Endpoints endpoints_;
 
     // True if two members were present at once since the queue was last idle.

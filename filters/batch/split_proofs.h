@@ -3,7 +3,8 @@
 //
 // After a 2xx that cannot be split, batching for the target is paused, and its requests are sent alone:
 //   * On a safe route, such a response costs only a second call. So the pause ends, and the target may prove
-//     itself again. The pause doubles until a shared call succeeds, because some servers fail only those.
+//     itself again. The pause doubles until a shared call succeeds, because some servers respond correctly
+//     only to a single request.
 //   * Once a target has sent both too many and too few results, each wrong count pauses it for an hour. In
 //     one call these errors could cancel out, and clients would get each other's results.
 //   * On a route that is not safe, the pause never ends, because such a response fails requests that may have

@@ -10,7 +10,7 @@
 // Invariants
 //   * Each arrive() and each settle() gets exactly one callback, on the client's loop, inside a Loop::Event,
 //     and never before the function has returned. The Claimant must live until that callback or close().
-//   * A Claimant has at most one operation outstanding.
+//   * A Claimant has at most one call outstanding.
 //   * on_claim_result(Forward) comes after the claim is durable. on_settled() comes after the report is
 //     durable or its write has failed.
 //   * A store that is unavailable reports StoreFailed within a bounded time.
@@ -88,9 +88,10 @@ class StoreClient {
     // Forward, with that result's `owner`.
     virtual void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) = 0;
 
-    // Reports that `person` sent a write that claims no key, which ends the replays of that person's earlier
-    // writes (rules/rules.h). The store writes only if the person has a live key. `done` runs later. Returns
-    // false, and never calls `done`, if the store is down or overloaded.
+    // In content mode, a `person` is one sender of requests (rules/rules.h). This call reports that the
+    // person sent a write that claims no key. That write "overtakes" the person's earlier writes, whose
+    // responses are then no longer replayed. The store writes only if the person has a live key. `done` runs
+    // later. Returns false, and never calls `done`, if the store is down or overloaded.
     virtual bool overtake(const Digest& person, std::function<void(bool recorded)> done) = 0;
 
     // Cancels all outstanding callbacks. Call it before the loop ends; the client does nothing afterwards.

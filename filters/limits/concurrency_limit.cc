@@ -98,7 +98,6 @@ void ConcurrencyLimit::Mean::add(double value) {
     ++count;
 }
 
-// Applies the changes that are due to the passage of time.
 void ConcurrencyLimit::on_time(Instant now) {
     if (in_flight_ == 0 && now - last_event_ > kIdle) {
         restart_window(now);
@@ -150,7 +149,6 @@ double ConcurrencyLimit::gradient() const {
     return std::max(gradient, kGradientMin);
 }
 
-// Updates the baseline from a window's mean.
 void ConcurrencyLimit::update_baseline(double mean) {
     if (baseline_ == 0 || mean < kRecoveredShare * baseline_) {
         baseline_ = mean;

@@ -85,7 +85,10 @@ class ConcurrencyLimit {
     static constexpr std::uint32_t kWindowSlowSamples = 5;
     static constexpr Duration kWindowSlow = std::chrono::milliseconds(500);
     static constexpr std::uint32_t kEpochSamples = 500;
-    static constexpr Duration kIdle = std::chrono::seconds(1);  // idle time that restarts windows
+
+    // After this time without a request in flight, the window and the epoch start again.
+    static constexpr Duration kIdle = std::chrono::seconds(1);
+
     static constexpr Duration kMeasurePeriod = std::chrono::seconds(30);
     static constexpr Duration kMeasureEarlyPeriod = std::chrono::seconds(10);
     static constexpr Duration kMeasureMin = std::chrono::milliseconds(100);
@@ -157,13 +160,22 @@ class ConcurrencyLimit {
         Mean latency;
     };
 
+    // Applies the changes that are due to the passage of time.
     void on_time(Instant now);
+
     void close_window(Instant now);
+
+    // Returns the factor by which the current window scales the limit; see the top of this file.
     double gradient() const;
+
+    // Updates the baseline from a window's mean.
     void update_baseline(double mean);
+
     void start_measurement(Instant now, bool may_rise);
     void end_measurement(Instant now);
     void restart_window(Instant start);
+
+    // Returns the next time at which a regular measurement may start.
     Instant slot_after(Instant now) const;
 
     ConcurrencyLimits limits_;
@@ -171,9 +183,12 @@ class ConcurrencyLimit {
     double limit_;
     bool slow_start_ = true;
     std::uint32_t in_flight_ = 0;
-    double baseline_ = 0;               // ns
-    bool baseline_provisional_ = true;  // from less than an epoch
-    double last_mean_ = 0;              // ns
+    double baseline_ = 0;  // ns
+
+    // True while the baseline rests on less than a whole epoch of samples.
+    bool baseline_provisional_ = true;
+
+    double last_mean_ = 0;  // ns
     Window window_;
     Mean epoch_;
     Measurement measurement_;

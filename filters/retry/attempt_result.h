@@ -46,13 +46,13 @@ struct AttemptResult {
     AttemptEnd end = AttemptEnd::kOther;
     Delivery delivery = Delivery::kMaybeExecuted;
 
-    // After a failure: the connection had been used before this attempt.
+    // True if the attempt failed on a connection that had been used before this attempt.
     bool reused = false;
 
-    // After a failure: the request was pipelined, and its connection gave it back without a response.
+    // True if the request was pipelined, and its connection gave it back without a response.
     bool returned = false;
 
-    // After a failure: the request was sent, but the HTTP/2 upstream has declared it unprocessed.
+    // True if the request was sent, but the HTTP/2 upstream has declared it unprocessed.
     bool stream_refused = false;
 
     // These hold the status and the Retry-After of a response. For gRPC, the status is mapped from the code.

@@ -7,8 +7,8 @@
 namespace outrider::filters {
 namespace {
 
-// Separates connection attempts to the same endpoint. They happen when panic_percent keeps a refusing
-// endpoint in use, or when this process has run out of descriptors.
+// Two attempts to connect to the same endpoint are this far apart. An endpoint is tried again when
+// panic_percent keeps a refusing endpoint in use, or when this process has run out of descriptors.
 constexpr Duration kConnectBackoff = std::chrono::milliseconds(50);
 
 // Delays the retry after a reset. A dying process closes its connections before its listening socket, so an

@@ -12,10 +12,10 @@
 //   met the sidecar of a dead replica     once and elsewhere, if deduplicated        no
 //   ended as [route.retry] lists          as retry.h says                            yes
 //
-// The implicit retry needs no configuration. It leaves two cases to [route.retry]: a request with
-// `no_implicit_retry`, and, if the route has that table, the reset of a new connection. Neither exception
-// applies to a deduplicated request. One broken connection can carry more such requests than the budget
-// allows, and their resends add no work for the application.
+// The implicit retry needs no configuration. It leaves two cases to [route.retry]. The first is a request
+// with `no_implicit_retry`. The second is the reset of a new connection, on a route that has [route.retry].
+// Neither exception applies to a deduplicated request. One broken connection can carry more such requests
+// than the budget allows, and their resends add no work for the application.
 //
 // Invariants:
 //   * a request that is not retryable is never resent after Delivery::kMaybeExecuted

@@ -95,8 +95,8 @@ double ewma_update(double old_us, double sample_us, Duration elapsed);
 
 // ---- Bounds -----------------------------------------------------------------------------------------------
 
-// Maglev uses kMaglevTableSmall for up to the first number of endpoints, and kMaglevTableLarge for more than
-// the second.
+// Maglev uses kMaglevTableSmall for at most kMaglevSmallEndpoints endpoints, and kMaglevTableLarge for more
+// than kMaglevLargeEndpoints. In between it uses kMaglevTable.
 inline constexpr std::size_t kMaglevSmallEndpoints = 16;
 inline constexpr std::size_t kMaglevLargeEndpoints = 6553;
 

@@ -15,11 +15,14 @@ namespace outrider::idempotency {
 namespace {
 
 constexpr const char* kArchiveHeadName = "archive";
-// A load may take seconds.
+// A load may take seconds, so a failed one is retried less often than other work.
 constexpr Duration kLoadRetryInterval = std::chrono::seconds(15);
 // A failed read stays visible for several polls of the status.
 constexpr Duration kReadProblemTime = std::chrono::seconds(15);
-constexpr std::size_t kDeletionsMax = 8;  // between two rounds
+
+// One maintain() deletes at most this many files, because requests wait meanwhile.
+constexpr std::size_t kDeletionsMax = 8;
+
 // This estimates the memory of one element of packs_.
 constexpr std::uint64_t kPackMemoryBytes = 176;
 constexpr std::uint64_t kDiskBlockBytes = 4096;
@@ -183,7 +186,8 @@ Result<void> Archive::load_filter() {
         return Error{options_.directory +
                      " has too many files of keys; the store works again when some have expired"};
 
-    filter_ = PackFilter(options_.max_memory);  // frees a failed attempt first
+    // The filter of a failed load is freed first, so that two large filters never exist at once.
+    filter_ = PackFilter(options_.max_memory);
     filter_ = PackFilter(options_.max_memory, items);
     for (auto& [id, pack] : packs_) {
         const Result<IndexWords> keys = read_section(id, kByKey);

@@ -3,8 +3,9 @@
 // says which packs may have a key (local/pack_filter.h). All calls run on the store's thread, and block on
 // the disk.
 //
-// Only final keys are archived; see is_final(). So no entry replaces another, and packs need no compaction. A
-// pack is deleted when its last key has expired. A full store deletes only a pack's file of responses.
+// Only final keys are archived: those that no request can change any more (is_final()). So no entry replaces
+// another, and packs need no compaction. A pack is deleted when its last key has expired. A full store
+// deletes only a pack's file of responses.
 //
 // The archive has a clock of its own, which never steps. A step of the wall clock changes only an offset.
 //
@@ -77,11 +78,19 @@ class Archive {
     struct Totals {
         // An expired or forgotten key counts until its pack is deleted.
         std::uint64_t keys = 0;
-        std::uint64_t keys_bytes = 0;  // with the indexes
+
+        // Counts the files of keys and their indexes.
+        std::uint64_t keys_bytes = 0;
+
         std::uint64_t responses_bytes = 0;
-        std::uint64_t garbage_bytes = 0;  // about to be deleted
+
+        // Counts the files that wait for their deletion.
+        std::uint64_t garbage_bytes = 0;
+
         Instant first_claim = Instant::max();
-        Instant first_expiry = Instant::max();  // of a whole pack
+
+        // At these times the first and the last pack expire as a whole.
+        Instant first_expiry = Instant::max();
         Instant last_expiry = Instant::min();
         EarlyLoss lost_responses;
 
@@ -113,8 +122,8 @@ class Archive {
     // Returns how many more packs add() can take.
     std::size_t room_for_packs() const { return filter_.free_slots(); }
 
-    // Returns the result for a request whose key or operation is archived, which is never Forward. Returns
-    // nullopt if the archive has neither, and StoreFailed until the archive is loaded.
+    // Returns the result for a request whose key or operation (rules/key.h) is archived. That result is never
+    // Forward. Returns nullopt if the archive has neither, and StoreFailed until the archive is loaded.
     std::optional<ClaimResult> result_for(const Arrival& arrival, const IdempotencyPolicy& policy);
 
     // Returns the live entries of a key, or with kByOperation those of an operation. Entries with a response
@@ -155,6 +164,8 @@ class Archive {
         PackSummary summary;
         PackFilter::Slot slot = 0;
         bool has_responses = true;
+
+        // These say that the pack's damage was logged, and that a loss of keys was logged.
         bool damage_reported = false;
         bool loss_reported = false;
     };
@@ -184,21 +195,42 @@ class Archive {
     void follow_wall_clock(const ClockAnchor& now);
     Result<void> save_head();
     void expire(Instant now);
+
+    // Queues all files of a pack for deletion.
     void discard(std::uint64_t pack_id, const Pack& pack);
+
     Result<void> delete_garbage(std::size_t files_max);
     void update_totals();
+
+    // Acts like report(). The error also becomes problem(), and stops the writing until the next retry.
     void fail(const Error& error, Instant now);
+
+    // Counts an error, and logs it unless another was logged recently.
     void report(const Error& error, Instant now);
+
+    // Converts a time on the archive's clock.
     Instant instant_of(std::uint64_t micros) const;
+
     PackFiles files_of(std::uint64_t pack_id) const;
 
     // These functions are defined in archive_read.cc.
+
+    // Rebuilds a pack's index from its file of keys. `cause` says why the stored index cannot be used.
     Result<PackIndex> rebuild_index(std::uint64_t pack_id, const Error& cause);
+
+    // Reads one section of a pack's index, and rebuilds an index that cannot be read.
     Result<IndexWords> read_section(std::uint64_t pack_id, PackSection section);
+
+    // Returns where the entries with this hash are in the pack's file of keys. Nullopt selects all entries.
     Result<std::vector<std::uint64_t>> offsets_in(std::uint64_t pack_id, PackSection section,
                                                   std::optional<std::uint64_t> hash);
+
+    // Returns nullopt for a key that has expired or is forgotten.
     Result<std::optional<ArchivedKey>> read_key(std::uint64_t pack_id, std::uint64_t offset, Instant now);
+
     Result<std::shared_ptr<const StoredResponse>> read_response(const ArchivedKey& key);
+
+    // Logs a pack's damage once, and leaves a marker file, so that the alert outlasts a restart.
     void note_damage(std::uint64_t pack_id, std::string_view suffix, const Error& error);
 
     wal::FileSystem& files_;
@@ -221,7 +253,10 @@ class Archive {
     std::deque<SharedResponse> shared_responses_;
     std::string problem_;
     Instant retry_at_ = Instant::min();
+
+    // Describes a request's failed read, which problem() shows for a while.
     std::string read_problem_;
+
     Instant read_failed_at_{};
     LogThrottle error_log_;
 };

@@ -16,7 +16,9 @@ namespace {
 
 constexpr std::size_t kCachedSectionsMax = 8;
 constexpr std::size_t kSharedResponsesMax = 256;
-constexpr std::size_t kListedEntriesMax = 250;  // about a millisecond
+
+// One list() reads at most this many entries, which takes about a millisecond.
+constexpr std::size_t kListedEntriesMax = 250;
 
 struct PackCursor {
     std::uint64_t pack_id = 0;
@@ -40,18 +42,23 @@ std::optional<PackCursor> parse_pack_cursor(std::string_view text) {
 
 std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const IdempotencyPolicy& policy) {
     const auto unreadable = [&](const Error& error) -> ClaimResult {
+        // The index proves an earlier request, but its outcome is lost. UnknownReason has no value for
+        // damage, so kRestart stands in.
         if (is_damage(error))
             return OutcomeUnknown{.why = UnknownReason::kRestart, .until = arrival.now + policy.window};
         report(error, arrival.now);
         if (!loaded_) return StoreFailed{};
         read_problem_ = error.message;
         read_failed_at_ = arrival.now;
+        // This reason makes the client retry, and the disk may work again by then.
         return Conflict{.why = ConflictReason::kInFlight};
     };
 
     auto own = find(arrival.request.key, arrival.now);
     if (!own) return unreadable(own.error());
     if (own->empty()) {
+        // The same request may have come with other credentials. It then has another key, but the same
+        // operation (rules/key.h).
         const auto holders = find(arrival.request.operation, arrival.now, kByOperation);
         if (!holders) return unreadable(holders.error());
         if (holders->empty()) return std::nullopt;
@@ -69,6 +76,7 @@ std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const Ide
             return unreadable(response.error());
         }
     }
+    // An archived key is done, so arrive() claims nothing. It needs no generation, and asks for no write.
     return arrive(key.state, arrival, policy, Generation{}).result;
 }
 
@@ -152,7 +160,6 @@ Result<IndexWords> Archive::read_section(std::uint64_t pack_id, PackSection sect
     return std::move(index->sections[section]);
 }
 
-// Rebuilds a pack's index from its file of keys. `cause` says why the stored index cannot be used.
 Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id, const Error& cause) {
     const PackFiles files = files_of(pack_id);
     Pack& pack = packs_.at(pack_id);
@@ -165,9 +172,11 @@ Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id, const Error& cau
 
     // A rebuilt index lacks the damaged keys. The stored one has them, and may be readable next time.
     if (!intact && !is_damage(cause)) return cause;
+    // A size of 0 means that the stored summary was unreadable. Even an incomplete one is better than none.
     if (intact || pack.summary.keys_bytes == 0) pack.summary = index->summary;
     if (!intact && !pack.loss_reported) {
         pack.loss_reported = true;
+        // note_damage() logs once for each pack. A loss of keys must be logged even after lesser damage.
         pack.damage_reported = false;
         note_damage(pack_id, PackFiles::kKeys,
                     Error{files.path(PackFiles::kKeys) +
@@ -176,7 +185,6 @@ Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id, const Error& cau
     return index;
 }
 
-// Returns nullopt for a key that has expired or is forgotten.
 Result<std::optional<ArchivedKey>> Archive::read_key(std::uint64_t pack_id, std::uint64_t offset,
                                                      Instant now) {
     const Result<PackEntry> entry = files_of(pack_id).read_entry(offset);
@@ -208,7 +216,6 @@ Result<std::shared_ptr<const StoredResponse>> Archive::read_response(const Archi
     return response;
 }
 
-// Logs a pack's damage once, and leaves a marker file, so that the alert outlasts a restart.
 void Archive::note_damage(std::uint64_t pack_id, std::string_view suffix, const Error& error) {
     if (options_.errors != nullptr) options_.errors->add();
     Pack& pack = packs_.at(pack_id);

@@ -89,6 +89,7 @@ void Archiver::drop_archived_keys() {
 void Archiver::write_packs() {
     if (writing_.valid() && writing_.wait_for(Duration{}) == std::future_status::ready) finish_writing();
     for (;;) {
+        // Waiting for a slow writer bounds the table's memory.
         if (table_.final_bytes() >= 2 * pack_bytes()) finish_writing();
         if (writing_.valid() || table_.final_bytes() < pack_bytes() || !archive_.begin_writing(now_)) return;
 
@@ -106,7 +107,6 @@ void Archiver::write_packs() {
     }
 }
 
-// Takes the oldest final keys, and groups them by their expiry.
 void Archiver::gather_packs() {
     std::vector<DoneRecord> records;
     records.reserve(table_.counts().done);
@@ -176,8 +176,6 @@ void Archiver::measure_disk(std::uint64_t log_bytes) {
     disk_bytes_max_ = std::min(disk_bytes_max_, std::max(configured ? room : room / 2, kDiskBytesMin));
 }
 
-// Returns the disk space that is set aside for the log.
-// Keys that are not final stay there, however many they are.
 std::uint64_t Archiver::log_reserve() const {
     return kLogReserveFiles * file_bytes() +
            kLogBytesPerTableByte * (table_.stored_bytes() - table_.final_bytes());

@@ -1,13 +1,15 @@
 // Moves the final keys of a log store from its table in memory (rules/table.h) into its archive on disk
-// (local/archive.h). The archiver also keeps the store within max_disk and max_memory. It runs on the store's
-// thread, between two rounds of commands. Another thread writes the archive's files, which are called packs.
+// (local/archive.h). A key is final if no request can change it any more. The archiver also keeps the store
+// within max_disk and max_memory. It runs on the store's thread, between two rounds of commands. Another
+// thread writes the archive's files, which are called packs.
 //
 // This is the flush of a log-structured merge tree (O'Neil et al., 1996). No merge follows, because keys
 // expire. A response is written twice, into the log and into a pack. In return the log stays short, and a
 // start reads only the indexes.
 //
 // Invariants
-//   * A key leaves the table, and so the log, only after its pack is durable and in the filter.
+//   * A key leaves the table, and so the log, only after its pack is durable, and the archive can find the
+//     key.
 //   * The table holds less than two packs of final keys: the store's thread waits for a slow writer.
 //   * The expiry times in one pack differ by at most a 24th of the window, or by 10 s if that is more. So
 //     keys with short windows soon free their space.
@@ -91,9 +93,17 @@ class Archiver {
     void drop_archived_keys();
     void measure_disk(std::uint64_t log_bytes);
     void write_packs();
+
+    // Takes the oldest final keys, and groups them by their expiry.
     void gather_packs();
+
     void enforce_limits();
+
+    // Packs are written once the table's final keys take this much memory.
     std::uint64_t pack_bytes() const;
+
+    // Returns the disk space that is set aside for the log. Keys that are not final stay there, however many
+    // they are.
     std::uint64_t log_reserve() const;
 
     const config::StoreSettings& settings_;

@@ -26,11 +26,15 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
 
     ~LocalClient() override;
 
+    // StoreClient (../store.h) describes these functions.
     void arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                 Instant arrived) override;
     void cancel_request(Claimant& claimant) override;
     void settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) override;
+
+    // Reports a new write of a sender in content mode, whose earlier responses are then no longer replayed.
     bool overtake(const Digest& person, std::function<void(bool recorded)> done) override;
+
     void close() override;
 
   private:
@@ -44,6 +48,8 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
     };
 
     Ticket take_slot(Claimant& claimant);
+
+    // Frees the slot for another command, and returns the claimant that waited in it.
     Claimant& free_slot(Slot& slot);
 
     // Answers a command without the store, because too many are outstanding. The reply is delivered later.
@@ -60,9 +66,15 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
     std::deque<Slot> slots_;
     std::vector<std::uint32_t> free_slots_;
     std::size_t outstanding_ = 0;
-    std::deque<std::function<void(bool)>> overtakes_;  // awaiting replies
-    std::vector<Command> commands_;                    // of this turn
-    std::vector<Reply> refused_;                       // posted to our own loop
+
+    // Holds the callback of each overtake() that awaits its reply, oldest first.
+    std::deque<std::function<void(bool)>> overtakes_;
+
+    // Collects the commands of the current loop turn.
+    std::vector<Command> commands_;
+
+    // Holds the replies from refuse() until a posted task delivers them.
+    std::vector<Reply> refused_;
 };
 
 }  // namespace outrider::idempotency

@@ -39,8 +39,12 @@ class CommitDelay {
     bool yielded(std::size_t more, Duration took);
 
   private:
+    // True if the previous round was large and waited for the disk.
     bool worthwhile_ = false;
-    int yields_ = 0;   // of this round
+
+    // Counts the yields before the current round.
+    int yields_ = 0;
+
     int backoff_ = 0;  // rounds left without yields
 };
 

@@ -12,7 +12,10 @@ namespace outrider::idempotency {
 namespace {
 
 constexpr std::size_t kBucketsMax = std::size_t{4} << 20;
-constexpr std::uint64_t kMoveBytes = std::uint64_t{512} << 10;  // in one round
+
+// One round moves about this many bytes of keys, plus the size of the previous round's records.
+constexpr std::uint64_t kMoveBytes = std::uint64_t{512} << 10;
+
 // A key may outlive its window by this much, for a late response.
 constexpr Duration kLateTime = std::chrono::seconds(60);
 constexpr Duration kSegmentAgeMin = std::chrono::seconds(1);
@@ -200,7 +203,8 @@ Result<void> LocalEngine::open_log() {
     if (!opened) return opened.error();
     log_ = std::move(*opened);
 
-    // The last segment's age is unknown, and restarts must not keep that segment young.
+    // The last segment's age is unknown, so it counts from the oldest key. Otherwise frequent restarts would
+    // keep that segment from ever ending.
     const std::optional<OldestKey> oldest = rounds_->table().oldest();
     log_->rotate_by(oldest ? oldest->claimed + segment_age_max(started_) : started_);
 
@@ -243,7 +247,6 @@ void LocalEngine::rewrite_if_due(Instant now) {
     if (rounds_->rewrite(now, log_wants_moves() ? move_bytes : 0)) static_cast<void>(commit());
 }
 
-// Returns the age at which a segment ends. The key that expires last reveals the longest window.
 Duration LocalEngine::segment_age_max(Instant now) const {
     const Duration longest_window = rounds_->table().last_window_end() - now - kLateTime;
     return std::max(longest_window / kSegmentsPerWindow, kSegmentAgeMin);
@@ -280,7 +283,6 @@ bool LocalEngine::log_wants_moves() const {
     return rounds_->must_move() || log_->disk_bytes() > log_bytes_max;
 }
 
-// Writes the round's records, if there is a log, and ends the round.
 Result<void> LocalEngine::commit() {
     if (!log_ || rounds_->changes() == 0) {
         const std::uint64_t first = next_position_;
@@ -391,7 +393,8 @@ Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, 
     const Result<void> written = commit();
     if (resolved == Resolved::kResolved && written) {
         rounds_->resolve(key, resolution);
-        static_cast<void>(commit());  // the waiters' claims
+        // The resolution has woken the key's waiters, and one of them may have claimed the key.
+        static_cast<void>(commit());
     }
     rounds_->take_replies(replies);
 

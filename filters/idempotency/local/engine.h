@@ -59,8 +59,10 @@ class LocalEngine {
         std::function<void(Duration)> delay;
 
         StoreMetrics metrics{};
-        std::optional<Bytes> memory_limit{};  // of the process
-        Bytes memory_in_use{};                // before this store opens
+
+        // These are the process's limit, if it has one, and its use before this store opens.
+        std::optional<Bytes> memory_limit{};
+        Bytes memory_in_use{};
 
         // Archiver::Options describes these three.
         std::function<std::optional<std::uint64_t>()> free_bytes{};
@@ -122,22 +124,36 @@ class LocalEngine {
 
     Result<std::unique_ptr<wal::FileLock>> take_lock(const std::string& file) const;
     Result<void> open_log();
+
+    // Returns true if the table and one segment of this size fit into the process's memory limit.
     bool has_memory_for(std::uint64_t segment_bytes) const;
+
     Error too_large_for_memory() const;
     void make_archiver();
     void make_rounds();
+
+    // Returns the age at which a segment ends. The key that expires last reveals the longest window.
     Duration segment_age_max(Instant now) const;
+
     void maintain_archive();
     void sweep(Instant now);
     void rewrite_if_due(Instant now);
+
+    // Returns true if keys should move, so that the oldest segments can be deleted.
     bool log_wants_moves() const;
+
+    // Writes the round's records, if there is a log, and ends the round.
     Result<void> commit();
+
     KeyView view_of(const ArchivedKey& key, Instant now) const;
     Result<Resolved> resolve_archived(const Digest& key, Resolution resolution);
 
     // Returns why new keys are refused, or an empty string.
     std::string_view why_full() const;
+
+    // Logs that the store refuses new keys, or has begun to evict responses or keys.
     void log_losses(Instant now);
+
     Usage memory_usage() const;
 
     const config::StoreSettings settings_;

@@ -14,8 +14,9 @@
 
 namespace outrider::idempotency {
 
-// Sums up all keys that a store has ever recorded. The growth of a sum per second is the number of keys, or
-// bytes, that the store holds in a steady state.
+// Sums up the lifetimes of all keys that a store has ever recorded. `byte_seconds` weighs each lifetime by
+// its key's size. A sum's growth per second is the number of keys, or bytes, that the store holds in a steady
+// state.
 struct Demand {
     double key_seconds = 0;
     double byte_seconds = 0;

@@ -174,7 +174,8 @@ void LocalLog::reopen(Instant now) {
     }
 
     reopen_at_.reset();
-    reopen_delay_ = std::min(2 * reopen_delay_, kReopenMax);  // until a write succeeds
+    // The disk may still be broken, so only a successful write resets the delay.
+    reopen_delay_ = std::min(2 * reopen_delay_, kReopenMax);
     log_info("store {}: the write-ahead log in {} is open again", options_.store, options_.directory);
     problem_logged_ = false;
     problem_.clear();

@@ -110,9 +110,15 @@ class LocalLog {
     Result<void> sync();
     void on_write_failed(const std::string& what);
     void on_write_succeeded();
+
+    // Calls reopen_wal(), logs the result, and plans the next attempt after a failure.
     void reopen(Instant now);
+
     Result<void> reopen_wal();
+
+    // Calls release_segments(), and logs and retries a failure.
     void trim(std::optional<std::uint64_t> low_water, Instant now);
+
     Result<void> release_segments(std::optional<std::uint64_t> low_water, Instant now);
     wal::WalOptions wal_options() const {
         return {.segment_bytes = options_.segment_bytes, .skip_damage = true, .version = kVersion};
@@ -129,7 +135,9 @@ class LocalLog {
     wal::Index confirmed_;
 
     std::string problem_;
-    bool problem_logged_ = false;  // in the application log
+
+    // True if the problem was logged as an error, so that its end is logged too.
+    bool problem_logged_ = false;
 
     // No failed write is logged before this time.
     Instant quiet_until_{};

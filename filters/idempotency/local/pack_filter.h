@@ -81,8 +81,11 @@ class PackFilter {
     std::vector<Slot> sweeping_;
     std::vector<Slot> free_;
 
-    std::uint64_t removed_items_ = 0;  // of removed_
-    std::size_t next_bucket_ = 0;      // of the sweep
+    // Counts the items of the slots in removed_.
+    std::uint64_t removed_items_ = 0;
+
+    // The next sweep() begins at this bucket.
+    std::size_t next_bucket_ = 0;
 };
 
 }  // namespace outrider::idempotency

@@ -74,8 +74,11 @@ void append_pack_entry(std::string& keys, std::uint64_t pack_id, const PackEntry
 std::optional<PackEntry> decode_pack_entry(std::string_view bytes, std::uint64_t pack_id,
                                            std::uint64_t offset);
 
-// An index finds entries by their key, by the operation that they hold, and by the key as its client sent it.
+// An index has three sections. They find entries by the key's digest, by the operation (rules/key.h), and by
+// the key as its client sent it.
 enum PackSection : std::uint8_t { kByKey, kByOperation, kByClientKey, kPackSections };
+
+// Holds 8-byte words of a file, usually one section of ID.index. Each word of a section locates one entry.
 using IndexWords = std::vector<std::uint64_t>;
 
 // Returns the hash under which a section lists `value`. Its low kPackOffsetBits are zero.

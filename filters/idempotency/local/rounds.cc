@@ -114,11 +114,12 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     }
 
     ArrivalEffects effects = table_.arrive(arrival, command.policy);
-    // A person's request overtakes that person's other keys when it first arrives, and when
-    // it claims its key.
+    // In content mode, a request ends the replays of its sender's other keys. It does so when it first
+    // arrives, and again when it claims its key after a wait.
     if (arrival.request.person && (!parked_since || effects.persist))
         overtake(*arrival.request.person, arrival.request.key);
 
+    // StoreFull means a lack of memory only if the archiver has not forbidden the claim.
     if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts(arrival.request);
     if (const auto* forward = std::get_if<Forward>(&effects.result)) {
         memory_full_ = false;
@@ -140,7 +141,6 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     reply(ticket, parked_since, std::move(effects.result));
 }
 
-// Asks the archive about each request that the table might forward. A person's key is never archived.
 std::optional<ClaimResult> LocalRounds::archived_result(const Arrival& arrival,
                                                         const IdempotencyPolicy& policy) {
     if (!ask_archive_ || arrival.request.person) return std::nullopt;
@@ -214,7 +214,6 @@ void LocalRounds::resolve(const Digest& key, Resolution resolution) {
 
 // ---- Waiters ----------------------------------------------------------------------------------------------
 
-// Retries the waiters in order, ahead of later commands. The first may become the owner; the rest park again.
 void LocalRounds::wake(const Digest& key) {
     for (const WaiterId id : waiting_.wake(key)) {
         Parked parked = take_parked(id);
@@ -304,7 +303,8 @@ void LocalRounds::take_replies(std::vector<Reply>& out) {
 }
 
 void LocalRounds::remember_unwritten(const KeyGeneration& id) {
-    if (unwritten_.size() >= kUnwrittenMax) return;  // "unknown" after a restart
+    // A record beyond the bound is never written, so its key may be unknown after a restart.
+    if (unwritten_.size() >= kUnwrittenMax) return;
     unwritten_.push_back(id);
     if (!rewrite_at_ || *rewrite_at_ <= now_) rewrite_at_ = now_ + kRewriteAfter;
 }

@@ -1,6 +1,7 @@
-// Applies the workers' commands to a local store's keys and parked requests. Commands come in batches, called
-// rounds, and each round needs only one write to the log. This class reads no clock and does no I/O. Its
-// caller (local/engine.h) writes the records, and reports whether they are durable.
+// Applies the workers' commands to a local store's keys, and to the duplicates that are parked until a key
+// changes. Commands come in batches, called rounds, and each round needs only one write to the log. This
+// class reads no clock and does no I/O. Its caller (local/engine.h) writes the records, and reports whether
+// they are durable.
 //
 // A round has these steps:
 //   * Call begin(), and then apply() for each command until full().
@@ -65,8 +66,8 @@ struct SettleCommand {
     Report report;
 };
 
-// Carries StoreClient::overtake().
-// The replies to these commands keep their order, so the ticket needs no slot.
+// Carries StoreClient::overtake(), which ends the replays for one sender in content mode. The replies to
+// these commands keep their order, so the ticket needs no slot.
 struct OvertakeCommand {
     Digest person;
 };
@@ -234,7 +235,10 @@ class LocalRounds {
     // Describes a record of this round.
     struct RecordInfo {
         KeyGeneration id;
-        bool is_state = false;  // the table tracks its position
+
+        // False if the record removes its key. The table tracks the positions of all other records.
+        bool is_state = false;
+
         bool is_claim = false;
         std::size_t size = 0;
     };
@@ -246,17 +250,28 @@ class LocalRounds {
         std::size_t reply = 0;  // index into replies_
     };
 
+    // `parked_since` is set if the request was parked, and now tries again.
     void apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since);
+
+    // Asks the archive about each request that the table might forward. A person's key is never archived.
     std::optional<ClaimResult> archived_result(const Arrival& arrival, const IdempotencyPolicy& policy);
+
     void cancel_request(Ticket ticket);
     void apply_settle(Ticket ticket, SettleCommand command);
     void overtake(const Digest& person, const std::optional<Digest>& spared);
     void client_gone(std::uint32_t client);
     OwnerEffects settle(SettleCommand& command);
+
+    // Retries the waiters in order, ahead of later commands. The first may become the owner; the rest park
+    // again.
     void wake(const Digest& key);
+
     Parked take_parked(WaiterId id);
     void reply(Ticket ticket, std::optional<Instant> parked_since, ClaimResult result);
+
+    // Adds a record to the round.
     void write(const Record& record, Generation generation);
+
     void rewrite_key(const KeyGeneration& id);
     void remember_unwritten(const KeyGeneration& id);
     void end_round();
@@ -273,14 +288,19 @@ class LocalRounds {
     std::uint64_t next_position_ = 0;  // above every log position
     std::uint64_t move_below_ = 0;
     std::vector<KeyGeneration> unwritten_;
-    std::optional<Instant> rewrite_at_;  // while there is something unwritten
+
+    // The records in unwritten_ are written again at this time. Empty if there are none.
+    std::optional<Instant> rewrite_at_;
 
     // The remaining members describe the current round.
     Instant now_{};
     std::string encoded_;
     std::vector<RecordInfo> record_infos_;
     std::vector<Claim> claims_;
-    std::vector<std::size_t> settle_replies_;  // indexes of replies with records
+
+    // Indexes the elements of replies_ that failed() must mark as not durable.
+    std::vector<std::size_t> settle_replies_;
+
     std::size_t archived_results_ = 0;
     bool memory_full_ = false;
     std::vector<Reply> replies_;

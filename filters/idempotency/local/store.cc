@@ -177,7 +177,6 @@ void LocalStore::run() {
     engine_->finish();
 }
 
-// Returns false when the store is stopping and no work is left.
 bool LocalStore::wait_for_work(std::vector<Command>& commands, std::vector<AdminTask>& tasks) {
     const std::optional<Instant> due = engine_->next_due();
     std::unique_lock lock(mutex_);

@@ -87,15 +87,23 @@ class LocalStore final : public Store {
 
     // These functions run on the store's thread.
     void run();
+
+    // Returns false when the store is stopping and no work is left.
     bool wait_for_work(std::vector<Command>& commands, std::vector<AdminTask>& tasks);
+
     void yield_for_more_commands(std::unique_lock<std::mutex>& lock);
     void dispatch_replies(std::vector<Reply>& replies);
     static void post(const std::shared_ptr<ClientHandle>& handle, std::vector<Reply> replies);
     void forget_closed(const std::vector<std::uint32_t>& ids);
 
     const std::unique_ptr<LocalEngine> engine_;
-    const std::string directory_;  // kind log
+
+    // Only a store of kind log has a directory.
+    const std::string directory_;
+
+    // A client with this many outstanding commands refuses further claims.
     const std::size_t commands_max_;
+
     uv::Loop& main_;
 
     // The mutex guards the members of this group.

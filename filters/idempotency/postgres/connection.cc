@@ -143,7 +143,6 @@ void Connection::connect_failed(const Problem& problem) {
     fail_all(std::move(unsent), {.problem = problem, .in_doubt = false});
 }
 
-// Ends a connection or an attempt to connect. `in_doubt` applies to the batch in flight.
 void Connection::disconnect(const Problem& problem, bool in_doubt) {
     close_socket();
     loop_.schedule(reconnect_timer_, backoff(failures_, kReconnectFirst, kReconnectMax, random_));
@@ -294,7 +293,6 @@ void Connection::take_results() {
     }
 }
 
-// Returns why this server is unusable, according to the preamble or to the test of a new connection.
 std::optional<Problem> Connection::preamble_problem() const {
     const std::vector<Rows>& results = batch_->results;
     const std::size_t failed = first_error(results);

@@ -1,8 +1,9 @@
 // One thread's connection to PostgreSQL. It runs statements in batches, and reconnects whenever it breaks.
 //
 // The statements of one turn of the loop form a batch, in libpq's pipeline mode. A batch ends with one Sync,
-// so it is one transaction with one flush of the server's log. Statements that come meanwhile form the next
-// batch: a second Sync in flight would confuse PgBouncer, and the server runs one batch at a time anyway.
+// so it is one transaction with one flush of the server's log. Statements that come while a batch is in
+// flight form the next batch. A second Sync in flight would confuse PgBouncer, and the server runs one batch
+// at a time anyway.
 //
 // Each batch begins with a preamble, which sets up its transaction and checks the schema's version. So
 // nothing depends on the session, and PgBouncer's transaction mode works. The first batch of a connection
@@ -110,8 +111,13 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
     void connect();
     void on_connect_result(Result<Handle> connected);
     void on_connect_deadline(Instant now);
+
+    // Tells the listener, and fails the queued statements. Unlike disconnect(), this plans no new attempt.
     void connect_failed(const Problem& problem);
+
+    // Ends a connection or an attempt to connect. `in_doubt` applies to the batch in flight.
     void disconnect(const Problem& problem, bool in_doubt);
+
     void close_socket();
     void on_socket_error();
 
@@ -119,8 +125,14 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
     void flush_output();
     void read_input();
     void take_results();
+
+    // Returns why this server is unusable, according to the preamble or to the test of a new connection.
     std::optional<Problem> preamble_problem() const;
+
     void finish_batch();
+
+    // Fails or requeues the statements of a batch that the server has rolled back. `failed` is the index of
+    // the error in batch.results.
     void roll_back(Batch batch, std::size_t failed);
 
     void expire_calls(Instant now);
@@ -140,7 +152,10 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
     std::optional<Connector> connector_;  // set while connecting
     MemberTimer<&Connection::connect> reconnect_timer_{*this};
     MemberTimer<&Connection::on_connect_deadline> connect_deadline_{*this};
-    unsigned failures_ = 0;                   // consecutive; sets the backoff
+
+    // Counts the failures since the last working connection, for the backoff.
+    unsigned failures_ = 0;
+
     std::optional<Problem> connect_failure_;  // why the last attempt failed
 
     Handle handle_;

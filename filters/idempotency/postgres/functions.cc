@@ -105,8 +105,9 @@ KeyView view_of(const Row& row) {
 
 Statement call_claim(const Claim& claim) {
     const KeyedRequest& request = claim.request;
-    // A fenced claim needs no flush. If a crash loses the claim, the application's mark fails. The commit of
-    // a mark flushes the claim too.
+    // With kFence, a claim needs no flush. If a crash loses the claim, the application's call of
+    // outrider.mark() fails, and so does its transaction. If that transaction commits, it flushes the claim
+    // too.
     Statement statement(request.person ? kClaimContentSql : kClaimSql,
                         claim.policy.on_unknown == OnUnknown::kFence ? Flush::kNo : Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());

@@ -28,8 +28,8 @@ std::optional<RenewReply> read_renew(const Rows& rows);
 Statement call_settle(const Settlement& settlement);
 std::optional<SettleReply> read_settle(const Rows& rows, bool released_before);
 
-// Records a person's write.
-// The reader returns false if the person's row was locked, and the call must be repeated.
+// Records a write of `person`, a sender in content mode; see StoreClient::overtake(). The reader returns
+// false if the person's row was locked, and the call must be repeated.
 Statement call_overtake(const Digest& person);
 bool read_overtake(const Rows& rows);
 

@@ -76,7 +76,10 @@ class ProblemLog {
 
     mutable std::mutex mutex_;
     Problem current_;
+
+    // True if a problem was logged, so that its end is logged too.
     bool logged_ = false;
+
     std::set<std::string> recent_;  // logged in this minute
     Instant minute_end_ = Instant::min();
 };

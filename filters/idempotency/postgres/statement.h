@@ -34,7 +34,7 @@ class Statement {
     Statement& bigint(std::uint64_t value) { return big_endian(value, 8); }
     Statement& micros(Duration value);
 
-    // Lets the other statements of a batch overtake this one.
+    // Lets the other statements of a batch run before this one.
     void go_last() { goes_last_ = true; }
 
     bool goes_last() const { return goes_last_; }

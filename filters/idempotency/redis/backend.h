@@ -3,9 +3,10 @@
 //
 // A transaction may take several round trips, and each has an operation_timeout of its own.
 //
-// A claim is deferred while this worker renews or reports the same operation. Otherwise a retry could take a
-// key that Redis has lost, just before the owner restores that key. If the owner's transaction fails, the
-// deferred claim fails too. Claims are also deferred until the store's format is checked (redis/format.h).
+// A claim is deferred while this worker renews or reports an equal request, which is one with the same
+// operation (rules/key.h). Otherwise a retry could take a key that Redis has lost, just before the owner
+// restores that key. If the owner's transaction fails, the deferred claim fails too. Claims are also deferred
+// until the store's format is checked (redis/format.h).
 #pragma once
 
 #include <cstdint>
@@ -67,7 +68,10 @@ class RedisBackend final : public Backend, private RedisRouter::Listener {
     RedisShared& shared_;
     Backend::Listener& listener_;
     bool up_ = false;
+
+    // True once on_backend_tried() was called.
     bool tried_ = false;
+
     bool checking_format_ = false;
     DeferredClaims behind_format_check_;
 

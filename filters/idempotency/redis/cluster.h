@@ -2,8 +2,9 @@
 // I/O; redis/router.h acts on the results.
 //
 // While a slot migrates, its entries are spread over two nodes. Either node starts a script only if it has
-// all the entries that the script declares, and each script declares at least two. Otherwise the node replies
-// ASK or TRYAGAIN. So a script never mistakes an entry on the other node for an absent one.
+// all the entries that the script declares, and otherwise replies ASK or TRYAGAIN. That rule holds for two or
+// more entries, and each script declares at least two. So a script never mistakes an entry on the other node
+// for an absent one.
 //
 // Source: "Redis cluster specification", sections "Hash tags" and "Redirection and resharding".
 #pragma once

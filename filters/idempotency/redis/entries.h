@@ -3,6 +3,7 @@
 //
 // Each name begins with the store's prefix and "v3:". TAG is the first three hex digits of the SHA-256 of the
 // client's key. So all requests that can affect each other have their entries in one slot of a cluster.
+// rules/rules.h explains the terms operation, person and claim.
 //   {TAG}k:ID         a key's record, label and response. Redis deletes the entry at window_end
 //   {TAG}o:OPERATION  the id of the key that holds the operation. It counts only while that key says so too
 //   {TAG}p:PERSON     replaces that entry in content mode: the token of the claim that holds the person

@@ -52,6 +52,8 @@ class FormerKeySearch {
     void on_page(const RedisAnswer& answer);
     void report_live_keys(const std::vector<std::string>& names);
     void pause();
+
+    // Makes `problem` the reason why the store accepts no key, logs it now and then, and pauses the search.
     void refuse(const std::string& problem);
 
     uv::Loop& loop_;
@@ -59,8 +61,10 @@ class FormerKeySearch {
     RedisShared& shared_;
     bool running_ = false;
     std::uint64_t cursor_ = 0;
-    std::uint64_t connection_ = 0;  // on which the SCAN began
-    std::string counter_;           // when the SCAN began
+
+    // These are the connection's id and the value of the counter of 0.3 when the SCAN began.
+    std::uint64_t connection_ = 0;
+    std::string counter_;
     std::string problem_;
     Instant quiet_until_{};
 

@@ -46,7 +46,8 @@ RedisLink::RedisLink(uv::Loop& loop, RedisShared& shared, const std::optional<co
 void RedisLink::start_connecting() {
     loop_.cancel(backoff_timer_);
     const MasterChoice choice = master_.get();
-    if (!choice.master && choice.problem.empty()) return;  // on_master_changed() follows
+    // The Sentinels have not replied yet. on_master_changed() will start the attempt.
+    if (!choice.master && choice.problem.empty()) return;
 
     state_ = State::kConnecting;
     where_ = describe_url(settings_.url);
@@ -140,7 +141,6 @@ void RedisLink::become_ready() {
     handshake_.reset();
 }
 
-// Sends the password on the open connection, if the password has changed.
 void RedisLink::log_in_again() {
     const std::string password = master_.passwords().server;
     if (!ready() || password.empty() || password == password_) return;
@@ -158,7 +158,8 @@ void RedisLink::log_in_again() {
 void RedisLink::fail(RedisError kind, std::string_view error) {
     if (state_ == State::kBackoff) return;
 
-    // A server that only refuses writes ends each connection early, so the backoff must go on growing.
+    // Only a connection that has lasted resets the backoff. A server that refuses all writes passes the
+    // handshake, but its connections end at once.
     if (ready() && loop_.now() - ready_since_ >= kBackoffMax) failures_ = 0;
     state_ = State::kBackoff;
     error_log_.on_error(kind, where_, error, loop_.now());

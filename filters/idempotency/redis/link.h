@@ -101,7 +101,9 @@ class RedisLink final : private RedisConnection::Listener {
         std::size_t bytes = 0;
         bool is_wait = false;
         bool needs_replicas = false;
-        RedisReply reply{};  // while unconfirmed
+
+        // Holds the reply while the call is in unconfirmed_.
+        RedisReply reply{};
     };
 
     void start_connecting();
@@ -110,9 +112,13 @@ class RedisLink final : private RedisConnection::Listener {
     void on_connect_timeout();
     void on_handshake_reply(const redisReply& reply);
     void become_ready();
+
+    // Sends the password on the open connection, if the password has changed.
     void log_in_again();
 
     void send(PendingCall pending, std::string_view command);
+
+    // Passes the reply to the call's callback, unless the call has timed out.
     void finish(const PendingCall& pending, const redisReply* reply);
 
     void wait_for_replicas();
@@ -120,7 +126,9 @@ class RedisLink final : private RedisConnection::Listener {
     void send_wait(Duration limit);
     void on_wait_reply(const redisReply& reply);
 
+    // The connection counts as broken when its oldest call has this age.
     Duration broken_after() const;
+
     Instant next_deadline() const;
     void arm_call_deadline();
     void on_call_deadline();
@@ -166,9 +174,14 @@ class RedisLink final : private RedisConnection::Listener {
     MemberTimer<&RedisLink::on_read_delay_end> read_delay_{*this};
     Instant expired_at_{};
 
+    // Redis has executed these calls, but no WAIT has confirmed them yet.
     std::deque<PendingCall> unconfirmed_;
-    bool wait_in_flight_ = false;    // a WAIT is in flight
-    bool replicas_missing_ = false;  // until a WAIT succeeds
+
+    bool wait_in_flight_ = false;  // a WAIT is in flight
+
+    // True from a failed confirmation until a WAIT succeeds.
+    bool replicas_missing_ = false;
+
     MemberTimer<&RedisLink::probe_replicas> replica_timer_{*this};
 
     // An error was logged on an open connection, so the next good reply logs the recovery.
@@ -177,8 +190,12 @@ class RedisLink final : private RedisConnection::Listener {
     bool tried_ = false;
     std::uint64_t connection_id_ = 0;
     Instant ready_since_{};
+
+    // Counts the attempts to connect, so that each uses the next server or address.
     std::size_t attempts_ = 0;
-    unsigned failures_ = 0;  // consecutive; a write resets it
+
+    // Counts the recent failures, for the backoff. A successful write resets the count.
+    unsigned failures_ = 0;
 };
 
 }  // namespace outrider::idempotency

@@ -71,8 +71,6 @@ RedisLink& RedisRouter::owner_of(std::uint16_t slot) const {
     return owners_.empty() ? *entry_ : *owners_[slot];
 }
 
-// Returns the link to `server`, and creates it if needed.
-// With too many links, returns the entry link instead.
 RedisLink* RedisRouter::link_to(const config::HostPort& server) {
     auto node = std::ranges::find_if(nodes_, [&](const Node& each) { return each.link->server() == server; });
     if (node == nodes_.end()) {
@@ -120,7 +118,6 @@ void RedisRouter::use_table(const RedisSlots& table) {
     find_shards();
 }
 
-// Derives shards_ and masters_ from owners_, and tells the listener if the masters have changed.
 void RedisRouter::find_shards() {
     const std::vector<const RedisLink*> before = std::exchange(masters_, {});
     shards_.clear();
@@ -144,7 +141,6 @@ void RedisRouter::find_shards() {
     if (ready()) listener_.on_master_up();
 }
 
-// Closes the links that are no longer needed, and refreshes the table of slots when that is due.
 void RedisRouter::maintain() {
     const Instant now = loop_.now();
     loop_.schedule(maintenance_timer_, kRouterMaintenanceInterval);

@@ -135,12 +135,22 @@ class RedisRouter {
     struct RunningBatch;
 
     RedisLink& owner_of(std::uint16_t slot) const;
+
+    // Returns the link to `server`, and creates it if needed. With too many links, returns the entry link
+    // instead.
     RedisLink* link_to(const config::HostPort& server);
+
     void on_link_changed(RedisLink& link);
     void use_table(const RedisSlots& table);
+
+    // Derives shards_ and masters_ from owners_, and tells the listener if the masters have changed.
     void find_shards();
+
     void forget_dead_owners();
+
+    // Closes the links that are no longer needed, and refreshes the table of slots when that is due.
     void maintain();
+
     void refresh_through(RedisLink& link, const std::function<void()>& done);
 
     // Sends a request on `link`, or parks it while a new link connects. Returns false if neither is possible.
@@ -168,10 +178,18 @@ class RedisRouter {
 
     std::vector<std::uint16_t> shards_{0};
     std::vector<const RedisLink*> masters_;  // parallel to shards_
-    bool has_table_ = false;                 // CLUSTER SLOTS is permitted
+
+    // True if the cluster has revealed its table of slots. A server may forbid CLUSTER SLOTS.
+    bool has_table_ = false;
+
+    // True if a node has replied CLUSTERDOWN since the last maintain().
     bool cluster_down_ = false;
+
     bool refreshing_ = false;
+
+    // Counts the calls of refresh(), so that each asks the next node.
     std::size_t refreshes_ = 0;
+
     bool table_is_stale_ = false;
     Instant routine_refresh_at_{};
     std::vector<RoutedRequestRef> waiting_;

@@ -17,6 +17,9 @@ namespace lua {
 //   open           the set of the keys that are in flight or unknown
 //   key            the entry of the idempotency key
 //   record         the value of that entry
+//   operation      the entry that names the key under which this request was sent, with any credentials
+//   person         the entry that names the latest claim of one sender, in content mode
+//   token          the random number that identifies one claim
 //   life           the milliseconds until a new entry expires
 //   last_compared  the offset of the last byte that a comparison covers
 // No script parses a record; redis/entries.h has the layout.
@@ -36,9 +39,9 @@ redis.call('SET', operation, id, 'PX', life)
 return 1
 )lua";
 
-// Claims a person's key if its entry still begins with `expected`, which is empty for an absent key. The
-// writes and the replies are those of kClaim, but the entry `person` gets the claim's `token`. That entry is
-// not compared, so concurrent writes of one person never make each other start again.
+// Claims a key in content mode if its entry still begins with `expected`, which is empty for an absent key.
+// The writes and the replies are those of kClaim, but the entry `person` gets the claim's `token`. That entry
+// is not compared. So concurrent writes of one person never force each other's transactions to start again.
 constexpr std::string_view kClaimContent = R"lua(
 local open, key, person = KEYS[1], KEYS[2], KEYS[3]
 local record, token, life, expected, last_compared = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
@@ -63,9 +66,10 @@ return found
 // Compares and swaps the entries from KEYS[2] on. If all still begin as expected, the script writes them
 // and returns 1. Otherwise it writes nothing, and returns 0. The entry KEYS[i] has three arguments:
 //   ARGV[3 * i - 3]  its expected beginning, which is empty for an absent entry
-//   ARGV[3 * i - 2]  the action: "compare" only, "delete", "update" with the same expiry, or a new life
+//   ARGV[3 * i - 2]  an action ("compare" only, "delete", "update" with the same expiry), or a new life
 //   ARGV[3 * i - 1]  its new value
-// `becomes` is "claimed" or "open" if the key belongs in the set `open` afterwards, and else "closed".
+// A life is a number of milliseconds; the script then writes the value with that new expiry. `becomes` is
+// "claimed" or "open" if the key belongs in the set `open` afterwards, and else "closed".
 //
 // A full Redis refuses a script only at its first write, and only if that command can use more memory. So a
 // claim begins with SADD, and is refused. Every other swap begins with SREM, so even a full Redis records a

@@ -35,7 +35,7 @@ struct RedisRequest {
     std::uint16_t slot = 0;
     std::optional<RedisScript> script{};  // set for EVALSHA
 
-    // If the reply reports_write(), wait_replicas must confirm the write.
+    // If this is true, a reply that reports_write() is delayed until wait_replicas replicas have the write.
     bool needs_replicas = false;
 
     // If this is true, an error reply goes to the caller like any other reply. The error is not logged, and

@@ -23,7 +23,8 @@ constexpr std::string_view kScanCountForKey = "5000";
 constexpr unsigned kAwaitedCountSteps = 40;
 // A count that took more commands is cached in Redis.
 constexpr std::uint64_t kUnsharedCommandsMax = 200;
-// The cached count lives this long, so counting takes less than a hundredth of Redis's time.
+// The cached count lives this long for each command that it took. So counting takes less than a hundredth of
+// Redis's time.
 constexpr std::uint64_t kSharedMillisPerCommand = 2;
 constexpr std::uint64_t kSharedMillisMax = 300'000;
 

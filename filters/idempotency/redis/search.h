@@ -1,7 +1,7 @@
 // Finds, lists and counts the keys of a Redis store for operators, in small steps.
 //
-// Indexes would slow down requests, so Redis has only the sets of open keys (redis/entries.h). Everything
-// else needs a search:
+// Indexes would slow down requests, so Redis has only the sets of open keys, which are those in flight or
+// unknown (redis/entries.h). Everything else needs a search:
 //   * A key's id does not reveal its hash tag, so find() tries each tag.
 //   * A listing by the client's key scans one master. A listing of open keys scans their sets, and any other
 //     listing scans each master. A SCAN can miss the keys of a slot that moves meanwhile.
@@ -70,6 +70,8 @@ class RedisSearch {
     void count_from(const std::string& cursor);
     void share_count_if_costly();
     void finish_count(std::optional<std::uint64_t> unknown);
+
+    // Passes last_count_ to the waiting callers, even if a new count is still running.
     void report_count();
 
     uv::Loop& loop_;

@@ -54,6 +54,8 @@ class MasterChooser {
 
   private:
     std::string service_;
+
+    // Holds the reply on which the latest choice was based.
     std::optional<MasterInfo> followed_;
 };
 

@@ -219,7 +219,8 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener {
     RedisAddress address_;
     std::size_t connects_ = 0;
     std::unique_ptr<RedisConnection> connection_;
-    std::optional<MasterInfo> info_;  // between the two replies
+    // Holds the first reply of a query until the second arrives.
+    std::optional<MasterInfo> info_;
     bool warned_ = false;
     bool logging_in_ = false;
     bool querying_ = false;

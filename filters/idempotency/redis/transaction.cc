@@ -104,8 +104,6 @@ std::string RedisTransaction::name_of(Role role) const {
     return names_.key({.tag = tag_, .id = role == kKey ? input_.claim.request.key : *holder_id_});
 }
 
-// Claims a person's key.
-// The script expects the record that was last read, or no record before the first read.
 RedisRequest RedisTransaction::claim_content() {
     age_ = {};
     key_ = claimed_key();
@@ -129,6 +127,7 @@ RedisRequest RedisTransaction::read() {
 bool RedisTransaction::take_entries(const redisReply& reply) {
     const auto found = elements_of(reply);
     const Role last_read = holder_id_ ? kHolder : kVoid;
+    // With outcome_ set, the reply is from a refused claim, which returns only the first two entries.
     const std::size_t last = outcome_ ? kOperation : last_read;
     // Each entry has two elements: its value and its remaining life.
     if (found.size() != 2 * (last + 1)) return false;
@@ -192,6 +191,7 @@ RedisTransaction::Step RedisTransaction::claim() {
     const auto& [request, policy, token] = input_.claim;
     const Arrival arrival{.request = request, .token = token, .arrived = kRedisNow, .now = kRedisNow};
     if (person()) {
+        // The person's entry names the claim of that person's latest write.
         key_.overtaken = entries_[kOperation].found != std::to_string(key_.owner.token.value);
         if (key_is_absent() || is_stale(key_, arrival, policy)) return claim_content();
         // The person has sent A, B, and now A again while the first A is in flight. This request waits, but
@@ -261,7 +261,6 @@ RedisTransaction::Step RedisTransaction::resolve_as(Resolution resolution) {
 
 // ---- Entries ----------------------------------------------------------------------------------------------
 
-// Returns the state that this claim gave the key, age_ ago.
 KeyState RedisTransaction::claimed_key() const {
     const auto& [request, policy, token] = input_.claim;
     const Instant sent = kRedisNow - age_;
@@ -294,8 +293,6 @@ bool RedisTransaction::operation_is_held() const {
     return holder_.holds_operation() && !holder_.expired(kRedisNow) && holder_.operation == operation();
 }
 
-// Restores a lost claim in key_, if the key is free.
-// `limit` selects the claim's time after which that is too late.
 void RedisTransaction::restore(Instant KeyState::* limit) {
     if (!key_is_absent() || person()) return;
     const KeyState lost = claimed_key();
@@ -328,7 +325,7 @@ RedisRequest RedisTransaction::write_key(Outcome outcome) {
 
     RedisRequest request = swap(std::move(outcome));
     // If a fail-over loses a claim or a completion, a request may be executed again. The loss of any other
-    // write leaves a key in flight or unknown, or as lost as it was before.
+    // write leaves a key in flight or unknown, or fails to restore a key that was lost already.
     request.needs_replicas = std::holds_alternative<Claiming>(input_.intent) || key_.phase == KeyPhase::kDone;
     return request;
 }

@@ -15,7 +15,7 @@
 // Unlike a local store, Redis can lose a claim whose owner lives. If the key is still free, the owner's next
 // renewal, completion or abort restores the claim. A claim that was removed on purpose is "void", and only a
 // completion can restore it.
-// A person's claim is never restored, because another write may have overtaken it meanwhile.
+// In content mode a claim is never restored, because its sender may have sent another write meanwhile.
 #pragma once
 
 #include <array>
@@ -80,7 +80,11 @@ class RedisTransaction {
     };
 
     std::string name_of(Role role) const;
+
+    // Claims a person's key. The script expects the record that was last read, or no record before the first
+    // read.
     RedisRequest claim_content();
+
     RedisRequest read();
 
     // Decodes the entries that a read, or a refused claim, has returned. Returns false if they are malformed.
@@ -98,7 +102,9 @@ class RedisTransaction {
     Step abort();
     Step resolve_as(Resolution resolution);
 
+    // Returns the state that this claim gave the key, age_ ago.
     KeyState claimed_key() const;
+
     Owner owner() const;
     const Digest& operation() const { return input_.claim.request.operation; }
     const std::optional<Digest>& person() const { return input_.claim.request.person; }
@@ -110,7 +116,11 @@ class RedisTransaction {
     // Returns the key that the entry kOperation names, or nullopt if it names no other key than ours.
     std::optional<Digest> named_holder() const;
 
+    // Returns true if holder_ still holds this request's operation, which forbids a claim.
     bool operation_is_held() const;
+
+    // Restores a lost claim in key_, if the key is free. `limit` selects the claim's time after which that is
+    // too late.
     void restore(Instant KeyState::* limit);
 
     // Plans to set an entry with the next swap.
@@ -123,7 +133,10 @@ class RedisTransaction {
     const RedisNames names_;
     const Input input_;
     const std::size_t tag_;
+
+    // Holds the time since the claim was sent.
     Duration age_;
+
     unsigned replies_ = 0;
 
     // This is the outcome if the outstanding write succeeds. It is unset during a read.
@@ -136,6 +149,7 @@ class RedisTransaction {
     // restores one.
     std::optional<Instant> expiry_;
 
+    // These are the id and the state of the key with the role kHolder, if one was read.
     std::optional<Digest> holder_id_;
     KeyState holder_;
 };

@@ -124,8 +124,8 @@ struct Sender {
 // "localhost", because a balancer may write the address of each replica into Host.
 Digest sender_key_digest(const Sender& sender, std::string_view key_namespace, std::string_view key);
 
-// Identifies what a request does, regardless of its sender. `shared_key` is the key_digest() of only those
-// scope values that separate callers fully. `partition` is the value of the partition_by header field.
+// Identifies what a request does, regardless of its sender. `shared_key` is the key_digest() whose scope
+// omits the credentials. `partition` is the value of the partition_by header field.
 Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition);
 
 // Holds what an operator needs to find a request in the application's records. A label contains no
@@ -153,8 +153,8 @@ struct KeyedRequest {
     // be person->hex().
     std::optional<Digest> person{};
 
-    // The store sets this once a person's request has found its key in flight. That request is then a
-    // duplicate, even if the key is overtaken later.
+    // The store sets this once a person's request has found its key in flight. That request then stays a
+    // duplicate, even if the person sends another write meanwhile.
     bool saw_in_flight = false;
 
     // Returns true if a store gives both requests the same result.

@@ -87,7 +87,8 @@ UnknownReason why_unknown(const KeyState& key) {
 bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
     if (!arrival.request.person || arrival.request.saw_in_flight) return false;
     if (phase_at(key, arrival.now) == KeyPhase::kInFlight) return false;
-    // Guests can share one person (filters/content_copies.h), and only the response says whose key this is.
+    // An evicted response counts too. Several guests can look like one person, and only the response says
+    // which guest sent the first request (filters/content_copies.h).
     return key.overtaken || key.response_evicted ||
            std::max(arrival.now - key.claimed, Duration(0)) >= policy.stale_after;
 }
@@ -148,6 +149,7 @@ bool renewed(KeyState& key, const Owner& owner, Duration lease, Instant now) {
 }
 
 OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, Instant now) {
+    // A key that is done without a status was resolved as executed by an operator.
     const bool resolved = phase_at(key, now) == KeyPhase::kDone && key.status == 0 && key.owner == owner;
     if (!resolved && !may_settle(key, owner, now)) return {};
 

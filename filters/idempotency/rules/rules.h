@@ -25,9 +25,10 @@
 // if no request took over, and a former owner's response changes nothing. Generations grow with each claim of
 // any key, so none is reused while its owner may exist, even after a key became absent.
 //
-// A key belongs to its sender's credentials, which may change between a request and its retry. So a key also
-// holds its operation (operation_digest()), and no other key is claimed for an operation that is held. The
-// key releases the operation when it becomes absent, or when its stored response is a rejection.
+// A key belongs to its sender's credentials, which may change between a request and its retry. The retry then
+// has another key, but the same operation: a digest that omits the credentials (operation_digest()). A
+// claimed key "holds" its operation, and no other key can be claimed for an operation that is held. The key
+// releases the operation when it becomes absent, or when its stored response is a rejection.
 //
 // In content mode clients send no key: the key is derived from the request and from its sender, who is called
 // a person. The person takes the place of the operation, so a store finds the key when that person sends
@@ -177,7 +178,10 @@ struct KeyState {
     Digest operation;
     Owner owner;
     Instant claimed{};
-    Instant lease_end{};  // in flight
+
+    // The lease matters only while the key is in flight.
+    Instant lease_end{};
+
     Instant attempt_end{};
     Instant expires{};
 

@@ -39,11 +39,10 @@ IdempotencyTable::IdempotencyTable(TableLimits limits, ClockAnchor anchor, std::
 
 // ---- Requests and owners ----------------------------------------------------------------------------------
 
-// Returns the result for a duplicate, or nullopt if the request may claim its key. `own` is the entry of that
-// key, or null.
 std::optional<ArrivalEffects> IdempotencyTable::evaluate(Entry* own, const Arrival& arrival,
                                                          const IdempotencyPolicy& policy) {
     if (own != nullptr && !would_forward(own->second.state, arrival, policy)) {
+        // The request claims nothing, so it needs no generation.
         const ArrivalStep step = outrider::idempotency::arrive(own->second.state, arrival, policy, {});
         return ArrivalEffects{.persist = std::nullopt, .result = step.result, .awaited = own->first};
     }
@@ -198,7 +197,6 @@ std::optional<Instant> IdempotencyTable::next_due() const {
     return due_.top().rank;
 }
 
-// Expires one lease or one window. Returns false if none is due.
 bool IdempotencyTable::expire_next(Instant now, std::size_t& expired) {
     if (due_.empty() || due_.top().rank > now) return false;
     Entry& entry = *due_.top().entry;
@@ -247,7 +245,6 @@ void IdempotencyTable::evict_oldest_response() {
     track(entry);
 }
 
-// Returns false if no key may be evicted.
 bool IdempotencyTable::evict_oldest_key(const Entry* spared, Instant now) {
     if (!limits_.forget_after) return false;
     AgeHeap::Slot oldest{.rank = now - *limits_.forget_after, .entry = nullptr};

@@ -91,7 +91,9 @@ inline bool is_final(const KeyState& key) {
 struct ArrivalEffects {             // carried out in this order
     std::optional<Record> persist;  // durable BEFORE forwarding
     ClaimResult result;
-    Digest awaited{};  // for Wait: the awaited key
+
+    // With Wait, the request waits for this key: its own, or the key that holds its operation.
+    Digest awaited{};
 };
 
 struct OwnerEffects {               // carried out in this order
@@ -155,8 +157,9 @@ class IdempotencyTable {
     OwnerEffects released(const Digest& key, const Owner& owner, Instant now);
     OwnerEffects aborted(const Digest& key, const Owner& owner, Instant now);
 
-    // Overtakes all keys of `person` except `spared`. A key in flight is only flagged, because it may have
-    // waiters. The other keys are removed, and the caller writes the returned records.
+    // Ends the replays of all keys of `person` except `spared`, because that person has sent another write. A
+    // key in flight is only flagged, because it may have waiters. The other keys are removed, and the caller
+    // writes the returned records.
     std::vector<ReleasedRecord> overtake(const Digest& person, const std::optional<Digest>& spared);
 
     // Extends a lease, like renewed() in rules.h. Also returns false if a key whose lease has passed finds no
@@ -342,8 +345,12 @@ class IdempotencyTable {
     // Acts like lookup(), but erases an expired key, and then returns null.
     Entry* lookup_live(const Digest& key, Instant now);
 
+    // Returns the result for a duplicate, or nullopt if the request may claim its key. `own` is the entry of
+    // that key, or null.
     std::optional<ArrivalEffects> evaluate(Entry* own, const Arrival& arrival,
                                            const IdempotencyPolicy& policy);
+
+    // Finishes a report that has changed the untracked `entry`. The entry is tracked again, or erased.
     OwnerEffects settle(Entry& entry, const Owner& owner, OwnerStep step);
 
     // Frees memory until variable_bytes() of `entry` can grow to `needed`, and returns false if that is
@@ -351,7 +358,11 @@ class IdempotencyTable {
     bool make_room(const Entry* entry, std::uint64_t needed, Instant now, bool for_response = false);
 
     void evict_oldest_response();
+
+    // Returns false if no key may be evicted.
     bool evict_oldest_key(const Entry* spared, Instant now);
+
+    // Expires one lease or one window. Returns false if none is due.
     bool expire_next(Instant now, std::size_t& expired);
 
     // An entry must be untracked while its state changes. These two add it to, and remove it from, all counts
@@ -369,6 +380,8 @@ class IdempotencyTable {
     void reinsert(Entry& entry);
 
     void erase(Entry& entry);
+
+    // Updates newest_dead_response() for a key that is about to leave the table.
     void note_dead_response(const Node& node);
 
     void link_newest(Entry& entry, std::uint64_t position);

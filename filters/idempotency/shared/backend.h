@@ -18,8 +18,8 @@
 //     backend or its constructor.
 //   * A callback may call the backend, but never destroys it.
 //   * A reply other than CommandFailed is as durable as the store's settings make it.
-//   * A claim never overtakes an outstanding renewal or report of the same request. Other commands may
-//     overtake each other.
+//   * A claim never runs before an outstanding renewal or report of the same request. Other commands may run
+//     in any order.
 #pragma once
 
 #include <cstdint>
@@ -111,8 +111,9 @@ struct Settlement {
     // The time since claim() was sent. A restored key counts its window and its attempt from then.
     Duration age{};
 
-    // This is true if an earlier renewal or report of this claim is in doubt. That command may even arrive
-    // after this one. The effect of an earlier report counts as the success of this one.
+    // This is true if an earlier renewal or report of this claim failed, but may have been executed. That
+    // command may even arrive after this one. The effect of an earlier report counts as the success of this
+    // one.
     bool again = false;
 };
 
@@ -155,7 +156,8 @@ class Backend {
     // and for a person's key.
     virtual bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) = 0;
 
-    // Records a write of `person` that claims no key; see StoreClient::overtake().
+    // Records that `person`, a sender in content mode, sent a write that claims no key; see
+    // StoreClient::overtake().
     virtual bool overtake(const Digest& person, std::function<void(bool recorded)> done) = 0;
 };
 

@@ -84,6 +84,7 @@ bool SharedClient::send(const PendingClaimRef& pending, bool is_poll) {
 void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
     const PendingClaimRef& pending = command.pending;
     if (const auto* failure = std::get_if<CommandFailed>(&reply)) {
+        // The generation is unknown without a reply, and an empty one matches any.
         if (failure->in_doubt) claims_->release_unused(std::move(command.claim), {}, command.sent);
         ClaimResult result = StoreFailed{};
         if (failure->full) result = StoreFull{loop_.now() + kFullRetryAfter};
@@ -103,6 +104,7 @@ void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
     } else if (found != nullptr) {
         on_in_flight(pending, *found);
     } else {
+        // Mismatch is the only remaining reply that shared_result() does not translate.
         deliver(*pending, shared_result(reply, loop_.now()).value_or(Mismatch{}));
     }
 }

@@ -10,9 +10,10 @@
 // A route with on_store_error = "forward" has by then sent its request unprotected. A duplicate may then
 // execute again, exactly as if the store had been down.
 //
-// A failed overtake() is sent again, so that the other sidecars learn of the write. Those sidecars may have
-// missed writes in the same outage.
-// So this client replays no person's key from before its own last disconnection.
+// In content mode, overtake() tells the store that a person has sent another write, which ends that person's
+// replays. A failed overtake() is sent again, so that the other sidecars learn of the write. Those sidecars
+// may have failed to report writes in the same outage. So this client replays no person's key from before its
+// own last disconnection.
 //
 // A Claimant's callback may call any function but close().
 #pragma once
@@ -97,7 +98,10 @@ class SharedClient final : public StoreClient,
     bool connected_ = false;
     std::optional<Instant> disconnected_at_;
     std::deque<Digest> failed_overtakes_;  // the newest is last
+
+    // True while a resend is scheduled or outstanding.
     bool resends_overtakes_ = false;
+
     CallbackScope posted_;
     std::unordered_map<const PendingClaim*, PendingClaimRef> pending_;  // awaiting a result
 

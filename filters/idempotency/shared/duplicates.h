@@ -11,8 +11,8 @@
 //   * periodically, with jitter: after 20 ms, later every 250 ms.
 //
 // While the server is unreachable, waiters keep waiting. A waiter that times out meanwhile gets StoreFailed.
-// The waiters for a person's key get StoreFailed after one failed poll, because they
-// may then pass unprotected.
+// In content mode, waiters get StoreFailed after one failed poll, because they may then be forwarded
+// unprotected.
 #pragma once
 
 #include <atomic>
@@ -38,7 +38,9 @@ struct PendingClaim {
     bool abandoned = false;            // cancel_request() was called
     bool waited = false;               // was parked at least once
     std::optional<WaiterId> waiter{};  // set while parked
-    Digest awaited{};                  // the key of its queue
+
+    // The request is in the queue of this key while it is parked.
+    Digest awaited{};
 
     Instant wait_end() const { return arrived + policy.wait_timeout; }
 };

@@ -22,7 +22,8 @@ constexpr Duration kResendAfterBusy = 5ms;
 constexpr Duration kResendAfterFailure = 250ms;
 constexpr Duration kResendDelayMax = 4s;
 
-// The delay between the releases of a claim in doubt doubles within these bounds.
+// A claim whose reply was lost is released repeatedly. The delay between those releases doubles within these
+// bounds.
 constexpr Duration kRecheckDelayMin = 1s;
 constexpr Duration kRecheckDelayMax = 64s;
 
@@ -62,9 +63,10 @@ struct OpenClaims::Entry {
     std::optional<Report> report;  // unset until the owner reports
     Instant reported{};
     Claimant* claimant = nullptr;  // waits for on_settled()
-    Duration delay{};              // before the report's last resend
-    bool outstanding = false;      // a command awaits its reply
-    bool again = false;            // see Settlement::again
+    // Holds the delay before the report's latest resend, for the backoff.
+    Duration delay{};
+    bool outstanding = false;  // a command awaits its reply
+    bool again = false;        // see Settlement::again
     bool in_backlog = false;
     bool rechecking = false;  // see recheck()
 
@@ -199,7 +201,6 @@ void OpenClaims::send_report(Entry& entry) {
     if (!try_report(entry)) loop_.schedule(entry.report_timer, 0ns);
 }
 
-// Returns false if the backend does not accept the command.
 bool OpenClaims::try_report(Entry& entry) {
     loop_.cancel(entry.report_timer);
     const Instant now = loop_.now();
@@ -243,8 +244,6 @@ void OpenClaims::on_settle_reply(Entry& entry, const SettleReply& reply) {
     if (settled != Settled::kTooLate) on_settled_(key);
 }
 
-// Schedules the next attempt to send a report. If the owner cannot wait for that attempt, the owner gets its
-// result now, and the report enters the backlog.
 void OpenClaims::retry_report(Entry& entry, Duration delay_min, bool owner_may_wait) {
     if (entry.rechecking) {
         recheck(entry);
@@ -272,7 +271,6 @@ void OpenClaims::retry_report(Entry& entry, Duration delay_min, bool owner_may_w
     notify(*claimant, reported, intended, /*durable=*/false);
 }
 
-// Schedules another release of a claim in doubt, because the claim may yet reach the server.
 void OpenClaims::recheck(Entry& entry) {
     remove_from_backlog(entry);
     entry.delay = entry.rechecking ? 2 * entry.delay : kRecheckDelayMin;
@@ -284,7 +282,6 @@ void OpenClaims::recheck(Entry& entry) {
     loop_.schedule(entry.report_timer, entry.delay);
 }
 
-// Returns false if the backlog has `size_max` reports already.
 bool OpenClaims::enter_backlog(Entry& entry, std::size_t size_max) {
     if (backlog_size_ >= size_max) return false;
     if (backlog_bytes_ + reported_bytes(*entry.report) > kBacklogBytesMax)

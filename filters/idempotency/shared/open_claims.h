@@ -5,10 +5,11 @@
 // renewed after each third of its length, until the owner reports or the lease reaches attempt_end. All
 // leases are renewed after a reconnect, which lets a server restore the claims that it has lost.
 //
-// Reports. An HTTP client waits for the report, so the owner's wait is short. It ends after
-// operation_timeout, or with the command that is outstanding at that time. An unrecorded report then enters
-// the backlog. The backlog is sent again after a reconnect and with a backoff, until each key's window ends.
-// A late record is better than "unknown", and the server rejects the record if another owner took over.
+// Reports. An HTTP client waits for the report, so the owner's wait is short. The wait ends after
+// operation_timeout. A command that is outstanding at that time may still finish first. An unrecorded report
+// then enters the backlog. The backlog is sent again after a reconnect and with a backoff, until each key's
+// window ends. A late record is better than "unknown", and the server rejects the record if another owner
+// took over.
 //
 // Unused claims. A claim whose reply was lost is released through the backlog, by its token. Nothing was
 // forwarded for it, so its key must not become unknown. The claim may reach the server after its release,
@@ -71,12 +72,24 @@ class OpenClaims {
     void renew(Entry& entry);
     void on_renew_reply(Entry& entry, Instant sent, const RenewReply& reply);
 
+    // Acts like try_report(), but leaves a command that was not accepted to the entry's timer.
     void send_report(Entry& entry);
+
+    // Sends the entry's report. Returns false if the backend does not accept the command.
     bool try_report(Entry& entry);
+
     void on_settle_reply(Entry& entry, const SettleReply& reply);
+
+    // Schedules the next attempt to send a report. If the owner cannot wait for that attempt, the owner gets
+    // its result now, and the report enters the backlog.
     void retry_report(Entry& entry, Duration delay_min, bool owner_may_wait);
+
+    // Schedules another release of a claim whose reply was lost, because the claim may yet reach the server.
     void recheck(Entry& entry);
+
+    // Returns false if the backlog has `size_max` reports already.
     bool enter_backlog(Entry& entry, std::size_t size_max);
+
     void remove_from_backlog(Entry& entry);
     void notify(Claimant& claimant, Instant reported, Settled settled, bool durable);
 
