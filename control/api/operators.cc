@@ -28,7 +28,8 @@ struct NeedsOperator {
         }
         return belongs_to && !belongs_to(service_of(range, prefixes));
     }
-    // Another service's lease is refused too: with this key attached, its owner could not renew the lease.
+    // A service may not attach its key to another service's lease. That lease would then have a foreign key,
+    // so its owner could no longer renew it.
     bool check_key_and_lease(const std::string& key, store::LeaseId lease) const {
         return (*this)(key) || (belongs_to && (*this)(lease));
     }

@@ -51,6 +51,7 @@ class RangeReply {
     std::uint64_t memory_bytes(const store::Store& store) const;
 
   private:
+    // These return the parts of the body before and after the list of keys.
     std::string opening(const Identity& identity) const;
     std::string closing() const;
 

@@ -402,7 +402,7 @@ std::variant<Request, HttpResponse> parse_request(Call call, std::string_view by
             return parse_as<v3::MoveLeaderRequest>(body,
                                                    [](const auto& in) { return MoveLeader{in.targetid()}; });
         case Call::kHash:
-            // The only field of HashKV's request is a revision.
+            // The only field of HashKV's request is a revision, so any message that is not empty names one.
             if (encoding == Encoding::kGrpc && bytes.size() > grpc::kPrefixSize)
                 return refuse(Code::kInvalidArgument, "only the newest state has a hash: name no revision");
             return parse_empty<v3::HashRequest, HashCall>(body);

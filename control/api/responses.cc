@@ -74,6 +74,7 @@ HttpResponse Responder::respond_with_body(const store::Response& response) const
 }
 
 HttpResponse Responder::empty() const {
+    // All empty messages have the same encoding, so this type serves for any call.
     return respond(v3::DefragmentResponse());
 }
 
@@ -91,6 +92,7 @@ HttpResponse Responder::command(Call call, const store::Response& response) cons
             [[fallthrough]];
         case Call::kResign:
         case Call::kUnlock:
+            // These responses have only a header, so they are encoded like a CompactionResponse.
             return respond(with_header<v3::CompactionResponse>(identity_, response.revision));
         case Call::kPut:
             return respond_with_body<v3::PutResponse, store::PutResponse>(response);

@@ -104,7 +104,8 @@ void Lease::start_keeper(Instant sent, Duration ttl) {
     keeper_.emplace(sent, ttl);
     backoff_.reset();
     if (keeper_->observe(client_.loop().now()) != LeaseKeeper::State::kHeld) {
-        keeper_.reset();  // may have expired already
+        // The response took so long that the lease may have expired, so a new lease is requested.
+        keeper_.reset();
         choose_id();
         retry_later();
         return;

@@ -92,6 +92,7 @@ class MajorityClock {
     };
 
     std::optional<std::int64_t> majority_offset() const;
+    // True if the offsets of a majority lie entirely between `min` and `max`.
     bool majority_within(std::int64_t min, std::int64_t max) const;
     std::string describe(std::int64_t own_offset) const;
 
@@ -100,7 +101,8 @@ class MajorityClock {
     const std::int64_t tolerance_millis_;
     std::vector<std::optional<Offset>> offsets_;  // by member index
     std::optional<Instant> wait_began_;
-    std::int64_t token_offset_ = 0;  // of the latest proposed token
+    // Holds the latest proposed token minus the monotonic clock at its proposal, in milliseconds.
+    std::int64_t token_offset_ = 0;
     std::string doubt_;
 };
 

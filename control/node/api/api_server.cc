@@ -34,7 +34,7 @@ http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls, std
     http::ServerLimits limits;
     limits.tls = api_tls;
     // etcd's clients use one connection, often with a stream for each watch. At the limit on streams all
-    // their calls would hang, so the limit on watches must come first.
+    // their calls would hang, so a client must reach the limit on watches first.
     limits.streams_max += static_cast<std::uint32_t>(watchers_max);
     // etcd's clients send the endpoint as the user wrote it, such as a whole URL.
     limits.any_grpc_authority = true;
@@ -240,8 +240,8 @@ api::Status ApiServer::status() const {
 }
 
 std::vector<api::Member> ApiServer::members() const {
-    // Clients find the other members by these URLs. While this node is "optional", another one may
-    // be without TLS.
+    // Clients find the other members by these URLs. While this node has control.tls = "optional", another
+    // node may still run without TLS.
     const bool plain = settings_.tls == tls::Mode::kOff || settings_.tls == tls::Mode::kOptional;
     const std::string scheme = plain ? "http://" : "https://";
 

@@ -155,6 +155,7 @@ class ApiServer final : private WatchSink {
     };
 
     bool on_watch(store::WatchId id) override;
+    // Completes drain(), unless a connection or a candidacy remains.
     void port_drained();
     void run_steps();
 
@@ -164,6 +165,7 @@ class ApiServer final : private WatchSink {
     StatusCounters& responses_;
     Counter& anonymous_;
     const config::ControlSettings& settings_;
+    // Lists the tokens that prove the quorum's secrets (api::kTokenText).
     const std::string tokens_;
     api::Shares shares_;
     const uv::IdentityFiles& certificates_;

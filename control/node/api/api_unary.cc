@@ -179,6 +179,7 @@ void UnaryCall::respond_while_full() {
 }
 
 void UnaryCall::revoke() {
+    // Access is checked again, because the read may have revealed further keys of the lease.
     if (!allowed(*request_)) {
         refuse(api::kPermissionDenied);
         return;
