@@ -51,7 +51,7 @@ def bench_of_module(request):
 @pytest.fixture
 def bench(bench_of_module):
     yield bench_of_module.fresh()
-    bench_of_module.check()
+    bench_of_module.assert_proxy_survived()
 
 
 @pytest.fixture

@@ -108,7 +108,7 @@ class Writer:
         self.stopped.set()
         self.thread.join()
 
-    def check(self, node):
+    def assert_no_write_lost(self, node):
         there = node.range("written/", range_end=text("written0"))
         missing = [number for number in self.acknowledged if there.get(f"written/{number}") != str(number)]
         assert not missing, f"acknowledged and not there: {missing[:10]} of {len(missing)}"
@@ -177,7 +177,7 @@ def test_a_dead_node_is_replaced_while_clients_write(quorum):
         quorum.leader()
         writer.wait_for_more()
     for living in quorum.alive():
-        writer.check(living)
+        writer.assert_no_write_lost(living)
 
 
 def test_the_leader_can_be_removed(quorum):
@@ -239,7 +239,7 @@ def test_a_rolling_restart_loses_no_write_and_little_time(quorum):
             caught_up(node, quorum.leader(among=[other for other in quorum.nodes]))
             writer.wait_for_more()
     for node in quorum.nodes:
-        writer.check(node)
+        writer.assert_no_write_lost(node)
     assert writer.longest < 30
 
 

@@ -42,6 +42,25 @@ def kind(request):
     return request.param
 
 
+class Scale:
+    """Says how many sidecars a service has, and on which network. The script passes one as a plugin."""
+
+    def __init__(self, size=3, network=None):
+        self.__name__ = "scale"  # pytest's name for the plugin
+        self.size, self.network = size, network
+
+
+@pytest.fixture
+def scale(pytestconfig):
+    return pytestconfig.pluginmanager.get_plugin("scale") or Scale()
+
+
+@pytest.fixture
+def service(kind, nodes, scale):
+    with Service(KINDS[kind](nodes), scale.size, scale.network) as one:
+        yield one
+
+
 def endpoints(caller):
     return len(json.loads(caller.page("/clusters")[1])["clusters"][0]["endpoints"])
 
@@ -421,9 +440,9 @@ def test_whatever_happens_no_sidecar_serves_a_refused_version(service):
                           for number in re.findall(r"serving version (\d+)", one.log(None))}, SEED
 
 
-def test_a_large_text_arrives_whole(kind):
+def test_a_large_text_arrives_whole(scale, kind):
     large = says("large") + "\t" * 500_000  # JSON doubles each tab
-    with Service(KINDS[kind](1)) as service:
+    with Service(KINDS[kind](1), scale.size, scale.network) as service:
         service.start()
         with service.traffic() as statuses:
             service.apply(large, "--now").ends(0)
@@ -432,7 +451,7 @@ def test_a_large_text_arrives_whole(kind):
         assert service.ctl("history", 1).ends(0) == large
 
 
-def test_a_crowd_starts_at_once_and_takes_a_version():
+def test_a_crowd_starts_at_once_and_takes_a_version(scale):
     count = 2000 if LONG else 100
 
     async def gather(service):
@@ -442,17 +461,16 @@ def test_a_crowd_starts_at_once_and_takes_a_version():
                                 f"{count:,} sidecars serve version 1")
         crowd.close()
 
-    with Service(KINDS["outrider"](1)) as service:
+    with Service(KINDS["outrider"](1), scale.size, scale.network) as service:
         asyncio.run(gather(service))
 
 
 @pytest.mark.needs("namespaces")
-def test_new_names_are_looked_up_before_the_switch(tmp_path):
+def test_new_names_are_looked_up_before_the_switch(scale, tmp_path):
     (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.1\n")
     namespace = namespace_or_skip(files={"/etc/resolv.conf": tmp_path / "resolv.conf"})
     with namespace.entered(), DnsServer({("app.test", "A"): (60, ["127.0.0.1"])}) as dns, \
-         Service(KINDS["outrider"](1)) as service:
-        service.network = None
+         Service(KINDS["outrider"](1), size=scale.size) as service:
         app, slow, sidecar = service.new("app", says("app"),
                                          "app"), service.new("slow"), service.new("ledger-0")
         slow.prefix = sidecar.prefix = namespace.prefix
@@ -509,8 +527,8 @@ if __name__ == "__main__":
     parser.add_argument("--sidecars", type=int, default=30)
     parser.add_argument("--namespaces", action="store_true")
     arguments, rest = parser.parse_known_args()
-    Service.size = arguments.sidecars
+    full_scale = Scale(arguments.sidecars)
     if arguments.namespaces:
         links.enter()
-        Service.network = links.Network(arguments.sidecars + 3)
-    sys.exit(pytest.main([__file__, "-p", "no:cacheprovider", *rest]))
+        full_scale.network = links.Network(arguments.sidecars + 3)
+    sys.exit(pytest.main([__file__, "-p", "no:cacheprovider", *rest], plugins=[full_scale]))

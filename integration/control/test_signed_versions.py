@@ -188,7 +188,7 @@ def attack(service, key):
     before = service.words()
     stranger = SigningKey(service.directory / "stranger")
     for signer, prefix, number in ((key, "outrider/", 0), (key, "staging/", 99), (stranger, "outrider/", 99)):
-        with Service(KINDS["outrider"](1)) as other:
+        with Service(KINDS["outrider"](1), network=service.network) as other:
             # The attacker needs a name and a machine of its own.
             other.all_sidecars += service.all_sidecars
             evil = add(other, signer.public, gossip=False, control=f'prefix = "{prefix}"\n')
@@ -208,8 +208,8 @@ def attack(service, key):
 
 def measure_thirty():
     links.enter()
-    Service.network = network = links.Network(31)
-    with Service(KINDS["outrider"](1)) as service:
+    network = links.Network(31)
+    with Service(KINDS["outrider"](1), network=network) as service:
         key = SigningKey(service.directory / "key")
         for number in range(30):
             add(service, key.public, cut=number != 0)

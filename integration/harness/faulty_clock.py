@@ -7,6 +7,7 @@ import pathlib
 import struct
 
 from harness.built import BUILD
+from harness.clock import preload
 
 CONTROL = struct.Struct("<qqQq")
 
@@ -26,6 +27,10 @@ class FaultyClock:
 
     def environment(self):
         return {"FAULTY_CLOCK_CONTROL": str(self.switches)}
+
+    def preloaded(self):
+        """Returns all variables that give a program this clock, including LD_PRELOAD."""
+        return {"LD_PRELOAD": preload(library()), **self.environment()}
 
     def set_wall(self, seconds):
         """Sets the wall clock's offset from the machine's, with immediate effect."""

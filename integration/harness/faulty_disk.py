@@ -14,11 +14,14 @@ import shutil
 import struct
 
 from harness.built import BUILD
+from harness.clock import preload
 
 RECORD = struct.Struct("<B3xiQII")
 CONTROL = struct.Struct("<iiqQII")
 SECTOR = 512
 PAGE = 4096
+# The record of an open() has these flags.
+CREATED, TRUNCATED = 1, 2
 
 
 def library():
@@ -152,10 +155,10 @@ class VirtualDisk:
         if name is None:
             self.open[fd] = directory
             return
-        if flags & 1:
+        if flags & CREATED:
             self._change(directory, ("link", name, Inode()))
         inode = self.open[fd] = directory.now[name]
-        if flags & 2:
+        if flags & TRUNCATED:
             inode.pending.append(("truncate", 0))
 
     def process_ended(self):
@@ -266,6 +269,10 @@ class FaultyDisk:
         """Returns the variables that a program on this disk needs, besides LD_PRELOAD."""
         return {"FAULTY_DISK_ROOT": str(self.root), "FAULTY_DISK_JOURNAL": str(self.journal),
                 "FAULTY_DISK_CONTROL": str(self.switches)}
+
+    def preloaded(self):
+        """Returns all variables that give a program this disk, including LD_PRELOAD."""
+        return {"LD_PRELOAD": preload(library()), **self.environment()}
 
     # Each field is written separately, because the node keeps counters in the same file.
     def fail_syncs(self, error=errno.EIO):

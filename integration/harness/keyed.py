@@ -17,7 +17,7 @@ import urllib.parse
 
 import pytest
 
-from harness import accepts, clock, faulty_clock, free_port, postgres, toml_table
+from harness import accepts, faulty_clock, free_port, postgres, toml_table
 from harness.clock import DEADLINE
 from harness.resilience import Subject
 from harness.sidecar import Sidecar, cluster, request_bytes, route, run, wait_until
@@ -130,8 +130,7 @@ class StoreKind:
             self.postgres.start()
         if self.movable_clock and not self.shared:
             self.clock = faulty_clock.FaultyClock(tempfile.mkdtemp(prefix="clock-"))
-            self.environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()),
-                                **self.clock.environment()}
+            self.environment = self.clock.preloaded()
         if self.kind == "redis":
             self.redis = Redis().start()
         if self.kind == "log":

@@ -53,11 +53,14 @@ class Ledger(ScriptedUpstream):
 
 
 class Group:
-    """`kind` is the applications' class. `leadership` holds further keys of [leadership.ledger]."""
-    # A cluster of coordination.py may keep the leases. With None, the members vote.
-    quorum = None
+    """Runs three sidecars, each with an application of the class `kind`.
 
-    def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, **leadership):
+    A `quorum` of coordination.py keeps the leases. Without one, the members vote. `leadership` holds further
+    keys of [leadership.ledger].
+    """
+
+    def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, quorum=None, **leadership):
+        self.quorum = quorum
         # With None, a setting has its default.
         times = {name: value for name, value in (("lease", lease and f"{lease:g}s"), ("hold", hold)) if value}
         self.ledgers = [kind() for _ in NAMES]
@@ -120,7 +123,7 @@ class Group:
         self.freezes += 1
         sidecar.signal(signal.SIGSTOP)
 
-    def check(self, acknowledged=()):
+    def assert_writes_once_in_order(self, acknowledged=()):
         """Asserts that each acknowledged write ran once, and that tokens never decrease across all ledgers.
 
         There is one exception, and it is why tokens exist. A worker that was frozen between its lease check
@@ -227,3 +230,7 @@ def led_by(sidecar):
 
 def shares(sidecars):
     return sorted(len(led_by(sidecar)) for sidecar in sidecars)
+
+
+def token_of(sidecar):
+    return int(sidecar.json("/leader/ledger").get("token", 0))

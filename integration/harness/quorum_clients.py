@@ -10,6 +10,7 @@ from harness.quorum import Refused, raw, text
 from harness.quorum_history import WRITES, Call
 
 KEYS = [f"q/{i}" for i in range(8)]
+ACTION_PERCENT = {"put": 30, "delete": 6, "transaction": 10, "cas": 20, "read": 24, "serializable": 10}
 CALM = "q/calm"  # written after the last fault
 RANGE = {"key": text("q/"), "range_end": text("q0")}
 # These errors are permitted. All but the last two leave a write's outcome unknown.
@@ -109,19 +110,19 @@ class Client:
         value = f"{self.number}.{self.count}"
         if self.rng.random() < 0.04:  # so that logs have several segments, and snapshots several parts
             value += f"+{self.rng.randrange(60_000)}"
-        chance = self.rng.random()
+        action, = self.rng.choices(list(ACTION_PERCENT), ACTION_PERCENT.values())
         call = Call(self.number, node.node_name, "write", 0.0)
-        if chance < 0.30:
+        if action == "put":
             call.changes = {key: value}
             self._ask(node, call, "/kv/put", put_request(key, value))
-        elif chance < 0.36:
+        elif action == "delete":
             call.changes = {key: None}
             self._ask(node, call, "/kv/deleterange", {"key": text(key)})
-        elif chance < 0.46:
+        elif action == "transaction":
             call.changes = dict.fromkeys(self.rng.sample(KEYS, 3), value)
             self._ask(node, call, "/kv/txn",
                       {"success": [operation(*change) for change in call.changes.items()]})
-        elif chance < 0.66:
+        elif action == "cas":
             call.kind, call.asked, call.expected = "cas", key, self.known.get(key, 0)
             call.changes = {key: value}
             self._ask(node, call, "/kv/txn", {
@@ -129,7 +130,7 @@ class Client:
                              "target": "MOD", "result": "EQUAL", "mod_revision": str(call.expected)}],
                 "success": [operation(key, value)], "failure": [{"request_range": {"key": text(key)}}]})
         else:
-            call.kind = "serializable" if chance > 0.9 else "read"
+            call.kind = action
             call.asked = key if self.rng.random() < 0.5 else None
             alone = call.kind == "serializable" or self.stale
             self._ask(node, call, "/kv/range", {**({"key": text(key)} if call.asked else RANGE),
@@ -140,7 +141,6 @@ class Client:
         self.sequence += bool(in_session)
         call.begun = clock.now()
         status, response = self._try(node, call, path, body, in_session)
-        # backoff.
         while in_session and self._open_ended(status,
                                               response) and not self.stop.wait(self.rng.uniform(0, 0.05)):
             with self.history.lock:

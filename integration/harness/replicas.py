@@ -3,6 +3,7 @@ import threading
 
 from harness.clock import DEADLINE
 from harness.ledger_group import Group, Ledger, post
+from harness.sidecar import wait_until
 
 
 class Replica(Ledger):
@@ -54,3 +55,13 @@ def write_without(leader, *others):
     for other in others:
         other.ledger.cut = True
     assert post(leader, b"").status == 200
+
+
+def alert(sidecar, text):
+    return wait_until(lambda: [one for one in sidecar.json("/overview")["alerts"] if text in one["what"]], 15,
+                      f"the alert {text}")[0]
+
+
+def fall_back(leader, rows):
+    """Gives the leader's application an older copy of its data, which no replica follows."""
+    leader.ledger.cut, leader.ledger.peers, leader.ledger.log = True, [], leader.ledger.log[:rows]

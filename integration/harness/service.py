@@ -150,13 +150,10 @@ class Command(Process):
 
 
 class Service:
-    """Owns the quorum and all processes."""
+    """Owns the quorum and all processes. `size` is the number of sidecars that start() runs by default."""
 
-    size = 3
-    network = None
-
-    def __init__(self, quorum):
-        self.quorum = quorum
+    def __init__(self, quorum, size=3, network=None):
+        self.quorum, self.size, self.network = quorum, size, network
         self.sidecars, self.all_sidecars, self.commands = [], [], []
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="service-"))
 

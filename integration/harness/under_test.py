@@ -33,8 +33,7 @@ class Bench:
             self.proxy = plain_sidecar(self.upstream.port, **self.options).start()
         return self
 
-    def check(self):
-        """Asserts that the proxy survived the test."""
+    def assert_proxy_survived(self):
         assert self.proxy.alive(), \
                f"{self.proxy.name} ended with {self.proxy.child.returncode}:\n{self.proxy.log()}"
 

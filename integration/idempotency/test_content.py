@@ -184,8 +184,8 @@ def test_a_new_session_goes_only_to_a_waiting_copy_from_the_same_address(subject
 
 
 @any_store
-@pytest.mark.parametrize("address", [1, 2])
-def test_a_new_session_whose_client_has_left_is_kept_for_that_address(subject, address):
+@pytest.mark.parametrize("address, runs_again", [(1, False), (2, True)], ids=["same", "other"])
+def test_a_new_session_whose_client_has_left_is_kept_for_that_address(subject, address, runs_again):
     gate = Gate(NEW_SESSION)
     with endpoints(gate) as (app,):
         sidecar, guest = subject.serve(app.port), person()
@@ -195,7 +195,7 @@ def test_a_new_session_whose_client_has_left_is_kept_for_that_address(subject, a
         wait_until(lambda: scrape(sidecar).sum("outrider_http_downstream_connections") == 0)
         gate.open()
         wait_until(lambda: store_page(sidecar)["in_flight"] == 0)
-        assert executed(post(sidecar, fields=guest + at(address))) == (address == 2)
+        assert executed(post(sidecar, fields=guest + at(address))) == runs_again
         wait_until(lambda: executed(post(sidecar, fields=guest + at(address))))
 
 

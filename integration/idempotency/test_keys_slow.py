@@ -57,7 +57,7 @@ def test_a_log_whose_disk_hangs_is_reported_as_failing(tmp_path):
 
     with StoreKind("log") as store, endpoints(status(201)) as (app,):
         disk = faulty_disk.FaultyDisk(store.directory, tmp_path)
-        environment = {"LD_PRELOAD": clock.preload(faulty_disk.library()), **disk.environment()}
+        environment = disk.preloaded()
         with sidecar_with(store, keyed_body(app.port), environment=environment) as sidecar:
             wait_until(lambda: problems() == [""], 30, "the first status", 0.2)
             disk.delay_syncs(35)

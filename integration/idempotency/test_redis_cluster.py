@@ -1,4 +1,4 @@
-"""A store uses all shards of a Redis Cluster. test_valkey.py runs the same tests against Valkey."""
+"""A store uses all shards of a Redis Cluster. At night, the tests also run against Valkey."""
 import concurrent.futures
 import itertools
 import pathlib
@@ -10,20 +10,13 @@ import pytest
 from harness.clock import DEADLINE
 from harness.keyed import assert_replay, keyed_body, keys_command, listed, look, post, problem_of, store_page
 from harness.pki import ROOT
-from harness.redis_servers import Cluster, Payers, bookings, installed, pay, sidecar_for, slot_of, tag_of
+from harness.redis_servers import Cluster, Payers, bookings, pay, sidecar_for, slot_of, tag_of
 from harness.resilience import closes, endpoints, heads, status
 from harness.sidecar import Sidecar, app, route, wait_until
 
 RECIPE = pathlib.Path(__file__).parents[2] / "docs/recipes/idempotency-redis.md"
 KEYS = [f"order-{number}" for number in range(30)]
 OTHER_SENDER = [("Authorization", "Bearer new")]
-
-
-@pytest.fixture
-def program():
-    if not installed("redis-server"):
-        pytest.skip("no redis-server on this machine")
-    return "redis-server"
 
 
 @pytest.fixture
@@ -56,9 +49,9 @@ def refused_scripts(node):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("denied", ["", "-cluster|slots"])
-def test_each_master_holds_its_keys_and_operators_find_them(program, denied):
+def test_each_master_holds_its_keys_and_operators_find_them(backend, denied):
     permissions = re.search(">PASSWORD (.*)", RECIPE.read_text())[1]
-    with Cluster(3, program=program, lines=[f"user ada on >pw {permissions} {denied}"]) as nodes, \
+    with Cluster(3, program=backend, lines=[f"user ada on >pw {permissions} {denied}"]) as nodes, \
             endpoints(closes) as (cutting,), \
             sidecar_for(cutting, store_at(nodes.owner, "ada:pw@")) as sidecar:
         assert {once_available(sidecar, key).status for key in KEYS} == {502}
@@ -76,9 +69,9 @@ def test_each_master_holds_its_keys_and_operators_find_them(program, denied):
 
 
 @pytest.mark.slow
-def test_a_dead_master_fails_only_its_own_keys(program, shop):
+def test_a_dead_master_fails_only_its_own_keys(backend, shop):
     lines = ["cluster-require-full-coverage no", "appendonly yes", "appendfsync always"]
-    with Cluster(3, program=program, lines=lines) as nodes, sidecar_for(shop, store_at(nodes.owner)) as early:
+    with Cluster(3, program=backend, lines=lines) as nodes, sidecar_for(shop, store_at(nodes.owner)) as early:
         first = {key: once_available(early, key) for key in KEYS}
         # This master is the only one in the url, and has the marker of the format.
         nodes.owner.kill()
@@ -94,8 +87,8 @@ def test_a_dead_master_fails_only_its_own_keys(program, shop):
             assert_replay(once_available(early, key), first[key])
 
 
-def test_a_slot_on_two_masters_delays_only_its_own_keys(program, shop):
-    with Cluster(2, tag=tag_of("a"), program=program, tls=ROOT.issue("localhost")) as nodes:
+def test_a_slot_on_two_masters_delays_only_its_own_keys(backend, shop):
+    with Cluster(2, tag=tag_of("a"), program=backend, tls=ROOT.issue("localhost")) as nodes:
         source, (target,) = nodes.owner, nodes.others
         # The seed names IP addresses, which the certificate lacks.
         stores = {"keys": {"url": f"rediss://localhost:{target.port}", "ca": str(ROOT.ca),
@@ -134,9 +127,9 @@ def test_a_slot_on_two_masters_delays_only_its_own_keys(program, shop):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("moved", [False, True])
-def test_a_response_is_stored_during_a_move_by_the_master_that_has_its_key(program, moved):
+def test_a_response_is_stored_during_a_move_by_the_master_that_has_its_key(backend, moved):
     respond = threading.Event()
-    with Cluster(2, tag=tag_of("a"), program=program) as nodes, \
+    with Cluster(2, tag=tag_of("a"), program=backend) as nodes, \
             endpoints(lambda exchange: respond.wait(DEADLINE) and status(201)(exchange)) as (slow,), \
             sidecar_for(slow, store_at(nodes.owner), workers=1) as sidecar, \
             concurrent.futures.ThreadPoolExecutor() as pool:
@@ -155,9 +148,9 @@ def test_a_response_is_stored_during_a_move_by_the_master_that_has_its_key(progr
 
 
 @pytest.mark.slow
-def test_no_request_fails_while_a_fourth_master_takes_slots(program, report):
+def test_no_request_fails_while_a_fourth_master_takes_slots(backend, report):
     tags = [f"{number:03x}" for number in range(16)]
-    with Cluster(3, empty=1, program=program) as nodes, \
+    with Cluster(3, empty=1, program=backend) as nodes, \
             Payers(store_at(nodes.owner, operation_timeout="10s")["keys"], pause=0.01, tags=tags) as payers:
         (fourth,) = nodes.empty
         for tag in tags:
@@ -174,8 +167,8 @@ def test_no_request_fails_while_a_fourth_master_takes_slots(program, report):
         assert stored_keys(fourth) == figures["payments"]
 
 
-def test_a_cluster_with_a_live_key_of_0_3_is_refused_until_that_key_is_gone(program, shop):
-    with Cluster(2, program=program) as nodes:
+def test_a_cluster_with_a_live_key_of_0_3_is_refused_until_that_key_is_gone(backend, shop):
+    with Cluster(2, program=backend) as nodes:
         former = "outrider:{keys}:v2:" + "a" * 64
         nodes.owner.ask("INCR", "outrider:{keys}:v2:generation")
         nodes.owner.ask("HSET", former, "state", "done")
@@ -191,9 +184,9 @@ def test_a_cluster_with_a_live_key_of_0_3_is_refused_until_that_key_is_gone(prog
 
 
 @pytest.mark.slow
-def test_content_mode_keeps_a_person_in_one_slot(program):
+def test_content_mode_keeps_a_person_in_one_slot(backend):
     permissions = re.search(">PASSWORD (.*)", RECIPE.read_text())[1]
-    with Cluster(3, program=program, lines=[f"user ada on >pw {permissions}"]) as nodes, \
+    with Cluster(3, program=backend, lines=[f"user ada on >pw {permissions}"]) as nodes, \
             endpoints(status(201)) as (orders,):
         content = {"mode": "content", "cookies": ["s"], "window": "1h"}
         body = (keyed_body(orders.port, content, match={"path": "/pay"}) + route("rest", cluster="app")

@@ -1,16 +1,9 @@
 """No payment is executed twice while the master of a Redis store changes."""
 import pytest
 
-from harness.redis_servers import Cluster, Payers, cluster_failovers, installed, sentinel_failovers
+from harness.redis_servers import Cluster, Payers, cluster_failovers, sentinel_failovers
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
-
-
-@pytest.fixture
-def program():
-    if not installed("redis-server"):
-        pytest.skip("no redis-server on this machine")
-    return "redis-server"
 
 
 def assert_each_executed_once(figures, report):
@@ -18,20 +11,20 @@ def assert_each_executed_once(figures, report):
     assert (figures["doubled"], figures["missing"]) == (0, 0), figures
 
 
-def test_a_planned_sentinel_failover_causes_no_duplicate_execution(program, report):
-    assert_each_executed_once(sentinel_failovers(1, program=program), report)
+def test_a_planned_sentinel_failover_causes_no_duplicate_execution(backend, report):
+    assert_each_executed_once(sentinel_failovers(1, program=backend), report)
 
 
-def test_planned_shard_failovers_cause_no_duplicate_execution(program, report):
-    assert_each_executed_once(cluster_failovers(2, program=program), report)
+def test_planned_shard_failovers_cause_no_duplicate_execution(backend, report):
+    assert_each_executed_once(cluster_failovers(2, program=backend), report)
 
 
-def test_the_new_master_is_found_while_the_only_seed_is_dead(program, report):
-    assert_each_executed_once(cluster_failovers(1, wait_replicas=1, program=program, kill=True), report)
+def test_the_new_master_is_found_while_the_only_seed_is_dead(backend, report):
+    assert_each_executed_once(cluster_failovers(1, wait_replicas=1, program=backend, kill=True), report)
 
 
-def test_slot_migrations_cause_no_duplicate_execution(program, report):
-    with Cluster(2, program=program) as nodes, \
+def test_slot_migrations_cause_no_duplicate_execution(backend, report):
+    with Cluster(2, program=backend) as nodes, \
             Payers({"url": f"redis://{nodes.owner.address}", "prefix": "{keys}:"}) as payers:
         for _ in range(4):
             payers.wait_for_payments()

@@ -1,28 +1,21 @@
 """Redis as people rent it: TLS, Sentinels with a password, forbidden commands, wrong clocks, replicas, and
-settings that lose keys. test_valkey.py runs the same tests against Valkey."""
+settings that lose keys. At night, the tests also run against Valkey."""
 import concurrent.futures
 import re
 import signal
 
 import pytest
 
-from harness import clock, faulty_clock
+from harness import faulty_clock
 from harness.keyed import AGE_ENTRIES, assert_replay, keys_command, listed, problem_of, store_page
 from harness.pki import ROOT, STRANGER, TlsUpstream
-from harness.redis_servers import Server, bookings, installed, pay, sidecar_for
+from harness.redis_servers import Server, bookings, pay, sidecar_for
 from harness.resilience import closes, endpoints, heads
 from harness.sidecar import app, wait_until
 
 BY_NAME = ROOT.issue("localhost")
 BY_ADDRESS = ROOT.issue("127.0.0.1")
 CA = str(ROOT.ca)
-
-
-@pytest.fixture
-def program():
-    if not installed("redis-server"):
-        pytest.skip("no redis-server on this machine")
-    return "redis-server"
 
 
 @pytest.fixture
@@ -51,8 +44,8 @@ def assert_refused(sidecar, store, reason):
     problem_of(pay(sidecar, store, store), 503, "store")
 
 
-def test_tls_verifies_the_chain_and_the_name(program, upstream):
-    with Server(program=program, tls=BY_NAME, password="sesame") as server, TlsUpstream(asks=False) as spy:
+def test_tls_verifies_the_chain_and_the_name(backend, upstream):
+    with Server(program=backend, tls=BY_NAME, password="sesame") as server, TlsUpstream(asks=False) as spy:
         by_name, by_address = (f"rediss://:sesame@{host}:{server.port}"
                                for host in ("localhost", "127.0.0.1"))
         stores = {"system": {"url": by_name},
@@ -75,8 +68,8 @@ def test_tls_verifies_the_chain_and_the_name(program, upstream):
 
 
 @pytest.mark.slow
-def test_a_url_with_the_wrong_scheme_gets_a_hint(program, upstream):
-    with Server(program=program, tls=BY_ADDRESS) as secure, Server(program=program) as plain:
+def test_a_url_with_the_wrong_scheme_gets_a_hint(backend, upstream):
+    with Server(program=backend, tls=BY_ADDRESS) as secure, Server(program=backend) as plain:
         stores = {"secure": {"url": f"redis://{secure.address}"},
                   "plain": {"url": f"rediss://{plain.address}", "ca": CA}}
         with sidecar_for(upstream, stores) as sidecar:
@@ -84,8 +77,8 @@ def test_a_url_with_the_wrong_scheme_gets_a_hint(program, upstream):
             assert_refused(sidecar, "plain", "if the port has no TLS, begin the url with redis, not rediss")
 
 
-def test_an_empty_list_of_unknown_keys_mentions_the_lease(program, upstream):
-    with Server(program=program) as server, \
+def test_an_empty_list_of_unknown_keys_mentions_the_lease(backend, upstream):
+    with Server(program=backend) as server, \
             sidecar_for(upstream, {"keys": {"url": f"redis://{server.address}"}}) as sidecar:
         paid(sidecar, "a")
         for state, hint in ("unknown", True), ("in-flight", False), ("in_flight", False):
@@ -93,10 +86,10 @@ def test_an_empty_list_of_unknown_keys_mentions_the_lease(program, upstream):
             assert (done.returncode, done.stdout, "up to 20 s" in done.stderr) == (0, "[]\n", hint), done
 
 
-def test_sentinels_take_tls_and_a_password(program, upstream):
-    with Server(program=program, tls=BY_ADDRESS, password="sesame") as master:
+def test_sentinels_take_tls_and_a_password(backend, upstream):
+    with Server(program=backend, tls=BY_ADDRESS, password="sesame") as master:
         lines = f"sentinel monitor m 127.0.0.1 {master.port} 1", "sentinel auth-pass m sesame"
-        same, own, free = (Server(*lines, program=program, sentinel=True, tls=BY_ADDRESS, password=password)
+        same, own, free = (Server(*lines, program=backend, sentinel=True, tls=BY_ADDRESS, password=password)
                            for password in ("sesame", "barley", None))
 
         def store(sentinel, **keys):
@@ -113,10 +106,10 @@ def test_sentinels_take_tls_and_a_password(program, upstream):
             assert "barley" not in sidecar.log(None) + sidecar.admin("/config").body.decode()
 
 
-def test_a_redis_that_may_forget_is_a_problem_unless_the_loss_is_accepted(program, upstream):
+def test_a_redis_that_may_forget_is_a_problem_unless_the_loss_is_accepted(backend, upstream):
     rented = [f'rename-command {name} ""' for name in ("ROLE", "CONFIG", "CLUSTER")]
-    with Server(*rented, "maxmemory 64mb", "maxmemory-policy volatile-lru", program=program) as forgetful, \
-            Server(*rented, "appendonly yes", "user blind on >pw ~* &* +@all -info", program=program) as safe:
+    with Server(*rented, "maxmemory 64mb", "maxmemory-policy volatile-lru", program=backend) as forgetful, \
+            Server(*rented, "appendonly yes", "user blind on >pw ~* &* +@all -info", program=backend) as safe:
         stores = {"forgetful": {"url": f"redis://{forgetful.address}"},
                   "accepted": {"url": f"redis://{forgetful.address}", "accept_loss": True},
                   "safe": {"url": f"redis://{safe.address}"},
@@ -132,16 +125,16 @@ def test_a_redis_that_may_forget_is_a_problem_unless_the_loss_is_accepted(progra
                     assert risk in str(page) and any(risk in line for line in logged), (page, logged)
 
 
-def test_a_list_of_independent_servers_is_refused(program, upstream):
-    with Server(program=program) as one, Server(program=program) as other, \
+def test_a_list_of_independent_servers_is_refused(backend, upstream):
+    with Server(program=backend) as one, Server(program=backend) as other, \
             sidecar_for(upstream, {"keys": {"url": f"redis://{one.address},{other.address}"}}) as sidecar:
         assert_refused(sidecar, "keys", "is not a node of a cluster")
 
 
-def test_the_passwords_of_a_master_and_its_sentinel_change_without_a_failed_request(program, upstream):
-    with Server(program=program, password="sesame") as master, \
+def test_the_passwords_of_a_master_and_its_sentinel_change_without_a_failed_request(backend, upstream):
+    with Server(program=backend, password="sesame") as master, \
             Server(f"sentinel monitor m 127.0.0.1 {master.port} 1", "sentinel auth-pass m sesame",
-                   program=program, sentinel=True, password="barley") as sentinel:
+                   program=backend, sentinel=True, password="barley") as sentinel:
         store = {"url": f"redis-sentinel://:sesame@{sentinel.address}/m", "sentinel_password": "barley"}
         with sidecar_for(upstream, {"keys": store}, workers=1) as sidecar:
             first = paid(sidecar, "before")
@@ -158,11 +151,11 @@ def test_the_passwords_of_a_master_and_its_sentinel_change_without_a_failed_requ
             assert not re.search("sesame|barley", sidecar.log(None))
 
 
-def test_sidecars_whose_clocks_differ_by_an_hour_agree_without_the_command_time(program, tmp_path):
+def test_sidecars_whose_clocks_differ_by_an_hour_agree_without_the_command_time(backend, tmp_path):
     wrong = faulty_clock.FaultyClock(tmp_path)
     wrong.set_wall(3600)
-    environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **wrong.environment()}
-    with Server('rename-command TIME ""', program=program) as server, endpoints(closes) as (cutting,):
+    environment = wrong.preloaded()
+    with Server('rename-command TIME ""', program=backend) as server, endpoints(closes) as (cutting,):
         stores = {"keys": {"url": f"redis://{server.address}"}}
         with sidecar_for(cutting, stores) as behind, \
                 sidecar_for(cutting, stores, environment=environment) as ahead:
@@ -177,9 +170,9 @@ def test_sidecars_whose_clocks_differ_by_an_hour_agree_without_the_command_time(
 
 
 @pytest.mark.slow
-def test_a_request_leaves_only_when_the_replica_has_its_key(program, upstream):
-    with Server(program=program) as master, \
-            Server(f"replicaof 127.0.0.1 {master.port}", program=program) as replica:
+def test_a_request_leaves_only_when_the_replica_has_its_key(backend, upstream):
+    with Server(program=backend) as master, \
+            Server(f"replicaof 127.0.0.1 {master.port}", program=backend) as replica:
         master.wait_for_replicas(1)
         store = {"url": f"redis://{master.address}", "wait_replicas": 1}
         stores = {"keys": {**store, "operation_timeout": "10s"},
@@ -202,9 +195,9 @@ def test_a_request_leaves_only_when_the_replica_has_its_key(program, upstream):
 
 
 @pytest.mark.slow
-def test_a_resolution_waits_for_the_replica_and_its_return_needs_no_request(program, upstream):
-    with Server(program=program) as master, \
-            Server(f"replicaof 127.0.0.1 {master.port}", program=program) as replica:
+def test_a_resolution_waits_for_the_replica_and_its_return_needs_no_request(backend, upstream):
+    with Server(program=backend) as master, \
+            Server(f"replicaof 127.0.0.1 {master.port}", program=backend) as replica:
         master.wait_for_replicas(1)
         store = {"url": f"redis://{master.address}", "wait_replicas": 1, "operation_timeout": "1s",
                  "accept_loss": True}
@@ -229,8 +222,8 @@ def test_the_status_does_not_wait_for_a_redis_that_is_down(upstream):
         assert "cannot be reached" in store_page(sidecar)["problem"]
 
 
-def test_a_redis_that_takes_no_writes_still_counts_unknown_keys(program, upstream):
-    with Server(program=program) as server, \
+def test_a_redis_that_takes_no_writes_still_counts_unknown_keys(backend, upstream):
+    with Server(program=backend) as server, \
             sidecar_for(upstream, {"keys": {"url": f"redis://{server.address}"}}) as sidecar:
         paid(sidecar, "first")
         server.ask("SADD", "outrider:v3:open", "outrider:v3:{000}k:" + "0" * 64)  # an expired key

@@ -5,7 +5,6 @@ be ready, and the section must have done what its text says.
 """
 import contextlib
 import json
-import pathlib
 import re
 import shutil
 import uuid
@@ -13,31 +12,12 @@ import uuid
 import pytest
 import yaml
 
-from harness.built import PROGRAM
-from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT, Cluster
+from harness.kubernetes import POLL_INTERVAL, TIMEOUT, Cluster
+from harness.kubernetes_recipe import (BLOCK, DEPLOYMENT, IMAGE, NOT_RUN, PAGE, SCRIPTS, SECTIONS, Reader,
+                                       blocks, commands)
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
-
-PAGE = (REPOSITORY / "docs/recipes/kubernetes.md").read_text()
-DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
-IMAGE = "registry.example/outrider:0.3.0"
-NOT_RUN = {
-    f"docker build -t {IMAGE} . && docker push {IMAGE}": "needs a registry"}
-BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)
-SECTIONS = {text.partition("\n")[0]: text for text in re.split(r"^##? ", PAGE, flags=re.M)[1:]}
-
-
-def blocks(text, language):
-    return [body for name, body in BLOCK.findall(text) if name == language]
-
-
-def commands(text):
-    return "".join(blocks(text, "sh")).splitlines()
-
-
-SCRIPTS = {title: lines for title, text in SECTIONS.items()
-           if (lines := [line for line in commands(text) if line not in NOT_RUN])}
 
 
 def test_every_command_is_run_or_has_a_reason():
@@ -47,80 +27,6 @@ def test_every_command_is_run_or_has_a_reason():
     elsewhere = BLOCK.sub(lambda block: "" if block[1] == "sh" else block[2], PAGE)
     assert not re.findall(r"^ *(?:\$ )?(?:kubectl|docker|curl|outrider \w+ -).*", elsewhere, re.M)
     assert set(CHECKS) == set(SCRIPTS), "every section with commands needs a check of their effect"
-
-
-class Reader:
-    """Somebody with outrider's sources, who has deployed deployment.yaml in the current namespace."""
-
-    def __init__(self, namespace, folder):
-        self.namespace, self.folder, self.output = namespace, folder, ""
-        shutil.copytree(REPOSITORY / "deploy", folder / "deploy")
-        shutil.copy(DEPLOYMENT, folder)
-        (folder / "bin").mkdir()
-        (folder / "bin/outrider").symlink_to(PROGRAM)
-        settings = yaml.safe_load((namespace.server.directory / "kubeconfig").read_text())
-        settings["contexts"][0]["context"]["namespace"] = namespace.name
-        (folder / "kubeconfig").write_text(json.dumps(settings))
-
-    def run(self, lines):
-        script = ["set -euo pipefail", "trap 'jobs -p | xargs -r kill' EXIT", f"cd {self.folder}",
-                  "export PATH=$PWD/bin:$PATH KUBECONFIG=$PWD/kubeconfig", "set -x"]
-        for line in lines:
-            # The page calls the namespace `shop`, where a command must name it.
-            line = re.sub(r"(-n|namespace|secrets) shop\b", rf"\1 {self.namespace.name}", line)
-            if line.endswith("&"):
-                # A person waits for the first line of `kubectl port-forward`.
-                script += [f"{line[:-1]} >background &",
-                           "until [ -s background ]; do kill -0 $!; sleep 1; done"]
-            else:
-                # `set -e` ignores a failure before `&&`.
-                script += [line, "[ $? = 0 ]"] if " && " in line else [line]
-        self.output = self.namespace.server.run("bash", "-c", "\n".join(script), timeout=4 * TIMEOUT).stdout
-
-    def await_workloads(self):
-        workloads = self.namespace.kubectl("get", "deployments,statefulsets", "-o", "name").stdout
-        for workload in workloads.split():
-            self.namespace.rollout(workload)
-        for pod in self.namespace.pods():
-            status = pod["status"]
-            for container in status.get("initContainerStatuses", []) + status["containerStatuses"]:
-                assert container["restartCount"] == 0, (pod["metadata"]["name"], container)
-
-    def addresses(self, app):
-        """Returns where the Service sends requests, once it uses the sidecar of each pod."""
-        def current():
-            path = self.namespace.path("endpointslices") + f"?labelSelector=kubernetes.io/service-name={app}"
-            found = {(endpoint["addresses"][0], part["ports"][0]["port"])
-                     for part in self.namespace.server.get(path)["items"]
-                     for endpoint in part["endpoints"] or [] if endpoint["conditions"]["ready"]}
-            return found == wanted
-
-        wanted = {(pod["status"]["podIP"], 8080) for pod in self.namespace.pods(f"app={app}")}
-        wait_until(current, TIMEOUT, "a Service that leads to the sidecars", POLL_INTERVAL)
-        return sorted(wanted)
-
-    def send(self, address, key):
-        body = json.dumps({"from": 1, "to": 2, "amount": 1, "reference": key})
-        # A key belongs to one host, so each pod gets the same name, as through a Service.
-        headers = {"Host": "service", "Content-Type": "application/json", "Idempotency-Key": key}
-        return self.namespace.fetch(*address, "/transfers", "POST", body, headers)
-
-    def transfer(self, address, key):
-        """Returns the response's body, which has a new id for each execution."""
-        status, response = self.send(address, key)
-        assert status == 201, response
-        return response
-
-    def executions(self, addresses):
-        """Sends one transfer to each address, and returns how many the application's pods have booked."""
-        def balances():
-            return sum(json.loads(self.namespace.fetch(*address, "/accounts/2")[1])["balance"]
-                       for address in set(addresses))
-
-        before, key = balances(), uuid.uuid4().hex
-        for address in addresses:
-            self.transfer(address, key)
-        return balances() - before
 
 
 # ---- what a section needs before its commands

@@ -25,7 +25,8 @@ HEALTH = {"path": "/healthz", "interval": "500ms", "timeout": "500ms", "healthy_
 
 class Replicas:
     """Starts sidecars with a ledger each. With the default lease, a busy machine costs no leader its lead."""
-    freezes, check = 0, Group.check
+    freezes = 0
+    assert_writes_once_in_order = Group.assert_writes_once_in_order
 
     def __init__(self, namespace, stack):
         self.namespace, self.stack, self.api = namespace, stack, namespace.server
@@ -102,7 +103,7 @@ def losing_no_write(replicas, *sidecars):
         wait_until(writers.acknowledged, DEADLINE, "a write")
         yield
     assert not writers.refused()
-    replicas.check(writers.acknowledged())
+    replicas.assert_writes_once_in_order(writers.acknowledged())
 
 
 def test_a_renamed_copy_of_a_workload_neither_follows_nor_leads(replicas):

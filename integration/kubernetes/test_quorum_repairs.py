@@ -2,9 +2,9 @@
 import pytest
 
 from harness.kubernetes import TIMEOUT
+from harness.kubernetes_recipe import IMAGE, SCRIPTS, Reader
 from harness.recipe_text import Section
 from harness.sidecar import wait_until
-from test_docs import IMAGE, SCRIPTS, Reader
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 

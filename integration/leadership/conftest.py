@@ -3,8 +3,22 @@ import contextlib
 
 import pytest
 
+from harness.backends import MEMBERS
 from harness.reach import rule
 from harness.sidecar import namespace_or_skip
+
+
+@pytest.fixture(scope="module")
+def backend(request):
+    """The members vote, unless the test chooses other backends with `on_backends`."""
+    return getattr(request, "param", MEMBERS)
+
+
+@pytest.fixture(scope="module")
+def quorum(backend):
+    """Yields the backend's quorum, which the tests of a file share, or None if the members vote."""
+    with backend.running() as cluster:
+        yield cluster
 
 
 @pytest.fixture

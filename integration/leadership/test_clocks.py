@@ -1,16 +1,14 @@
 """Clocks that are wrong under real nodes (faulty_clock.py): the wall clock decides nothing, the monotonic one
 only how long things take. Under load: python3 -m soak.quorum_view --faults clock."""
 import os
-import signal
 import subprocess
 import sys
 
 import pytest
 
-from harness import clock, faulty_clock, free_port
+from harness import clock, free_port
 from harness.faulty_clock import FaultyClock
 from harness.keyed import StoreKind, assert_replay, fresh_key, keyed_body, post, sidecar_with
-from harness.ledger_group import Group, Writers
 from harness.quorum import Quorum, text
 from harness.quorum_torture import Node
 from harness.resilience import Turns, echo, endpoints, resets
@@ -23,7 +21,7 @@ DAY = 86_400
 
 def read_with(faulty, code):
     """What a program under this clock says."""
-    environment = {**os.environ, "LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}
+    environment = {**os.environ, **faulty.preloaded()}
     return float(subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True,
                                 check=True).stdout)
 
@@ -102,7 +100,7 @@ def test_a_clock_that_is_set_right_lets_no_key_be_executed_twice(tmp_path):
     restart."""
     faulty = FaultyClock(tmp_path)
     faulty.set_wall(-2 * DAY)
-    environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}
+    environment = faulty.preloaded()
     with StoreKind("log") as store, endpoints(echo) as (app,), \
             sidecar_with(store, keyed_body(app.port), environment=environment) as sidecar:
         early, late = fresh_key(), fresh_key()
@@ -118,7 +116,7 @@ def test_a_clock_that_is_set_right_lets_no_key_be_executed_twice(tmp_path):
 
 def test_at_attempt_end_a_cut_webhook_frees_its_key_and_an_accepted_one_keeps_it(tmp_path):
     faulty = FaultyClock(tmp_path)
-    environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}
+    environment = faulty.preloaded()
     with StoreKind("log") as store, endpoints(Turns(resets, echo)) as (app,), \
             sidecar_with(store, keyed_body(app.port, {"mode": "webhook"}, timeout="10m"),
                          environment=environment) as sidecar:
@@ -147,24 +145,3 @@ def test_a_lease_lasts_as_long_as_the_leader_counts():
         assert 1 <= clock.now() - begun < 3
     finally:
         node.kill()
-
-
-@pytest.mark.parametrize("error", [0.05, -0.05])
-def test_a_leader_with_clock_drift(tmp_path, error):
-    faulty = FaultyClock(tmp_path)
-    faulty.set_rate(error)
-    faulty.set_wall(-DAY)
-    with Group() as group, Writers(group, each=2) as writers:
-        wrong = group.sidecars[0]
-        wrong.kill()
-        wrong.environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}
-        group.start(wrong)
-        for _ in range(3):
-            while group.leader() is not wrong:
-                group.leader().admin("/leader/ledger/transfer", "POST")
-            group.freeze(wrong)
-            group.leader(besides=(wrong,))
-            wrong.signal(signal.SIGCONT)
-        count = len(writers.acknowledged())
-        wait_until(lambda: len(writers.acknowledged()) > count + 100)
-    group.check(writers.acknowledged())

@@ -1,13 +1,12 @@
 """Three sidecars and three wrappers together, with the members' votes and with a quorum."""
 import concurrent.futures
-import contextlib
 import json
 import signal
 import sys
 
 import pytest
 
-from harness.coordination import KINDS
+from harness.backends import MEMBERS, OUTRIDER, on_backends
 from harness.notes import notes
 from harness.sidecar import run, wait_until
 from harness.wrapped import ColdGroup, Wrapper
@@ -19,16 +18,11 @@ def stubborn(*_):
     return ["sh", "-c", "trap '' TERM; setsid sleep 600 & wait"]
 
 
-@pytest.fixture(scope="module", params=["members", "outrider"])
-def quorum(request):
-    with KINDS[request.param]() if request.param in KINDS else contextlib.nullcontext() as cluster:
-        yield cluster
-
-
 def post(member, note):
     return member.get("/", method="POST", body=note).status
 
 
+@on_backends(MEMBERS, OUTRIDER)
 def test_orderly_changes_lose_no_request_and_no_note(quorum):
     with ColdGroup(notes, quorum=quorum) as group, concurrent.futures.ThreadPoolExecutor() as clients:
         first = group.leader()
@@ -52,6 +46,7 @@ def test_orderly_changes_lose_no_request_and_no_note(quorum):
         assert first.get().body == b"slow held transferred drained "
 
 
+@on_backends(MEMBERS, OUTRIDER)
 def test_crashes_and_freezes_never_leave_two_programs(quorum):
     with ColdGroup(stubborn, health=None, quorum=quorum, options=["--stop-timeout", "300ms"]) as group:
         def replace(fault, repair):

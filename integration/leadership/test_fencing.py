@@ -1,6 +1,5 @@
 """The fencing statements of docs/recipes/fencing.md on a real PostgreSQL, and a secret that changes
-in a rolling
-update."""
+in a rolling update."""
 import concurrent.futures
 import contextlib
 import json
@@ -11,8 +10,8 @@ import signal
 import pytest
 
 from harness import postgres
+from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
 from harness.clock import DEADLINE
-from harness.coordination import OutriderCluster
 from harness.ledger_group import SECRET, Group, Writers, post
 from harness.sidecar import wait_until
 
@@ -51,13 +50,10 @@ def test_one_leaders_transactions_run_in_parallel_and_an_older_leader_is_refused
         assert not leads(second, 7) and leads(newer, 8)
 
 
-@pytest.mark.parametrize("backend", ["members", "control"])
-def test_the_secret_changes_in_two_rolling_updates(backend, monkeypatch):
+@on_backends(MEMBERS, OUTRIDER_NODE)
+def test_the_secret_changes_in_two_rolling_updates(quorum):
     secrets = [json.dumps(value) for value in (SECRET, [SECRET[::-1], SECRET], SECRET[::-1])]
-    with contextlib.ExitStack() as stack:
-        if backend == "control":
-            monkeypatch.setattr(Group, "quorum", stack.enter_context(OutriderCluster(1)))
-        group = stack.enter_context(Group(hold="20s"))
+    with Group(quorum=quorum, hold="20s") as group:
         with Writers(group, pause=0.02) as writers:
             for old, new in zip(secrets, secrets[1:]):
                 for sidecar in group.sidecars:
@@ -68,4 +64,4 @@ def test_the_secret_changes_in_two_rolling_updates(backend, monkeypatch):
                     group.start(sidecar)
                     assert [post(one, f"{new} {sidecar.member} {one.member}".encode()).status
                             for one in group.sidecars] == [200] * 3
-        group.check(writers.acknowledged())
+        group.assert_writes_once_in_order(writers.acknowledged())

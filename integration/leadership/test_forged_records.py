@@ -3,23 +3,23 @@ import json
 
 import pytest
 
+from harness.backends import ETCD, OUTRIDER, on_backends
 from harness.coordination import key, plain
 from harness.ledger_group import Group, may_lead, post, settle, shares
 from harness.sidecar import app, wait_until
-from test_leadership_control import quorum as cluster  # noqa: F401 a fixture
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, on_backends(ETCD, OUTRIDER)]
 
 
 @pytest.fixture(scope="module")
-def group(cluster):  # noqa: F811 pylint: disable=unused-argument
-    with Group(lease=3, hold="1s") as one:
+def group(quorum):
+    with Group(quorum=quorum, lease=3, hold="1s") as one:
         yield one
 
 
-def read(name):
+def read(group, name):
     """Returns a key's value and its lease."""
-    (entry,) = Group.quorum.ok("/v3/kv/range", key(name))["kvs"]
+    (entry,) = group.quorum.ok("/v3/kv/range", key(name))["kvs"]
     return plain(entry["value"]), entry["lease"]
 
 
@@ -57,7 +57,7 @@ def test_a_forged_leader_gets_no_request_and_blocks_the_lead(group):
 def test_a_leader_does_not_renew_a_record_that_was_changed_under_its_lease(group):
     name = f"{group.keys}leadership/ledger/leader"
     leader = settle(group)[0]
-    record, lease = read(name)
+    record, lease = read(group, name)
     with app() as neighbour:
         forged = record.replace(f":{leader.port}", f":{neighbour.port}")
         group.quorum.put(name, forged, lease=lease)
@@ -69,7 +69,7 @@ def test_a_leader_does_not_renew_a_record_that_was_changed_under_its_lease(group
 def test_a_former_record_is_not_believed_even_under_its_former_lease(group):
     name = f"{group.keys}leadership/ledger/leader"
     former = settle(group)[0]
-    record, lease = read(name)
+    record, lease = read(group, name)
     assert former.admin("/leader/ledger/transfer", "POST").status == 200
     wait_until(lambda: settle(group)[0] is not former)
     group.quorum.ok("/v3/lease/grant", {"ID": lease, "TTL": 600})
@@ -87,20 +87,20 @@ def test_a_member_restores_its_own_status(group):
 def test_a_copied_status_makes_no_member(group):
     leader = settle(group)[0]
     keys = f"{group.keys}leadership/ledger/candidates/"
-    record, lease = read(keys + "ledger-0")
+    record, lease = read(group, keys + "ledger-0")
     group.quorum.put(keys + "ledger-9", record, lease=lease)
     await_alerts(group, keys + "ledger-9")
     assert "ledger-9" not in may_lead(leader) and post(leader, b"payment").status == 200
     delete(group, keys + "ledger-9")
 
 
-def test_partitions_believe_neither_a_forged_candidate_nor_the_record_of_another_partition():
-    with Group(partitions=3, partition_by="header:X-Account", lease=3) as parted:
+def test_partitions_believe_neither_a_forged_candidate_nor_the_record_of_another_partition(quorum):
+    with Group(quorum=quorum, partitions=3, partition_by="header:X-Account", lease=3) as parted:
         keys = f"{parted.keys}leadership/ledger/"
         wait_until(lambda: shares(parted.sidecars) == [1, 1, 1], 20, "even shares")
         parted.quorum.put(keys + "candidates/ledger-9", '{"may_lead":true}')
         await_alerts(parted, keys + "candidates/ledger-9")
-        record, lease = read(keys + "0/leader")
+        record, lease = read(parted, keys + "0/leader")
         parted.quorum.put(keys + "1/leader", record, lease=lease)
         await_alerts(parted, keys + "1/leader")
         assert shares(parted.sidecars) == [0, 1, 1]

@@ -40,7 +40,7 @@ def group(shared_group):
     yield shared_group
     for ledger in shared_group.ledgers:
         ledger.gate.set()
-    shared_group.check()
+    shared_group.assert_writes_once_in_order()
 
 
 @pytest.fixture
@@ -194,7 +194,7 @@ def test_members_hand_over_by_tls_and_do_not_wait_for_half_a_body_of_a_batch(kee
                      *(client.request(item[-10:], b"POST") for client, item in zip(parts, items))]
         assert [one.body for one in responses] == [digest(b"slow"), digest(body), *items]
         assert not any(one.interim for one in responses) and not old.ledger.has("/echo")
-        group.check()
+        group.assert_writes_once_in_order()
 
 
 @pytest.mark.http1_only("the HTTP/2 client stops its upload at the end of the response")
@@ -302,7 +302,7 @@ def test_the_default_hold_covers_a_crash_and_a_write_that_was_sent_is_not_denied
         old.kill()
         assert sent.response().status == 502
         assert post(follower, b"after").status == 200
-        group.check()
+        group.assert_writes_once_in_order()
 
 
 def test_a_read_leaves_a_hanging_follower_for_the_leader():

@@ -4,7 +4,6 @@ OUTRIDER_CHANGES sets their number. `pytest -s` prints the figure.
 """
 import collections
 import concurrent.futures
-import contextlib
 import itertools
 import os
 import signal
@@ -13,11 +12,10 @@ import threading
 import pytest
 
 from harness import clock
+from harness.backends import MEMBERS, OUTRIDER, on_backends
 from harness.busy_group import BusyGroup, begin, digest
 from harness.clock import DEADLINE
-from harness.coordination import KINDS
 from harness.keyed import Redis, fresh_key
-from harness.ledger_group import Group
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
@@ -58,15 +56,6 @@ class Clients:
                     self.acknowledged.append(response.body)
 
 
-@pytest.fixture(params=["members", "outrider"])
-def backend(request):
-    with contextlib.ExitStack() as stack:
-        if request.param != "members":
-            Group.quorum = stack.enter_context(KINDS[request.param]())
-        yield request.param
-        Group.quorum = None
-
-
 def change_leader(group, clients, restart):
     old = group.roles()[0]
     if restart:
@@ -80,8 +69,9 @@ def change_leader(group, clients, restart):
     return group.leader(besides=(old,))
 
 
-def test_orderly_changes_cost_no_request(backend):
-    with Redis() as redis, BusyGroup(redis, lease=None, hold=None) as group, \
+@on_backends(MEMBERS, OUTRIDER)
+def test_orderly_changes_cost_no_request(quorum, backend):
+    with Redis() as redis, BusyGroup(redis, quorum=quorum, lease=None, hold=None) as group, \
             concurrent.futures.ThreadPoolExecutor(16) as pool:
         clients = Clients(group)
         group.roles()
@@ -112,9 +102,9 @@ def test_orderly_changes_cost_no_request(backend):
             one.result()
         unknown = len(set(body for _, body in group.written) - set(clients.acknowledged))
         failed = sum(clients.outcomes.values()) - clients.outcomes[200]
-        print(f"\n{backend}: {CHANGES} changes in {clock.now() - began:.0f} s, "
+        print(f"\n{backend.name}: {CHANGES} changes in {clock.now() - began:.0f} s, "
               f"{len(clients.acknowledged)} writes, {len(clients.streams)} streams: "
               f"{failed} failed, {unknown} unknown")
         assert (failed, unknown) == (0, 0), clients.outcomes
         assert all(len(tokens) <= 1 for tokens in clients.streams), "a stream has the events of one term"
-        group.check(clients.acknowledged)
+        group.assert_writes_once_in_order(clients.acknowledged)

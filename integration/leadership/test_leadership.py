@@ -1,16 +1,14 @@
-"""Leadership without a control plane: three sidecars, one application each, and one writer at a time."""
+"""Leadership among members that vote. test_leader_changes.py has the scenes that run on each backend."""
 import contextlib
-import os
-import random
 import shutil
 import signal
 import subprocess
 
 import pytest
 
-from harness import SEED, accepts, clock, free_port, toml_table
+from harness import accepts, clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.ledger_group import LEASE, SECRET, Group, Writers, post
+from harness.ledger_group import SECRET, Group, Writers, post
 from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, request_bytes, route, wait_until
 from harness.wire import RawClient
 
@@ -22,22 +20,6 @@ def group():
     with Group() as one:
         one.leader()
         yield one
-
-
-def test_every_member_takes_writes_and_one_application_gets_them(group):
-    leader = group.leader()
-    before = len(leader.ledger.writes)
-    for number, sidecar in enumerate(group.sidecars):
-        response = post(sidecar, b"%d" % number, fields=[("Outrider-Fencing-Token", "99")])
-        assert post(sidecar, b"forged", fields=[("Outrider-Member", "forged")]).status == 421
-        assert (response.status, response.body) == (200, b"%d" % number)
-    new = leader.ledger.writes[before:]
-    assert [body for _, body in new] == [b"0", b"1", b"2"]
-    assert len({token for token, _ in new}) == 1 and new[0][0] > 1_700_000_000_000
-    for head in leader.ledger.heads[-3:]:
-        if head.target == b"/append":
-            assert head.one("x-forwarded-for") == b"127.0.0.1"
-            assert not head.all("outrider-member")
 
 
 def test_a_follower_passes_on_the_path_the_id_and_the_port(group):
@@ -60,33 +42,6 @@ def test_a_local_proxys_fields_pass_a_follower_as_they_came(group, fields):
                 if name.lower().startswith((b"x-forwarded", b"outrider-passed"))} == fields
 
 
-def test_an_orderly_change_loses_no_request(group):
-    with Writers(group) as writers:
-        for _ in range(3):
-            # A member stands aside for a second after its transfer, and so does one that an earlier test made
-            # sick.
-            wait_until(lambda: any(sidecar.json("/leader/ledger")["state"] == "following"
-                                   for sidecar in group.sidecars))
-            old = group.leader()
-            assert old.admin("/leader/ledger/transfer", "POST").status == 200
-            new = group.leader(besides=(old,))
-            count = len(new.ledger.writes)
-            # Else the pauses of several changes would count as one.
-            wait_until(lambda: len(new.ledger.writes) > count + 3)
-    assert not writers.refused()
-    assert writers.longest_gap() < 1.5
-    group.check(writers.acknowledged())
-
-
-def test_an_unhealthy_application_does_not_lead(group):
-    old = group.leader()
-    old.ledger.healthy = False
-    new = group.leader(besides=(old,))
-    assert post(old, b"through the old one").status == 200
-    assert new.ledger.writes[-1][1] == b"through the old one"
-    old.ledger.healthy = True
-
-
 def test_a_leader_that_drains_listens_until_the_others_have_heard_of_it():
     with Group() as group:
         old = group.leader()
@@ -96,31 +51,6 @@ def test_a_leader_that_drains_listens_until_the_others_have_heard_of_it():
         assert clock.now() - began > 0.49, "also with drain.delay = 0s"
         old.wait()
         old.stop()
-
-
-def test_a_dead_leader_is_replaced():
-    with Group() as group:
-        old = group.leader()
-        old.kill()
-        began = clock.now()
-        others = [sidecar for sidecar in group.sidecars if sidecar is not old]
-        new = group.leader(besides=(old,))
-        assert clock.now() - began < LEASE + 1.5
-        assert all(post(sidecar, b"after").status == 200 for sidecar in others)
-        tokens = [token for token, _ in new.ledger.writes]
-        assert tokens == sorted(tokens)
-
-
-def test_when_the_application_dies_its_requests_find_the_next_leader():
-    with Group(hold="20s") as group:
-        old = group.leader()
-        old.ledger.stop()
-        began = clock.now()
-        for sidecar in group.sidecars:
-            assert post(sidecar, sidecar.member.encode()).status == 200
-        assert clock.now() - began < 8, \
-               "requests that wait for the dead application go on at once"
-        group.check()
 
 
 @pytest.mark.parametrize("line, other, said", [
@@ -138,41 +68,6 @@ def test_a_member_with_another_value_is_not_ready(line, other, said):
         assert odd.admin("/ready").status == 503
         wait_until(lambda: any(said in sidecar.log() for sidecar in group.sidecars if sidecar is not odd))
         assert group.leader().admin("/ready").status == 200
-
-
-@pytest.mark.slow
-def test_a_response_of_the_former_leader_is_read_to_its_end():
-    """Its client is slow: the leader is done with it, and hands over, while most of it is on the way."""
-    size = 600_000  # fits into the buffers between the two sidecars
-    with Group() as group:
-        old = group.leader()
-        old.ledger.large = b"x" * size
-        other = next(sidecar for sidecar in group.sidecars if sidecar is not old)
-        with RawClient(other.port, timeout=DEADLINE, receive_buffer=16384) as client:
-            client.send(b"POST /large HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")
-            wait_until(lambda: any(line["path"] == "/large" for line in old.access_lines()),
-                       what="the leader's end of it")
-            assert old.admin("/leader/ledger/transfer", "POST").status == 200
-            group.leader(besides=(old,))
-            wait_until(lambda: post(other, b"after").status == 200)
-            assert len(client.response(b"POST").body) == size
-
-
-@pytest.mark.slow
-def test_a_frozen_leader_admits_no_request_after_it_resumes():
-    with Group() as group:
-        old = group.leader()
-        with Writers(group, each=8) as writers:
-            wait_until(lambda: len(writers.responses) > 200)
-            group.freeze(old)
-            new = group.leader(besides=(old,))
-            wait_until(lambda: len(new.ledger.writes) > 100)
-            old.signal(signal.SIGCONT)
-            wait_until(lambda: "leader" in old.json("/leader/ledger"))
-            count = len(writers.responses)
-            wait_until(lambda: len(writers.responses) > count + 200)
-        group.check(writers.acknowledged())
-        assert {status for _, status, _ in writers.refused()} <= {502, 503}
 
 
 @pytest.mark.slow
@@ -201,7 +96,7 @@ def test_a_leader_that_hears_no_peer_is_replaced():
             new = group.leader(besides=(old,))
             wait_until(lambda: len(new.ledger.writes) > 100)
             assert old.admin("/leader/ledger").status == 503
-        group.check(writers.acknowledged())
+        group.assert_writes_once_in_order(writers.acknowledged())
     namespace.close()
 
 
@@ -238,7 +133,7 @@ def test_without_a_majority_there_is_no_leader():
         assert response.one("retry-after") == b"1"
         assert b"Nothing was done" in response.body
         assert wait_until(leader.access_lines)[-1]["flags"] == "NL"
-        group.check()
+        group.assert_writes_once_in_order()
 
 
 def test_the_guarded_routes_cluster_bounds_the_requests_that_wait_for_a_leader():
@@ -276,61 +171,3 @@ def test_the_debug_log_names_the_route_and_the_lead_of_a_request(group):
     wait_until(lambda: f"{request}: route ledger matches" in follower.log())
     wait_until(lambda: f"{request}: ledger: this sidecar follows, and forwards" in follower.log())
     wait_until(lambda: f"{request}: ledger: this sidecar leads" in leader.log())
-
-
-# `scripts/soak leader` takes more steps.
-STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
-
-
-@pytest.mark.slow
-def test_whatever_happens_there_is_one_writer_at_a_time():
-    draw = random.Random(SEED)
-    with Group(hold="4s") as group:
-        group.leader()
-
-        def kill(sidecar):
-            sidecar.kill()
-            group.start(sidecar)
-
-        def stop(sidecar):
-            group.freeze(sidecar)
-            clock.sleep(draw.uniform(0.1, 1.5 * LEASE))  # what is tested: a pause of this length
-            sidecar.signal(signal.SIGCONT)
-
-        def restart(sidecar):
-            sidecar.signal(signal.SIGTERM)
-            assert sidecar.wait() == 0
-            group.start(sidecar)
-
-        def transfer(sidecar):
-            sidecar.admin("/leader/ledger/transfer", "POST")
-
-        def sicken(sidecar):
-            sidecar.ledger.healthy = False
-            group.leader(besides=(sidecar,))
-            sidecar.ledger.healthy = True
-
-        def reload(sidecar):
-            assert sidecar.reload()[0] == 200
-
-        def kill_in_quorum(_):
-            index = (group.quorum.leader()
-                     if draw.random() < 0.5 else draw.randrange(len(group.quorum.members)))
-            group.quorum.kill(index)
-            clock.sleep(draw.uniform(0, LEASE))  # what is tested: it is away for so long
-            group.quorum.restart(index)
-
-        events = [kill, stop, restart, transfer, sicken, reload]
-        if group.quorum:
-            events += [kill_in_quorum] * 2
-
-        with Writers(group, each=4) as writers:
-            for step in range(STEPS):
-                event = draw.choice(events)
-                sidecar = group.leader() if draw.random() < 0.7 else draw.choice(group.sidecars)
-                print(f"{step}: {event.__name__} {sidecar.member}")
-                event(sidecar)
-            group.leader()
-            count = len(writers.acknowledged())
-            wait_until(lambda: len(writers.acknowledged()) > count + 100)
-        group.check(writers.acknowledged())

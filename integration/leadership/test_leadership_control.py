@@ -1,46 +1,20 @@
-"""Leadership with leases of a quorum: the tests of test_leadership.py, once with Debian's etcd-server and
-once with outrider's."""
+"""Scenes of leadership that need a quorum, on Debian's etcd-server and on outrider's."""
 import re
 import signal
 
 import pytest
 
 from harness import clock
-from harness.coordination import KINDS, key
+from harness.backends import ETCD, OUTRIDER, on_backends
+from harness.coordination import key
 from harness.ledger_group import Group, post
 from harness.sidecar import wait_until
-from harness.tiers import QUORUMS
-from test_leadership import (  # noqa: F401 pytest runs them with the quorum below
-    test_a_dead_leader_is_replaced,
-    test_a_frozen_leader_admits_no_request_after_it_resumes,
-    test_a_response_of_the_former_leader_is_read_to_its_end,
-    test_an_unhealthy_application_does_not_lead,
-    test_an_orderly_change_loses_no_request,
-    test_every_member_takes_writes_and_one_application_gets_them,
-    test_whatever_happens_there_is_one_writer_at_a_time,
-)
 
-pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(scope="module", autouse=True, params=QUORUMS)
-def quorum(request):
-    kind = KINDS[request.param]
-    with kind() as cluster:
-        Group.quorum = cluster
-        yield cluster
-        Group.quorum = None
-
-
-@pytest.fixture(scope="module")
-def group(quorum):  # pylint: disable=unused-argument
-    with Group() as one:
-        one.leader()
-        yield one
+pytestmark = [pytest.mark.slow, on_backends(ETCD, OUTRIDER)]
 
 
 def test_quick_changes_leave_a_former_leader_a_second_for_its_last_responses(quorum):
-    with Group(lease=10) as group:
+    with Group(quorum=quorum, lease=10) as group:
         first = group.leader()
         assert first.admin("/leader/ledger/transfer", "POST").status == 200
         second = group.leader(besides=(first,))
@@ -59,8 +33,8 @@ def test_quick_changes_leave_a_former_leader_a_second_for_its_last_responses(quo
         second.signal(signal.SIGCONT)
 
 
-def test_of_two_processes_with_one_name_one_leads_and_the_other_says_so():
-    group = Group()
+def test_of_two_processes_with_one_name_one_leads_and_the_other_says_so(quorum):
+    group = Group(quorum=quorum)
     for sidecar in group.sidecars:
         sidecar.body = sidecar.body.replace(f'name = "{sidecar.member}"', 'name = "twin"')
     with group:
@@ -69,4 +43,4 @@ def test_of_two_processes_with_one_name_one_leads_and_the_other_says_so():
             wait_until(lambda: re.search(rf"at \S+:{leader.port} leads under the name twin, "
                                          rf"which this sidecar at \S+:{other.port}", other.log()), 30)
             assert post(other, other.member.encode()).status == 200
-        group.check()
+        group.assert_writes_once_in_order()

@@ -1,5 +1,4 @@
-"""The faults that other files try only with members that vote, here with the leases of Debian's etcd-server
-and of outrider's quorum."""
+"""A group keeps writing while its quorum has faults, on Debian's etcd-server and on outrider's."""
 import contextlib
 import select
 import socket
@@ -8,16 +7,11 @@ import threading
 
 import pytest
 
+from harness.backends import ETCD, OUTRIDER, on_backends
 from harness.ledger_group import Group, Writers
 from harness.sidecar import wait_until
 
-# pytest runs the imported tests again, with the imported `quorum` fixture.
-from test_clocks import test_a_leader_with_clock_drift  # noqa: F401
-from test_leadership import test_when_the_application_dies_its_requests_find_the_next_leader  # noqa: F401
-from test_leadership_control import quorum  # noqa: F401
-from test_reads import test_whatever_happens_a_session_never_goes_back  # noqa: F401
-
-pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, on_backends(ETCD, OUTRIDER)]
 
 
 @contextlib.contextmanager
@@ -44,9 +38,9 @@ def write_more(writers, count=1000):
     wait_until(lambda: len(writers.acknowledged()) >= goal, 60, "more writes")
 
 
-def test_a_leader_that_does_not_hear_the_quorum_is_replaced(quorum):  # noqa: F811
+def test_a_leader_that_does_not_hear_the_quorum_is_replaced(quorum):
     """The quorum hears that leader's renewals all the while."""
-    group = Group()
+    group = Group(quorum=quorum)
     with contextlib.ExitStack() as stack:
         for sidecar in group.sidecars:
             sidecar.deaf = threading.Event()
@@ -62,15 +56,15 @@ def test_a_leader_that_does_not_hear_the_quorum_is_replaced(quorum):  # noqa: F8
             write_more(writers)
             old.deaf.clear()
             wait_until(lambda: "leader" in old.json("/leader/ledger"), 30)
-        group.check(writers.acknowledged())
+        group.assert_writes_once_in_order(writers.acknowledged())
 
 
-def test_writes_go_on_when_the_quorums_leader_is_killed(quorum):  # noqa: F811
-    with Group(hold="10s") as group, Writers(group, each=2) as writers:
+def test_writes_go_on_when_the_quorums_leader_is_killed(quorum):
+    with Group(quorum=quorum, hold="10s") as group, Writers(group, each=2) as writers:
         for _ in range(2):
             index = quorum.leader()
             quorum.kill(index)
             quorum.leader()
             write_more(writers)
             quorum.restart(index)
-    group.check(writers.acknowledged())
+    group.assert_writes_once_in_order(writers.acknowledged())

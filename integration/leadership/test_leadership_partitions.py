@@ -6,11 +6,10 @@ import signal
 import pytest
 
 from harness import clock, free_port, toml_table
+from harness.backends import ETCD, OUTRIDER, on_backends
 from harness.busy_group import BusyGroup, begin, digest
-from harness.coordination import KINDS
 from harness.ledger_group import SECRET, Group, Writers, led_by, post, shares
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
-from harness.tiers import QUORUMS
 from harness.wire import RawClient
 
 pytestmark = pytest.mark.slow
@@ -18,17 +17,9 @@ pytestmark = pytest.mark.slow
 PARTITIONS = 16
 
 
-@pytest.fixture(scope="module", params=QUORUMS)
-def quorum(request):
-    kind = KINDS[request.param]
-    with kind() as nodes:
-        Group.quorum = nodes
-        yield nodes
-        Group.quorum = None
-
-
-def test_partitions_spread_over_the_members_and_requests_find_them(quorum):  # pylint: disable=unused-argument
-    with Group(partitions=PARTITIONS, partition_by="header:X-Account") as group:
+@on_backends(ETCD, OUTRIDER)
+def test_partitions_spread_over_the_members_and_requests_find_them(quorum):
+    with Group(quorum=quorum, partitions=PARTITIONS, partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
         seen = collections.defaultdict(set)
         for number in range(40):
@@ -70,8 +61,9 @@ def test_partitions_spread_over_the_members_and_requests_find_them(quorum):  # p
             tokens[partition] = token
 
 
-def test_requests_outlast_the_slow_hand_over_of_a_partition(quorum):  # pylint: disable=unused-argument
-    with BusyGroup(hold="2s", partitions=PARTITIONS, partition_by="header:X-Account") as group:
+@on_backends(ETCD, OUTRIDER)
+def test_requests_outlast_the_slow_hand_over_of_a_partition(quorum):
+    with BusyGroup(quorum=quorum, hold="2s", partitions=PARTITIONS, partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
         with begin(group.sidecars[0], "/gated", body=b"slow") as slow:
             old = wait_until(lambda: next((one for one in group.sidecars if one.ledger.has("/gated")), None))
@@ -86,8 +78,9 @@ def test_requests_outlast_the_slow_hand_over_of_a_partition(quorum):  # pylint: 
         old.stop()
 
 
-def test_a_member_with_another_number_of_partitions_takes_no_part(quorum):  # pylint: disable=unused-argument
-    with Group(partitions=PARTITIONS, partition_by="header:X-Account") as group:
+@on_backends(ETCD, OUTRIDER)
+def test_a_member_with_another_number_of_partitions_takes_no_part(quorum):
+    with Group(quorum=quorum, partitions=PARTITIONS, partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 15, "even shares")
         odd = group.sidecars[2]
         odd.kill()
@@ -118,8 +111,10 @@ def test_partitions_share_one_cluster_in_the_metrics():
     assert series(1024) == few
 
 
-def test_a_partition_without_a_leader_holds_up_no_other_partition(quorum):  # pylint: disable=unused-argument
-    with Group(lease=20, hold="60s", partitions=PARTITIONS, partition_by="header:X-Account") as group:
+@on_backends(ETCD, OUTRIDER)
+def test_a_partition_without_a_leader_holds_up_no_other_partition(quorum):
+    with Group(quorum=quorum, lease=20, hold="60s", partitions=PARTITIONS,
+               partition_by="header:X-Account") as group:
         wait_until(lambda: shares(group.sidecars) == [4, 6, 6], 30, "even shares")
         follower, living, dead = group.sidecars
 

@@ -1,33 +1,26 @@
-"""Applications report positions, so the most advanced member leads. The members vote here;
-test_positions_control.py runs the same tests with a quorum.
+"""Applications report positions, so the most advanced member leads.
 
 Reads stay at the leader, and regular health checks are rare. Neither may matter.
 """
-import concurrent.futures
 import signal
 
 import pytest
 
 from harness import clock
-from harness.clock import DEADLINE
+from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
 from harness.ledger_group import Writers, ctl, post, settle
-from harness.replicas import replicated, write_without
+from harness.replicas import alert, fall_back, replicated, write_without
 from harness.sidecar import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, on_backends(MEMBERS, OUTRIDER_NODE)]
 
 STALENESS = 1.0  # seconds
 
 
 @pytest.fixture
-def group():
-    with replicated(max_staleness=f"{STALENESS:g}s") as one:
+def group(quorum):
+    with replicated(quorum=quorum, max_staleness=f"{STALENESS:g}s") as one:
         yield one
-
-
-def alert(sidecar, text):
-    return wait_until(lambda: [one for one in sidecar.json("/overview")["alerts"] if text in one["what"]], 15,
-                      f"the alert {text}")[0]
 
 
 def test_an_orderly_change_needs_a_member_with_the_last_write(group):
@@ -66,8 +59,8 @@ def test_an_orderly_change_needs_a_member_with_the_last_write(group):
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGTERM], ids=["crash", "drain"])
-def test_the_most_advanced_member_follows_a_leader_that_is_gone(how):
-    with replicated(max_staleness="20s" if how == signal.SIGKILL else "2s") as group:
+def test_the_most_advanced_member_follows_a_leader_that_is_gone(quorum, how):
+    with replicated(quorum=quorum, max_staleness="20s" if how == signal.SIGKILL else "2s") as group:
         leader, worse, better = settle(group)
         write_without(leader, worse)
         write_without(leader, better)
@@ -105,15 +98,6 @@ def test_stale_members_lead_only_by_force(group):
     assert post(worse, b"").status == 200
 
 
-def fall_back(leader, rows):
-    """Gives the leader's application an older copy of its data, which no replica follows."""
-    leader.ledger.cut, leader.ledger.peers, leader.ledger.log = True, [], leader.ledger.log[:rows]
-
-
-def check_often(sidecar):
-    assert sidecar.reload(sidecar.body.replace('"60s"', '"1s"').replace('"5s"', '"1s"'))[0] == 200
-
-
 def test_a_leader_with_old_data_hands_over_to_the_replica_that_has_all(group):
     first, stale, second = settle(group)
     for _ in range(4):
@@ -131,57 +115,3 @@ def test_a_leader_with_old_data_hands_over_to_the_replica_that_has_all(group):
     assert post(second, b"next").status == 200
     assert (len(first.ledger.log), len(second.ledger.log)) == (6, 3)
     assert "writes may be lost" not in first.log(None)
-
-
-@pytest.mark.parametrize("rows", [0, 1])
-def test_a_check_finds_old_data_and_without_a_good_replica_only_force_helps(group, rows):
-    leader, *others = settle(group)
-    check_often(leader)
-    write_without(leader, *others)
-    clock.sleep(2.5 * STALENESS)  # what is tested: the write is older than max_staleness
-    fall_back(leader, rows)
-    alert(leader, "lost writes")
-    alert(leader, "all are more than max_staleness behind")
-    assert ctl(leader, "transfer", "ledger", "--to", leader.member, "--force").returncode == 0
-    assert post(others[0], b"").status == 200 and len(leader.ledger.log) == rows + 1
-
-
-def test_a_check_with_an_older_position_costs_a_member_only_one_term(group):
-    leader = settle(group)[0]
-    check_often(leader)
-    write_without(leader)
-    # The first of these checks may have been sent before the write.
-    leader.ledger.stale_checks = 2
-    alert(leader, "lost writes")
-    group.leader(besides=(leader,))
-    wait_until(lambda: ctl(leader, "transfer", "ledger", "--to", leader.member).returncode == 0)
-    write_without(leader)
-    token = leader.ledger.log[-1][0]
-
-    leader.ledger.stale_checks = 3
-    wait_until(lambda: leader.ledger.stale_checks == 0)
-    write_without(leader)
-    assert leader.ledger.log[-1][0] == token
-    alert(leader, "lost writes")
-
-    fall_back(leader, 1)
-    assert post(leader, b"on old data").status == 502
-    group.leader(besides=(leader,))
-
-
-def test_a_response_that_later_writes_overtake_is_no_loss(group):
-    leader = settle(group)[0]
-    ledger, token = leader.ledger, leader.json("/leader/ledger")["token"]
-    check_often(leader)
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        for target in b"/healthz", b"/read":
-            ledger.may_respond.clear()
-            ledger.slow_target = target
-            ledger.arrived.clear()
-            read = pool.submit(leader.get, "/read")
-            assert ledger.arrived.wait(DEADLINE)
-            write_without(leader)
-            ledger.may_respond.set()
-            assert read.result().status == 200
-    write_without(leader)
-    assert ledger.log[-1][0] == token

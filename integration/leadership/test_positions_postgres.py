@@ -9,7 +9,7 @@ import os
 import psycopg2
 import pytest
 
-from harness.coordination import OutriderCluster
+from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
 from harness.ledger_group import Group, Ledger, Writers, ctl, post, settle
 from harness.postgres import MISSING, Postgres, standby_of
 from harness.sidecar import wait_until
@@ -46,12 +46,10 @@ def bodies(store):
     return {body for body, in store.sql("SELECT body FROM notes")}
 
 
-@pytest.mark.parametrize("backend", ["members", "control"])
-def test_transfers_lose_no_acknowledged_row(backend, monkeypatch):
+@on_backends(MEMBERS, OUTRIDER_NODE)
+def test_transfers_lose_no_acknowledged_row(quorum, backend):
     with contextlib.ExitStack() as stack:
-        if backend == "control":
-            monkeypatch.setattr(Group, "quorum", stack.enter_context(OutriderCluster(1)))
-        group = Group(kind=Notes, lease=5, hold="20s")
+        group = Group(quorum=quorum, kind=Notes, lease=5, hold="20s")
         primary = stack.enter_context(Postgres(schema=False))
         primary.sql("CREATE TABLE notes (n bigint PRIMARY KEY, token bigint, body bytea);"
                     "INSERT INTO notes VALUES (1, 1, '')")
@@ -80,7 +78,7 @@ def test_transfers_lose_no_acknowledged_row(backend, monkeypatch):
                 successor.ledger.store = stack.enter_context(standby_of(leader.ledger.store))
                 former.stop()
         lost = set(writers.acknowledged()) - bodies(leader.ledger.store)
-        print(f"{backend}: {TRANSFERS} transfers, {len(writers.acknowledged())} rows acknowledged, "
+        print(f"{backend.name}: {TRANSFERS} transfers, {len(writers.acknowledged())} rows acknowledged, "
               f"{len(lost)} lost, {len(writers.refused())} writes failed; "
               f"the cut-off replica has {len(bodies(stale.ledger.store)) - 1}")
         assert not lost and not writers.refused()

@@ -5,8 +5,8 @@ import http.client
 import pytest
 
 from harness import clock, free_port
+from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
 from harness.clock import DEADLINE
-from harness.coordination import OutriderCluster
 from harness.ledger_group import Group, post
 from harness.reach import LEASE, blocked, listener_of
 from harness.sidecar import Sidecar, wait_until
@@ -14,13 +14,11 @@ from harness.sidecar import Sidecar, wait_until
 pytestmark = pytest.mark.slow
 
 
-@contextlib.contextmanager
-def backend(name):
-    with OutriderCluster(size=1) if name == "control" else contextlib.nullcontext() as Group.quorum:
-        try:
-            yield
-        finally:
-            Group.quorum = None
+@pytest.fixture
+def quorum_in_network(network, backend):
+    """The shared `quorum` would start outside the test's namespace, where no member reaches it."""
+    with backend.running() as cluster:
+        yield cluster
 
 
 def unready_because(sidecar, text):
@@ -33,9 +31,9 @@ def alerts(sidecar):
 
 
 @pytest.mark.needs("namespaces")
-@pytest.mark.parametrize("name", ["members", "control"])
-def test_an_unreachable_leader_steps_down_only_for_a_member_that_is_reached(network, name):
-    with backend(name), Group(lease=LEASE, hold="10s") as group:
+@on_backends(MEMBERS, OUTRIDER_NODE)
+def test_an_unreachable_leader_steps_down_only_for_a_member_that_is_reached(quorum_in_network):
+    with Group(quorum=quorum_in_network, lease=LEASE, hold="10s") as group:
         old = group.leader()
         bad, good = (sidecar for sidecar in group.sidecars if sidecar is not old)
         address = f"127.0.0.1:{old.port}"
@@ -58,8 +56,10 @@ def led_by(sidecar):
 
 
 @pytest.mark.needs("namespaces")
-def test_an_unreachable_member_takes_no_partitions_until_it_is_reached(network):
-    with backend("control"), Group(lease=LEASE, hold="10s", partitions=6, partition_by="header:X-A") as group:
+@on_backends(OUTRIDER_NODE)
+def test_an_unreachable_member_takes_no_partitions_until_it_is_reached(quorum_in_network):
+    with Group(quorum=quorum_in_network, lease=LEASE, hold="10s", partitions=6,
+               partition_by="header:X-A") as group:
         wait_until(lambda: all(led_by(sidecar) == 2 for sidecar in group.sidecars), 20, "even shares")
         cut, *others = group.sidecars
         with blocked(listener_of(cut)):
@@ -90,18 +90,17 @@ def test_a_member_that_does_not_hear_the_leader_is_unready_but_no_leader_is_no_r
             clock.sleep(0.05)
 
 
-@pytest.mark.parametrize("name", ["members", "control"])
-def test_followers_forward_to_the_address_on_which_the_leader_listens(name):
-    with backend(name):
-        group = Group(lease=LEASE, hold="10s")
-        for number, sidecar in enumerate(group.sidecars):
-            sidecar.inbound = {"host": f"127.0.0.{number + 2}"}
-        with group:
-            for sidecar in group.sidecars:
-                client = http.client.HTTPConnection(sidecar.inbound["host"], sidecar.port, timeout=DEADLINE)
-                with contextlib.closing(client):
-                    client.request("POST", "/append", sidecar.member)
-                    assert client.getresponse().status == 200
+@on_backends(MEMBERS, OUTRIDER_NODE)
+def test_followers_forward_to_the_address_on_which_the_leader_listens(quorum):
+    group = Group(quorum=quorum, lease=LEASE, hold="10s")
+    for number, sidecar in enumerate(group.sidecars):
+        sidecar.inbound = {"host": f"127.0.0.{number + 2}"}
+    with group:
+        for sidecar in group.sidecars:
+            client = http.client.HTTPConnection(sidecar.inbound["host"], sidecar.port, timeout=DEADLINE)
+            with contextlib.closing(client):
+                client.request("POST", "/append", sidecar.member)
+                assert client.getresponse().status == 200
 
 
 def test_processes_with_new_names_form_no_second_group():

@@ -11,12 +11,11 @@ import threading
 import pytest
 
 from harness import SEED, clock
+from harness.backends import ETCD, MEMBERS, OUTRIDER, on_backends
 from harness.ledger_group import LEASE, Group
 from harness.shared_ledger import SharedLedger, by_itself, followers
 from harness.sidecar import wait_until
 from harness.wire import ProtocolError, Truncated
-
-pytestmark = pytest.mark.over_http2
 
 STALENESS = 1.0  # seconds
 
@@ -67,6 +66,7 @@ def group():
         yield one
 
 
+@pytest.mark.over_http2
 def test_a_follower_serves_reads_itself(group):
     follower = followers(group)[0]
     number, session = write(follower)
@@ -85,6 +85,7 @@ def test_a_follower_serves_reads_itself(group):
                    for line in sidecar.access_lines())
 
 
+@pytest.mark.over_http2
 def test_a_client_that_sends_its_session_sees_its_writes_also_at_a_frozen_follower(group):
     follower, other = followers(group)
     write(other)
@@ -108,6 +109,7 @@ def test_a_client_that_sends_its_session_sees_its_writes_also_at_a_frozen_follow
 
 
 @pytest.mark.parametrize("session", ["9007199254740991.1", "1.2.3", "another thing", ""])
+@pytest.mark.over_http2
 def test_a_read_with_an_invalid_session_goes_to_the_leader(group, session):
     follower = followers(group)[0]
     number, _ = write(follower)
@@ -118,6 +120,7 @@ def test_a_read_with_an_invalid_session_goes_to_the_leader(group, session):
     assert by_itself(follower) == before
 
 
+@pytest.mark.over_http2
 def test_a_follower_without_its_application_forwards_reads(group):
     follower = followers(group)[0]
     number, _ = write(follower)
@@ -132,6 +135,7 @@ def test_a_follower_without_its_application_forwards_reads(group):
         follower.ledger.control(healthy=True)
 
 
+@pytest.mark.over_http2
 def test_the_next_leader_first_has_the_former_ones_last_write(group):
     def change():
         """How long no member takes writes, and the first write's number."""
@@ -158,6 +162,7 @@ def test_the_next_leader_first_has_the_former_ones_last_write(group):
 
 
 @pytest.mark.slow
+@pytest.mark.over_http2
 def test_without_a_leader_a_follower_is_read_for_max_staleness_only():
     with reading_group(hold="1s") as group:
         follower, other = followers(group)
@@ -215,10 +220,11 @@ class SessionReader:
 STEPS = int(os.environ.get("OUTRIDER_LEADER_STEPS", "12"))
 
 
+@on_backends(MEMBERS.marked("over_http2"), ETCD.marked("nightly"), OUTRIDER.marked("nightly", "realtime"))
 @pytest.mark.slow
-def test_whatever_happens_a_session_never_goes_back():
+def test_whatever_happens_a_session_never_goes_back(quorum):
     draw = random.Random(SEED)
-    with reading_group(hold="4s") as group:
+    with reading_group(quorum=quorum, hold="4s") as group:
         def kill(sidecar):
             sidecar.kill()
             group.start(sidecar)

@@ -5,11 +5,11 @@ import types
 import pytest
 
 from harness import clock
-from harness.coordination import OutriderCluster
+from harness.backends import OUTRIDER_NODE, on_backends
 from harness.ledger_group import Group, Ledger, post
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, on_backends(OUTRIDER_NODE)]
 
 
 class Lazy(Ledger):
@@ -29,15 +29,13 @@ class Lazy(Ledger):
 
 
 @pytest.fixture
-def group(monkeypatch):
-    with OutriderCluster(1) as quorum:
-        monkeypatch.setattr(Group, "quorum", quorum)
-        one = Group(kind=Lazy, lease=4, hold="10s", reads="followers", max_staleness="1s")
-        one.storage = types.SimpleNamespace(last=b"1.1")
-        for sidecar in one.sidecars:
-            sidecar.ledger.storage = one.storage
-        with one:
-            yield one
+def group(quorum):
+    one = Group(quorum=quorum, kind=Lazy, lease=4, hold="10s", reads="followers", max_staleness="1s")
+    one.storage = types.SimpleNamespace(last=b"1.1")
+    for sidecar in one.sidecars:
+        sidecar.ledger.storage = one.storage
+    with one:
+        yield one
 
 
 def test_a_session_passes_an_outrider_in_front(group):

@@ -11,10 +11,9 @@ import statistics
 import pytest
 
 from harness import clock
-from harness.ledger_group import Group, post
-from harness.rounds import backend, token
+from harness.backends import ETCD_NODE, OUTRIDER_NODE, on_backends
+from harness.ledger_group import Group, post, token_of
 from harness.sidecar import wait_until
-from harness.tiers import QUORUMS
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
@@ -31,7 +30,7 @@ def first_write(sidecar, number):
 def kill_leader(group, number):
     """Returns the seconds from the kill until both other sidecars have acknowledged a write."""
     old = group.leader()
-    wait_until(lambda: all(token(sidecar) == token(old) for sidecar in group.sidecars))
+    wait_until(lambda: all(token_of(sidecar) == token_of(old) for sidecar in group.sidecars))
     clock.sleep(random.uniform(0, 1 / 3))  # any moment between two renewals
     old = group.leader()
     killed = clock.now()
@@ -46,17 +45,17 @@ def kill_leader(group, number):
 def test_with_a_lease_of_one_second_writes_resume_within_1300_ms():
     with Group(lease=1, hold="3s") as group:
         took = sorted(kill_leader(group, number) for number in range(KILLS))
-        group.check()
+        group.assert_writes_once_in_order()
     p99 = took[math.ceil(0.99 * KILLS) - 1]
     print(f"\n{KILLS} kills: writes resumed after a median of {statistics.median(took):.3f} s, "
           f"p99 {p99:.3f} s, max {took[-1]:.3f} s")
     assert p99 <= 1.3
 
 
-@pytest.mark.parametrize("name", QUORUMS)
-def test_a_quorum_that_is_back_does_not_wait_for_the_former_lease(name):
+@on_backends(ETCD_NODE, OUTRIDER_NODE)
+def test_a_quorum_that_is_back_does_not_wait_for_the_former_lease(quorum, backend):
     """The restarted quorum gives that lease its 8 s again, so its owner has to revoke it."""
-    with backend(name) as quorum, Group(lease=8, hold="20s") as group:
+    with Group(quorum=quorum, lease=8, hold="20s") as group:
         old = group.leader()
         quorum.kill(0)
         wait_until(lambda: old.admin("/leader/ledger").status == 503, 15, "the end of the lease")
@@ -64,5 +63,5 @@ def test_a_quorum_that_is_back_does_not_wait_for_the_former_lease(name):
         quorum.restart(0)
         back = clock.now()
         took = max(first_write(sidecar, 0) for sidecar in group.sidecars) - back
-        print(f"\n{name}: writes resumed {took:.3f} s after the quorum was back")
+        print(f"\n{backend.name}: writes resumed {took:.3f} s after the quorum was back")
         assert took < 3

@@ -15,7 +15,7 @@ import threading
 import pytest
 
 from harness import clock, free_port, toml_table
-from harness.coordination import KINDS
+from harness.backends import MEMBERS, OUTRIDER, on_backends
 from harness.gossip_group import KEY
 from harness.ledger_group import LEASE, Group
 from harness.sidecar import ask, namespace_or_skip, run, wait_until
@@ -67,8 +67,8 @@ class ColdLedgers(Group):
     A check that is due only once an hour must not slow a start.
     """
 
-    def __init__(self, routed=True, standby="cold"):
-        super().__init__(standby=standby)
+    def __init__(self, routed=True, standby="cold", quorum=None):
+        super().__init__(standby=standby, quorum=quorum)
         self.wrappers, self.strays = [], []
         for sidecar in self.sidecars:
             sidecar.ledger.script = functools.partial(self.serve, sidecar)
@@ -99,15 +99,6 @@ class ColdLedgers(Group):
         wrapper = self.wrap(sidecar, **keys)
         wait_until(lambda: wrapper.state["running"], 15, "the order to run")
         return wrapper
-
-
-@pytest.fixture(params=["members", "control"])
-def backend(request):
-    with contextlib.ExitStack() as stack:
-        if request.param == "control":
-            stack.callback(setattr, Group, "quorum", None)
-            Group.quorum = stack.enter_context(KINDS["outrider"]())
-        yield
 
 
 def patient_post(sidecar, body):
@@ -189,9 +180,9 @@ def test_a_stray_copy_a_failing_start_and_misplaced_wrappers_raise_alerts():
         wait_until(lambda: view(first)["detail"] == "a wrapper stands by")
 
 
-@pytest.mark.usefixtures("backend")
-def test_every_member_names_a_member_that_is_not_cold():
-    group = ColdLedgers(routed=False)
+@on_backends(MEMBERS, OUTRIDER)
+def test_every_member_names_a_member_that_is_not_cold(quorum):
+    group = ColdLedgers(quorum=quorum, routed=False)
     hot = group.sidecars[0]
     hot.body = hot.body.replace('"cold"', '"hot"')
     text = f'standby is "hot" at {hot.member}, but'
@@ -260,9 +251,9 @@ def test_a_failing_program_makes_its_member_stand_aside_and_raises_an_alert():
             assert client.response(b"POST").status == 200
 
 
-@pytest.mark.usefixtures("backend")
-def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrapper_has_expired():
-    with ColdLedgers(routed=False) as group:
+@on_backends(MEMBERS, OUTRIDER)
+def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrapper_has_expired(quorum):
+    with ColdLedgers(quorum=quorum, routed=False) as group:
         member = group.sidecars[0]
         old = group.start_program(member)
         assert group.leader() is member
@@ -286,9 +277,9 @@ def test_without_a_route_no_program_starts_before_the_lease_of_a_vanished_wrappe
         assert group.leader() is new.sidecar
 
 
-@pytest.mark.usefixtures("backend")
-def test_a_member_without_a_route_does_not_lead_members_that_have_one():
-    group = Group(hold=None)
+@on_backends(MEMBERS, OUTRIDER)
+def test_a_member_without_a_route_does_not_lead_members_that_have_one(quorum):
+    group = Group(quorum=quorum, hold=None)
     voter, *routed = group.sidecars
     remove_route(voter)
     for sidecar in routed:
@@ -303,20 +294,19 @@ def test_a_member_without_a_route_does_not_lead_members_that_have_one():
         assert routed[0].admin("/leader/ledger/transfer", "POST").status == 409
 
 
-def test_a_member_without_a_route_hands_its_partitions_to_a_member_that_has_one(monkeypatch):
-    with KINDS["outrider"]() as quorum:
-        monkeypatch.setattr(Group, "quorum", quorum)
-        group = Group(partitions=8, partition_by="header:X-Key")
-        voter, routed, _ = group.sidecars
-        group.sidecars = [voter]
-        remove_route(voter)
+@on_backends(OUTRIDER)
+def test_a_member_without_a_route_hands_its_partitions_to_a_member_that_has_one(quorum):
+    group = Group(quorum=quorum, partitions=8, partition_by="header:X-Key")
+    voter, routed, _ = group.sidecars
+    group.sidecars = [voter]
+    remove_route(voter)
 
-        def leads_all(sidecar):
-            return all(one["state"] == "leading" for one in sidecar.json("/leader")["groups"])
-        with group:
-            wait_until(lambda: leads_all(voter), 30)
-            with routed:
-                wait_until(lambda: leads_all(routed), 30)
+    def leads_all(sidecar):
+        return all(one["state"] == "leading" for one in sidecar.json("/leader")["groups"])
+    with group:
+        wait_until(lambda: leads_all(voter), 30)
+        with routed:
+            wait_until(lambda: leads_all(routed), 30)
 
 
 @pytest.mark.needs("namespaces")

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from harness import clock, faulty_clock
+from harness import clock
 from harness.coordination import OutriderCluster
 from harness.faulty_clock import FaultyClock
 from harness.ledger_group import Group, post
@@ -21,7 +21,7 @@ def group_with_clock(seconds, quorum=None):
     wrong = group.sidecars[0]
     wrong.clock = FaultyClock(wrong.directory)
     wrong.clock.set_wall(seconds)
-    variables = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **wrong.clock.environment()}
+    variables = wrong.clock.preloaded()
     wrong.prefix = ["env", *(f"{name}={value}" for name, value in variables.items())]
     for ledger in group.ledgers[1:]:
         ledger.healthy = False

@@ -1,14 +1,16 @@
-"""An operator says who leads: `transfer` at any member, and /health/fail. The members vote here;
-test_transfer_control.py runs the same tests with a quorum."""
+"""An operator says who leads: `transfer` at any member, and /health/fail."""
 import concurrent.futures
 import json
 import signal
 
 import pytest
 
+from harness.backends import ETCD, MEMBERS, OUTRIDER, on_backends
 from harness.clock import DEADLINE
 from harness.ledger_group import Group, SlowLedger, Writers, ctl, may_lead, post, settle
 from harness.sidecar import wait_until
+
+on_each_backend = on_backends(MEMBERS, ETCD.marked("slow"), OUTRIDER.marked("slow"))
 
 
 def term(sidecar):
@@ -22,31 +24,34 @@ def new_writers(group):
 
 
 @pytest.fixture(scope="module")
-def group():
-    with Group(lease=3, hold="10s", kind=SlowLedger) as one:
+def group(quorum):
+    with Group(quorum=quorum, lease=3, hold="10s", kind=SlowLedger) as one:
         yield one
 
 
+@on_each_backend
 def test_the_named_member_wins_whoever_is_asked(group):
     with new_writers(group) as writers:
         # The last two go back to a member that has just handed over.
-        for asked in 0, 1, 2, 0, 0:
-            members = settle(group)
-            target = members[1]
+        for asked in "leader", "target", "third", "leader", "leader":
+            members = dict(zip(("leader", "target", "third"), settle(group)))
+            target = members["target"]
             result = ctl(members[asked], "transfer", "ledger", "--to", target.member)
             assert result.returncode == 0, result.stderr
             token = target.json("/leader/ledger")["token"]
             assert result.stdout == f"{target.member} leads ledger, with token {token}\n"
     assert not writers.refused()
-    group.check(writers.acknowledged())
+    group.assert_writes_once_in_order(writers.acknowledged())
 
 
+@on_backends(MEMBERS)
 def test_a_follower_asks_for_any_other_leader(group):
     old, asked, _ = settle(group)
     assert asked.json("/leader/ledger/transfer", "POST")["transfer"]
     group.leader(besides=(old,))
 
 
+@on_each_backend
 @pytest.mark.slow
 def test_a_transfer_that_cannot_succeed_pauses_nothing(group):
     leader, asked, other = settle(group)
@@ -80,6 +85,7 @@ def test_a_transfer_that_cannot_succeed_pauses_nothing(group):
     assert term(leader) == before
 
 
+@on_each_backend
 def test_a_failed_member_leads_only_if_all_are_failed(group):
     old, second, third = settle(group)
     with new_writers(group) as writers:
@@ -98,9 +104,10 @@ def test_a_failed_member_leads_only_if_all_are_failed(group):
     for sidecar in old, third:
         sidecar.admin("/health/ok", "POST")
     assert not writers.refused()
-    group.check(writers.acknowledged())
+    group.assert_writes_once_in_order(writers.acknowledged())
 
 
+@on_each_backend
 @pytest.mark.slow
 def test_a_target_that_dies_during_the_hand_over_leaves_the_lead_to_the_others(group):
     old, asked, target = settle(group)

@@ -1,29 +1,22 @@
-"""The tests of test_transfer.py with Debian's etcd-server and with outrider's quorum, and what only a quorum
-has: the keys of the statuses, and partitions."""
+"""The parts of a transfer that only a quorum has: the keys of the statuses, and partitions."""
 import pytest
 
 from harness import clock
+from harness.backends import ETCD, OUTRIDER, on_backends
 from harness.coordination import key
 from harness.ledger_group import Group, SlowLedger, Writers, led_by, settle, shares
 from harness.sidecar import wait_until
-from test_leadership_control import quorum  # noqa: F401 a fixture
-from test_transfer import (  # noqa: F401 pytest runs them with the quorum above
-    test_a_failed_member_leads_only_if_all_are_failed,
-    test_a_target_that_dies_during_the_hand_over_leaves_the_lead_to_the_others,
-    test_a_transfer_that_cannot_succeed_pauses_nothing,
-    test_the_named_member_wins_whoever_is_asked,
-)
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, on_backends(ETCD, OUTRIDER)]
 
 
 @pytest.fixture(scope="module")
-def group(quorum):  # noqa: F811 pylint: disable=unused-argument
-    with Group(lease=3, hold="10s", kind=SlowLedger) as one:
+def group(quorum):
+    with Group(quorum=quorum, lease=3, hold="10s", kind=SlowLedger) as one:
         yield one
 
 
-def test_a_deleted_status_is_written_again_and_an_idle_one_is_not(quorum, group):  # noqa: F811
+def test_a_deleted_status_is_written_again_and_an_idle_one_is_not(quorum, group):
     leader = settle(group)[0]
     status = key(f"{group.keys}leadership/ledger/candidates/{leader.member}")
     assert quorum.ok("/v3/kv/deleterange", status)["deleted"] == "1"
@@ -36,8 +29,8 @@ def test_a_deleted_status_is_written_again_and_an_idle_one_is_not(quorum, group)
     wait_until(quiet, 15, "a status, and no further write")
 
 
-def test_a_failed_member_hands_over_its_partitions_unless_all_are_failed():
-    with Group(partitions=6, partition_by="header:X-Account", hold="10s") as parted:
+def test_a_failed_member_hands_over_its_partitions_unless_all_are_failed(quorum):
+    with Group(quorum=quorum, partitions=6, partition_by="header:X-Account", hold="10s") as parted:
         first, second, third = parted.sidecars
         wait_until(lambda: shares(parted.sidecars) == [2, 2, 2], 20, "even shares")
         with Writers(parted, pause=0.02) as writers:

@@ -581,20 +581,29 @@ def test_counters_survive_a_reload_and_never_fall(own):
 # ---- bad input ---------------------------------------------------------------------------------------------
 
 
-GARBAGE = [
-    b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(range(200)),
-    b"GET /ready\r\n\r\n", b"\x00" * 100, b"SSH-2.0-x\r\n", b"GET /ready HTTP/1.1\r\n\r\n",
-    b"GET /ready HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n", b"GET / HTTP/9.9\r\nHost: a\r\n\r\n",
-    b"POST /drain HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
-    b"GET /" + b"a" * 20000 + b" HTTP/1.1\r\nHost: a\r\n\r\n", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
-    b"POST /drain HTTP/1.1\r\nHost: a\r\nContent-Length: 200000\r\n\r\n" + b"x" * 200000,
-    b"CONNECT a:1 HTTP/1.1\r\nHost: a:1\r\n\r\n", b"GET /ready HTTP/1.1\r\nHost: a\r\n X: folded\r\n\r\n"]
+GARBAGE = {
+    "TLS": b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(range(200)),
+    "no version": b"GET /ready\r\n\r\n",
+    "zeros": b"\x00" * 100,
+    "SSH": b"SSH-2.0-x\r\n",
+    "no host": b"GET /ready HTTP/1.1\r\n\r\n",
+    "two hosts": b"GET /ready HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n",
+    "unknown version": b"GET / HTTP/9.9\r\nHost: a\r\n\r\n",
+    "two framings":
+        b"POST /drain HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n"
+        b"Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+    "long target": b"GET /" + b"a" * 20000 + b" HTTP/1.1\r\nHost: a\r\n\r\n",
+    "HTTP2 preface": b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+    "large body": b"POST /drain HTTP/1.1\r\nHost: a\r\nContent-Length: 200000\r\n\r\n" + b"x" * 200000,
+    "CONNECT": b"CONNECT a:1 HTTP/1.1\r\nHost: a:1\r\n\r\n",
+    "folded field": b"GET /ready HTTP/1.1\r\nHost: a\r\n X: folded\r\n\r\n",
+}
 
 
-@pytest.mark.parametrize("index", range(len(GARBAGE)))
-def test_garbage_is_refused_and_nothing_changes(sidecar, index):
+@pytest.mark.parametrize("case", GARBAGE)
+def test_garbage_is_refused_and_nothing_changes(sidecar, case):
     with RawClient(sidecar.admin_port) as client:
-        client.send(GARBAGE[index])
+        client.send(GARBAGE[case])
         response = client.response()
         assert 400 <= response.status < 600, response
         client.half_close()

@@ -563,7 +563,7 @@ def test_a_part_that_waits_for_an_endpoint_is_dropped_with_its_client(serve, who
             assert calls(app) == [[1 - who]]
 
 
-@pytest.mark.parametrize("who", [0, 1, 2])
+@pytest.mark.parametrize("who", [0, 1, 2], ids=["first part", "middle part", "last part"])
 def test_a_disconnect_during_the_call_cancels_only_that_part(serve, who):
     """Also when it is the one that carries it."""
     gate, second = Gate(each()), Gate(each())

@@ -33,21 +33,24 @@ class Mix:
         self.stopping = threading.Event()
 
     def serve(self, stream):
-        name, luck, connection = stream.body[5:].rstrip(), self.rng.random(), stream.connection
-        if luck < 0.05:
+        name, connection = stream.body[5:].rstrip(), stream.connection
+        percent = {"refuse": 5, "goaway": 3, "reset": 3, "close": 1, "reply late": 38, "reply": 49,
+                   "reply and close": 1}
+        reaction, = self.rng.choices(list(percent), percent.values())
+        if reaction == "refuse":
             return stream.reset(REFUSED_STREAM)
-        if luck < 0.08 and stream.id == max(connection.streams):
+        if reaction == "goaway" and stream.id == max(connection.streams):
             return connection.goaway(max(0, stream.id - 2))
         self.executed.append(name)
-        if luck < 0.11:
+        if reaction in ("goaway", "reset"):
             stream.reset(INTERNAL_ERROR)
-        elif luck < 0.12:
+        elif reaction == "close":
             connection.close()
-        elif luck < 0.5:
-            threading.Timer(luck / 20, stream.grpc_reply, [name]).start()
+        elif reaction == "reply late":
+            threading.Timer(self.rng.uniform(0.006, 0.025), stream.grpc_reply, [name]).start()
         else:
             stream.grpc_reply(name)
-            if luck > 0.99:
+            if reaction == "reply and close":
                 connection.close()
 
     def client(self, through, number):

@@ -80,7 +80,7 @@ def limited():
 @pytest.fixture
 def limits(limited):
     yield limited.fresh()
-    limited.check()
+    limited.assert_proxy_survived()
 
 
 LIMITS = [
@@ -238,7 +238,7 @@ def test_target_passes_unchanged(with_raw_paths, target):
     with bench.proxy.client() as client:
         assert client.request(b"GET %s HTTP/1.1\r\nHost: a.example\r\n\r\n" % target).status == 200
     assert one_request(bench, bench.fence()).target == target
-    bench.check()
+    bench.assert_proxy_survived()
 
 
 VALUES = [b"", b"a", b"a b", b"a\tb", b"\xe4\xf6\xfc", b"\x80\xff", b'"a, b"', b"a:b", b"{}[]()<>@,;:\\\"/?=",

@@ -77,7 +77,7 @@ def sidecar(upstream, tmp_path_factory):
             + cluster("narrow", upstream.port, connect_timeout="24h", read_timeout="0s",
                       limits={"max_connections": 1}) + '[store.keys]\nkind = "memory"\n',
             inbound=PATIENT, drain={"timeout": "1h"},
-            environment={"LD_PRELOAD": clock.preload(faulty_clock.library()), **faulty.environment()}) as one:
+            environment=faulty.preloaded()) as one:
         yield one
     faulty.close()
 

@@ -4,7 +4,7 @@ import signal
 import pytest
 
 from harness import clock, free_port, toml_table
-from harness.collector import Collector
+from harness.collector import SERVER, Collector
 from harness.dns_server import DnsServer
 from harness.resilience import (GENEROUS_RETRY, Subject, Turns, closes, echo, endpoints, ports, silent,
                                 status, wait_for_state, wait_until_idle)
@@ -212,7 +212,7 @@ def test_a_reload_changes_and_removes_the_collector(subject, collector):
         subject.serve(upstream.port, more=trace_table(collector.port))
         sidecar.get("/fourth")
         collector.of("/fourth")
-        assert {span["url.path"] for span in collector.spans if span.kind == 2} == {"/first", "/fourth"}
+        assert {span["url.path"] for span in collector.spans if span.kind == SERVER} == {"/first", "/fourth"}
         assert [[value[-2:] for value in head.all("traceparent")] for head in upstream.heads] == [
             [b"01"], [b"01"], [], [b"01"]]
 

@@ -245,8 +245,8 @@ class Client:
 
     def _settle(self, transfer):
         for _ in range(ATTEMPTS_MAX):
-            how = self.rng.random()
-            if how < 0.25:  # duplicates at once
+            how, = self.rng.choices(["duplicates at once", "short timeout", "plain"], weights=[1, 1, 2])
+            if how == "duplicates at once":
                 others = [threading.Thread(target=self.run.send, args=(transfer, self._sidecar(), TIMEOUT))
                           for _ in range(self.rng.randrange(1, 3))]
                 for other in others:
@@ -254,7 +254,7 @@ class Client:
                 self._send(transfer, TIMEOUT)
                 for other in others:
                     other.join()
-            elif how < 0.5:  # a very short timeout
+            elif how == "short timeout":
                 self.run.send(transfer, self._sidecar(), self.rng.uniform(0.0005, 0.03),
                               leave=self.rng.choice(["reset", "close"]))
             else:

@@ -114,6 +114,11 @@ def configuration(rng, sidecar, ports, stores):
 # ---- applications ------------------------------------------------------------------------------------------
 
 
+REACTION_PER_MILLE = {"reset": 20, "early": 10, "late": 170, "close": 10, "half a body": 10, "busy": 60,
+                      "no content": 20, "large": 30, "body until close": 10, "echo": 660}
+REACTIONS = [name for name, share in REACTION_PER_MILLE.items() for _ in range(share)]
+
+
 class Application:
     """Behaves as the request's target and the seed determine. Each response names its request's target."""
 
@@ -128,29 +133,30 @@ class Application:
             return
         roll = (zlib.crc32(b"%d %s" % (self.seed, target)) % 1000
                 if target != b"/orders/bulk" else random.randrange(1000))
-        if roll < 20:
+        reaction = REACTIONS[roll]
+        if reaction == "reset":
             exchange.connection.reset()
             return
-        if roll < 30:  # before the body has come
+        if reaction == "early":  # before the body has come
             exchange.reply(status=503, body=b"early", fields=[(b"X-Of", target)])
         body = exchange.read_body()
-        if 30 <= roll < 200:
+        if reaction == "late":
             clock.sleep(roll / 1000)
         fields = [(b"X-Of", target)]
-        if 200 <= roll < 210:
+        if reaction == "close":
             exchange.connection.close()
-        elif 210 <= roll < 220:
+        elif reaction == "half a body":
             exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 1000\r\nX-Of: %s\r\n\r\nhalf" % target)
             exchange.connection.reset()
-        elif 220 <= roll < 280:
+        elif reaction == "busy":
             exchange.reply(status=503, body=b"busy", fields=fields)
-        elif 280 <= roll < 300:
+        elif reaction == "no content":
             exchange.reply(status=204, fields=fields, framing="none")
-        elif 300 <= roll < 330:
+        elif reaction == "large":
             exchange.reply(body=b"x" * 400_000, fields=fields, framing="chunked" if roll % 2 else "length")
-        elif 330 <= roll < 340:
+        elif reaction == "body until close":
             exchange.reply(body=target, fields=fields, framing="close")
-        elif roll >= 30:
+        elif reaction != "early":
             exchange.reply(body=body or target, fields=[*fields, (b"Content-Type", b"application/json")])
 
 

@@ -223,7 +223,7 @@ class World(contextlib.ExitStack):
             return len(self.acknowledged) > rows + 30 and self.shared[calls:].count(self.busy_route) > 3
         wait_until(progress, DEADLINE, f"progress, and calls of several on {self.busy_route}", 0.05)
 
-    def check(self):
+    def assert_promises_held(self):
         self.idlers.close()
         with self.gate:
             wait_until(lambda: not any(map(scrape(self.node).sum, (f"outrider_{name}" for name in GAUGES))),
@@ -254,5 +254,5 @@ def test_batch_under_faults(rng):
             world.stopping.set()
         for client in clients:
             client.result()
-        world.check()
+        world.assert_promises_held()
         print(len(world.shared), "calls of several;", sorted(collections.Counter(world.outcomes).items()))

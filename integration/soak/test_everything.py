@@ -338,7 +338,7 @@ class World(contextlib.ExitStack):
             return len(self.succeeded) > enough
         wait_until(progress, DEADLINE, "progress", POLL_INTERVAL)
 
-    def check(self):
+    def assert_promises_held(self):
         for command in self.commands:
             command.signal(signal.SIGINT)
             assert command.wait(DEADLINE) in (0, 1, 3, -signal.SIGINT)
@@ -391,4 +391,4 @@ def test_everything_at_once(rng):
                 world.stopping.set()
             for client in clients:
                 client.result()
-            world.check()
+            world.assert_promises_held()

@@ -287,7 +287,7 @@ class World(contextlib.ExitStack):
         wait_until(lambda: self.send(rng, operation, OWNER) in ("201", "done", "other-credentials"), DEADLINE,
                    f"a final response to {operation}", 0.3)
 
-    def check(self, threads):
+    def assert_promises_held(self, threads):
         fenced = [one for one in self.operations if one.mode == "fence"]
         list(threads.map(self.settle, [one for one in fenced if one.key not in self.confirmed]))
         for node in self.nodes:
@@ -329,4 +329,4 @@ def test_keys_under_faults(rng):
             world.stopping.set()
         for client in clients:
             client.result()
-        world.check(threads)
+        world.assert_promises_held(threads)

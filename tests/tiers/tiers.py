@@ -2,6 +2,7 @@
 
   * Only a `realtime` test reads the machine's clock. All others use harness.clock.
   * A promise says "(nightly)" after each test that .ci/run leaves out, and after no other.
+  * No file imports a test file. Shared parts belong in harness/.
 """
 import ast
 import pathlib
@@ -28,6 +29,12 @@ def clock_reads(path):
                 yield f"{path}:{node.lineno}: use harness.clock, or mark the test `realtime`"
 
 
+def imports_of_tests(path):
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, (ast.Import, ast.ImportFrom)) and re.search(r"\btest_", ast.unparse(node)):
+            yield f"{path}:{node.lineno}: imports a test file; move the shared part to harness/"
+
+
 def false_promises(root):
     page = root / "docs/explanations/promises.md"
     for name, file, said in PROMISED_TEST.findall(page.read_text()):
@@ -39,6 +46,8 @@ def false_promises(root):
 
 def main(root):
     found = [line for path in sorted(root.glob("integration/*/test_*.py")) for line in clock_reads(path)]
+    for path in sorted([*root.glob("integration/**/*.py"), *root.glob("bench/**/*.py")]):
+        found += imports_of_tests(path)
     found += false_promises(root)
     print(*found, f"tiers: {len(found)} violations", sep="\n")
     return bool(found)

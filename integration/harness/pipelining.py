@@ -1,0 +1,114 @@
+"""An upstream that accepts pipelined requests, and the configuration of a sidecar in front of it."""
+import asyncio
+import collections
+import contextlib
+import socket
+import struct
+import threading
+
+from harness.clock import DEADLINE
+from harness.sidecar import cluster, route
+
+
+class PipeliningUpstream:
+    """Responds to GET /x with the body /x, in order, `latency` after each request came. `hook(connection,
+    target)` may return bytes to send instead, "reset", or an event to wait for. With `in_turn`, the latency
+    begins after the previous response, as in Go."""
+
+    def __init__(self, hook=None, tls=None, latency=0.005, in_turn=False):
+        self.in_turn = in_turn
+        self.tls = tls
+        self.latency = latency
+        self.hook = hook or (lambda connection, target: None)
+        self.waiting = {}      # by connection: requests behind the one that is being served
+        self.connections = []  # lists of targets, in the order of arrival
+        self.most = 0          # requests that waited on one connection at once
+        self.responded = {}     # by connection: how many
+        self.shared = set()    # connections on which a request came before the one in front of it was served
+        self.loop = asyncio.new_event_loop()
+        self.thread = threading.Thread(target=self.loop.run_forever, daemon=True)
+
+    def __enter__(self):
+        self.thread.start()
+
+        async def start():
+            self.server = await asyncio.start_server(self.serve, "127.0.0.1", 0, ssl=self.tls)
+
+        asyncio.run_coroutine_threadsafe(start(), self.loop).result(DEADLINE)
+        self.port = self.server.sockets[0].getsockname()[1]
+        return self
+
+    def __exit__(self, *_):
+        async def stop():
+            self.server.close()
+            for task in asyncio.all_tasks():
+                if task is not asyncio.current_task():
+                    task.cancel()
+
+        asyncio.run_coroutine_threadsafe(stop(), self.loop).result(DEADLINE)
+        self.loop.call_soon_threadsafe(self.loop.stop)
+        self.thread.join(DEADLINE)
+
+    async def serve(self, reader, writer):
+        seen = []
+        number = len(self.connections)
+        self.connections.append(seen)
+        queue = asyncio.Queue()
+        responding = asyncio.ensure_future(self.respond(number, queue, writer))
+        try:
+            while True:
+                head = await reader.readuntil(b"\r\n\r\n")
+                target = head.split(b" ")[1].decode()
+                method = head.split(b" ")[0].decode()
+                length = [line for line in head.lower().split(b"\r\n") if line.startswith(b"content-length:")]
+                if length:
+                    await reader.readexactly(int(length[0].split(b":")[1]))
+                seen.append((method, target))
+                if len(seen) - self.responded.get(number, 0) >= 2:
+                    self.shared.add(number)
+                queue.put_nowait((self.loop.time() + self.latency, target))
+                self.most = max(self.most, queue.qsize())
+        except (asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
+            pass
+        finally:
+            responding.cancel()
+            with contextlib.suppress(Exception):
+                writer.close()
+
+    async def respond(self, number, queue, writer):
+        while True:
+            due, target = await queue.get()
+            self.waiting[number] = queue.qsize()
+            action = self.hook(number, target)
+            if isinstance(action, threading.Event):
+                await self.loop.run_in_executor(None, action.wait, 60)
+            await asyncio.sleep(self.latency if self.in_turn else max(0.0, due - self.loop.time()))
+            if action == "reset":
+                sock = writer.get_extra_info("socket")
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                writer.transport.abort()
+                return
+            body = target.encode()
+            self.responded[number] = self.responded.get(number, 0) + 1
+            writer.write(action if isinstance(action, bytes) else
+                         b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+
+    def times_seen(self):
+        return collections.Counter(target for seen in self.connections for _, target in list(seen))
+
+    def deepest(self):
+        return max((len(c) for c in self.connections), default=0)
+
+
+def pipelined(port, **keys):
+    """A busy machine must not cause a stall, so only the tests of stalls have a short stall_timeout."""
+    channel = {"mode": "pipelined", "stall_timeout": "1h", **keys}
+    return route(cluster="app") + cluster("app", port, channel=channel)
+
+
+def counted(sidecar, name):
+    total = 0
+    for line in sidecar.admin("/metrics").body.decode().splitlines():
+        if line.startswith("outrider_" + name) and not line.startswith("#"):
+            total += float(line.rsplit(" ", 1)[1])
+    return total

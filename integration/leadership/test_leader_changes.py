@@ -1,0 +1,130 @@
+"""On each backend, one application gets all writes, and a leader that fails is replaced."""
+import signal
+
+import pytest
+
+from harness import clock
+from harness.backends import ETCD, MEMBERS, OUTRIDER, on_backends
+from harness.clock import DEADLINE
+from harness.ledger_group import LEASE, Group, Writers, post
+from harness.sidecar import wait_until
+from harness.wire import RawClient
+
+on_each_backend = on_backends(MEMBERS.marked("over_http2"), ETCD.marked("slow"), OUTRIDER.marked("slow"))
+
+
+@pytest.fixture(scope="module")
+def group(quorum):
+    with Group(quorum=quorum) as one:
+        one.leader()
+        yield one
+
+
+@on_each_backend
+def test_every_member_takes_writes_and_one_application_gets_them(group):
+    leader = group.leader()
+    before = len(leader.ledger.writes)
+    for number, sidecar in enumerate(group.sidecars):
+        response = post(sidecar, b"%d" % number, fields=[("Outrider-Fencing-Token", "99")])
+        assert post(sidecar, b"forged", fields=[("Outrider-Member", "forged")]).status == 421
+        assert (response.status, response.body) == (200, b"%d" % number)
+    new = leader.ledger.writes[before:]
+    assert [body for _, body in new] == [b"0", b"1", b"2"]
+    assert len({token for token, _ in new}) == 1 and new[0][0] > 1_700_000_000_000
+    for head in leader.ledger.heads[-3:]:
+        if head.target == b"/append":
+            assert head.one("x-forwarded-for") == b"127.0.0.1"
+            assert not head.all("outrider-member")
+
+
+@on_each_backend
+def test_an_orderly_change_loses_no_request(group):
+    with Writers(group) as writers:
+        for _ in range(3):
+            # A member stands aside for a second after its transfer, and so does one that an earlier test made
+            # sick.
+            wait_until(lambda: any(sidecar.json("/leader/ledger")["state"] == "following"
+                                   for sidecar in group.sidecars))
+            old = group.leader()
+            assert old.admin("/leader/ledger/transfer", "POST").status == 200
+            new = group.leader(besides=(old,))
+            count = len(new.ledger.writes)
+            # Else the pauses of several changes would count as one.
+            wait_until(lambda: len(new.ledger.writes) > count + 3)
+    assert not writers.refused()
+    assert writers.longest_gap() < 1.5
+    group.assert_writes_once_in_order(writers.acknowledged())
+
+
+@on_each_backend
+def test_an_unhealthy_application_does_not_lead(group):
+    old = group.leader()
+    old.ledger.healthy = False
+    new = group.leader(besides=(old,))
+    assert post(old, b"through the old one").status == 200
+    assert new.ledger.writes[-1][1] == b"through the old one"
+    old.ledger.healthy = True
+
+
+@on_each_backend
+def test_a_dead_leader_is_replaced(quorum):
+    with Group(quorum=quorum) as group:
+        old = group.leader()
+        old.kill()
+        began = clock.now()
+        others = [sidecar for sidecar in group.sidecars if sidecar is not old]
+        new = group.leader(besides=(old,))
+        assert clock.now() - began < LEASE + 1.5
+        assert all(post(sidecar, b"after").status == 200 for sidecar in others)
+        tokens = [token for token, _ in new.ledger.writes]
+        assert tokens == sorted(tokens)
+
+
+@on_each_backend
+@pytest.mark.slow
+def test_a_response_of_the_former_leader_is_read_to_its_end(quorum):
+    """Its client is slow: the leader is done with it, and hands over, while most of it is on the way."""
+    size = 600_000  # fits into the buffers between the two sidecars
+    with Group(quorum=quorum) as group:
+        old = group.leader()
+        old.ledger.large = b"x" * size
+        other = next(sidecar for sidecar in group.sidecars if sidecar is not old)
+        with RawClient(other.port, timeout=DEADLINE, receive_buffer=16384) as client:
+            client.send(b"POST /large HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n")
+            wait_until(lambda: any(line["path"] == "/large" for line in old.access_lines()),
+                       what="the leader's end of it")
+            assert old.admin("/leader/ledger/transfer", "POST").status == 200
+            group.leader(besides=(old,))
+            wait_until(lambda: post(other, b"after").status == 200)
+            assert len(client.response(b"POST").body) == size
+
+
+@on_each_backend
+@pytest.mark.slow
+def test_a_frozen_leader_admits_no_request_after_it_resumes(quorum):
+    with Group(quorum=quorum) as group:
+        old = group.leader()
+        with Writers(group, each=8) as writers:
+            wait_until(lambda: len(writers.responses) > 200)
+            group.freeze(old)
+            new = group.leader(besides=(old,))
+            wait_until(lambda: len(new.ledger.writes) > 100)
+            old.signal(signal.SIGCONT)
+            wait_until(lambda: "leader" in old.json("/leader/ledger"))
+            count = len(writers.responses)
+            wait_until(lambda: len(writers.responses) > count + 200)
+        group.assert_writes_once_in_order(writers.acknowledged())
+        assert {status for _, status, _ in writers.refused()} <= {502, 503}
+
+
+@on_backends(MEMBERS.marked("over_http2"), ETCD.marked("nightly"), OUTRIDER.marked("nightly", "realtime"))
+def test_when_the_application_dies_its_requests_find_the_next_leader(quorum):
+    with Group(quorum=quorum, hold="20s") as group:
+        old = group.leader()
+        old.ledger.stop()
+        began = clock.now()
+        for sidecar in group.sidecars:
+            assert post(sidecar, sidecar.member.encode()).status == 200
+        assert clock.now() - began < 8, \
+               "requests that wait for the dead application go on at once"
+        group.assert_writes_once_in_order()
