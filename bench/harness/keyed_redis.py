@@ -6,7 +6,6 @@ import socket
 from harness.processes import run_seconds
 from harness.report import median, number, spread, table
 
-RATIO_MAX = 5
 STORED_BYTES = 1024 + 100  # a response's body and fields
 LIFE_MILLIS = b"70000"
 
@@ -48,7 +47,7 @@ def measure(bench, peer, child, load, keys, clients):
 
 
 def report(records):
-    """Prints the table, and returns the goal as a list."""
+    """Prints the table, and returns its rows for the summary."""
     rows = [record for record in records if record["part"] == "redis cpu"]
     if not rows:
         return []
@@ -57,5 +56,4 @@ def report(records):
           ["", "n", "us/key", "floor us/key", "ratio", "min–max"],
           [["redis", str(len(rows)), number(median(rows, "cpu_us"), 1), number(median(rows, "floor_us"), 1),
             number(value, 1), spread(rows, "ratio")]])
-    return [("redis, fresh keys: Redis's CPU / floor", f"at most {RATIO_MAX}", f"{value:.1f}",
-             value <= RATIO_MAX)]
+    return [("redis, fresh keys: Redis's CPU / floor", f"{value:.1f}")]

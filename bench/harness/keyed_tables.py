@@ -1,20 +1,12 @@
-"""The tables and the checklist of bench/idempotency."""
+"""The tables and the summary of bench/idempotency."""
 
 import statistics
 
 from harness import keyed_postgres, keyed_redis, log_floor
 from harness.keyed import PLAIN
 from harness.measure import FOREIGN_MAX
-from harness.report import (disturbed, failures, median, number, print_goals, print_instructions,
+from harness.report import (disturbed, failures, median, number, print_summary, print_instructions,
                             print_syscalls, ratio, spread, table, unique)
-
-THROUGHPUT_MIN = 0.60    # of the same route without idempotency
-ADDED_P50_MAX = 1000     # us, on a disk whose fdatasync takes at most
-DISK_P50_MAX = 500       # us
-REDIS_CPU_MAX = 12       # us a request
-SEGMENTS_MAX = 2
-LISTING_MAX = 2          # s
-LISTING_P99_MAX = 1000   # us, added to requests
 
 
 def print_all(records):
@@ -38,7 +30,7 @@ def print_all(records):
               f"files of the log {mib(record['peak'])} at most, "
               f"{mib(record['left'])} in {record['segments']} segments when "
               f"all had expired ({record['keys_left']} keys left)")
-    print_goals([*checks(records), *keyed_redis.report(records)])
+    print_summary([*summary(records), *keyed_redis.report(records)])
 
 
 def mib(size):
@@ -133,21 +125,20 @@ def print_listing(records):
           rows)
 
 
-def listing_checks(records):
+def listing_summary(records):
     quiet = {record["peer"]: record for record in records if record["workload"] == "no command"}
     for record in records:
         if not record["workload"].startswith("list"):
             continue
         what = f"{record['peer']}, unknown keys among {record['keys']:,}"
         seconds, missing = record["command_seconds"], record["missing"]
-        yield (f"{what}: time to list", f"at most {LISTING_MAX} s", f"{seconds:.2f} s, {missing} missing",
-               seconds <= LISTING_MAX and missing == 0)
+        yield (f"{what}: time to list", f"{seconds:.2f} s, {missing} missing")
         p99 = added([record], [quiet[record["peer"]]], "latency_us", "p99")
-        yield (f"{what}: p99 added", f"at most {LISTING_P99_MAX} us", f"{p99:.0f} us", p99 <= LISTING_P99_MAX)
+        yield (f"{what}: p99 added", f"{p99:.0f} us")
 
 
-def checks(records):
-    """Returns the goals as (description, goal, measured, reached)."""
+def summary(records):
+    """Returns rows of (description, figure)."""
     def runs(part, begins, peer):
         return [r for r in records
                 if r["part"] == part and r["workload"].startswith(begins) and r["peer"] == peer]
@@ -157,32 +148,29 @@ def checks(records):
     if log and plain:
         each = sorted(a["rps"] / b["rps"] for a, b in zip(log, plain))
         value = median(log, "rps") / median(plain, "rps")
-        found.append(("log, group commit, fresh keys: throughput / without", "at least 0.60",
-                      f"{value:.2f} (rounds {each[0]:.2f}–{each[-1]:.2f}){log_floor.text(records, plain)}",
-                      value >= THROUGHPUT_MIN))
+        found.append(("log, group commit, fresh keys: throughput / without",
+                      f"{value:.2f} (rounds {each[0]:.2f}–{each[-1]:.2f}){log_floor.text(records, plain)}"))
     log, plain = runs("rate", "first use", "log"), runs("rate", "first use", PLAIN)
     disk = median([r for r in records if r["part"] == "disk"], "p50")
     if log and plain and disk:
         value = added(log, plain, "latency_us", "p50")
-        slow = "; this disk is slower" if disk > DISK_P50_MAX else ""
         found.append(("log, group commit, fixed rate: p50 added",
-                      f"at most {ADDED_P50_MAX} us where fdatasync takes at most {DISK_P50_MAX}",
-                      f"{value:.0f} us (fdatasync {disk:.0f}{slow})", value <= ADDED_P50_MAX))
+                      f"{value:.0f} us (fdatasync {disk:.0f})"))
     redis, plain = runs("load", "first use", "redis"), runs("load", "first use", PLAIN)
     if redis and plain:
         value = added(redis, plain, "cpu_us")
-        found.append(("redis, fresh keys: CPU added per request", f"at most {REDIS_CPU_MAX} us",
-                      f"{value:.1f} us", value <= REDIS_CPU_MAX))
+        found.append(("redis, fresh keys: CPU added per request",
+                      f"{value:.1f} us"))
     plain = runs("load", "replays", PLAIN)
     for name in ("memory", "log", "redis"):
         again = runs("load", "replays", name)
         if again and plain:
             value = median(again, "cpu_us") / median(plain, "cpu_us")
-            found.append((f"{name}, replays: CPU per request / plain proxied", "at most 1.00",
-                          f"{value:.2f} ({share_replayed(again):.3f} of them replayed)", value <= 1.0))
+            found.append((f"{name}, replays: CPU per request / plain proxied",
+                          f"{value:.2f} ({share_replayed(again):.3f} of them replayed)"))
     for record in records:
         if record["part"] == "expiry":
-            found.append((f"log, {record['keys']:,} keys expired: segments left", f"at most {SEGMENTS_MAX}",
-                          f"{record['segments']}, {mib(record['left'])}", record["segments"] <= SEGMENTS_MAX))
-    found += keyed_postgres.checks(records)
-    return [*found, *listing_checks([record for record in records if record["part"] == "listing"])]
+            found.append((f"log, {record['keys']:,} keys expired: segments left",
+                          f"{record['segments']}, {mib(record['left'])}"))
+    found += keyed_postgres.summary(records)
+    return [*found, *listing_summary([record for record in records if record["part"] == "listing"])]

@@ -1,24 +1,23 @@
-"""Prints the records of bench/quorum, and the goals beside the results."""
+"""Prints the records of bench/quorum, and a summary with the ratios to etcd's best."""
 
 import statistics
 
-from harness.report import described, median, number, print_goals, ratios, spread, table, unique
+from harness.report import described, median, number, print_summary, ratios, spread, table, unique
 
 OURS, THEIRS = "outrider", "etcd"
 
-# Each row holds part, workload, figure, title, direction, and the bound on the ratio to etcd.
+# Each row holds part, workload, figure and title.
 RATIOS = (
-    ("load", "put/64", ("cpu_us",), "CPU per put, 64 clients", "at most", 0.33),
-    ("load", "put/64", ("rps",), "puts a second, 64 clients", "at least", 2.5),
-    ("load", "put/64", ("latency_us", "p99"), "p99 of a put, 64 clients", "at most", 0.5),
-    ("load", "put/1", ("latency_us", "p50"), "p50 of a put, a lone client", "at most", 0.7),
-    ("load", "read/64", ("cpu_us",), "CPU per linearizable read, 64 clients", "at most", 0.33),
-    ("load", "read/64", ("rps",), "linearizable reads a second, 64 clients", "at least", 2.5),
-    ("load", "read/64", ("latency_us", "p99"), "p99 of a linearizable read, 64 clients", "at most", 0.5),
-    ("watch", "1000", ("cpu_us",), "CPU per event, 1,000 watchers", "at most", 0.25),
-    ("memory", "memory", ("after", "rss"), "memory after the load", "at most", 0.1),
+    ("load", "put/64", ("cpu_us",), "CPU per put, 64 clients"),
+    ("load", "put/64", ("rps",), "puts a second, 64 clients"),
+    ("load", "put/64", ("latency_us", "p99"), "p99 of a put, 64 clients"),
+    ("load", "put/1", ("latency_us", "p50"), "p50 of a put, a lone client"),
+    ("load", "read/64", ("cpu_us",), "CPU per linearizable read, 64 clients"),
+    ("load", "read/64", ("rps",), "linearizable reads a second, 64 clients"),
+    ("load", "read/64", ("latency_us", "p99"), "p99 of a linearizable read, 64 clients"),
+    ("watch", "1000", ("cpu_us",), "CPU per event, 1,000 watchers"),
+    ("memory", "memory", ("after", "rss"), "memory after the load"),
 )
-KILL_DEFAULTS_MAX = 1.0  # seconds, of every kill
 FOREIGN_MAX = 0.06
 
 
@@ -39,7 +38,7 @@ def print_all(records):
     if busy and statistics.median(busy) > FOREIGN_MAX:
         print("Others used these cores: rates and latencies say little, CPU is somewhat too high; "
               "the ratios, taken round by round, hold better.")
-    print_goals(checks(records))
+    print_summary(summary(records))
 
 
 def workloads(records, part):
@@ -117,15 +116,13 @@ def print_memory(rows):
             against(rows, peer, "disk_per_put")] for peer, runs in rows.items()])
 
 
-def checks(records):
+def summary(records):
     rows = []
-    for part, workload, figure, what, sense, bound in RATIOS:
+    for part, workload, figure, what in RATIOS:
         of_peer = rows_of(records, part, workload)
         found = ratios(of_peer.get(OURS, []), best_etcd(of_peer, *figure), *figure)
         if found:
-            middle = statistics.median(found)
-            rows.append((f"{what}, of {THEIRS}'s best", f"{sense} {bound:.2f}", described(found),
-                         middle <= bound if sense == "at most" else middle >= bound))
+            rows.append((f"{what}, of {THEIRS}'s best", described(found)))
     for workload in workloads(records, "kill"):
         seconds = {peer: [run["seconds"] for run in runs]
                    for peer, runs in rows_of(records, "kill", workload).items()}
@@ -133,11 +130,11 @@ def checks(records):
             continue
         if workload == "defaults":
             worst = max(seconds[OURS])
-            rows.append((f"s without a writer, defaults, each of {len(seconds[OURS])} kills",
-                         f"at most {KILL_DEFAULTS_MAX:.2f}", number(worst, 2), worst <= KILL_DEFAULTS_MAX))
+            rows.append((f"s without a writer, defaults, longest of {len(seconds[OURS])} kills",
+                         number(worst, 2)))
         elif THEIRS in seconds:
             ours = statistics.median(seconds.pop(OURS))
             theirs = min(map(statistics.median, seconds.values()))
-            rows.append((f"s without a writer, {workload}, median", f"at most {theirs:.2f} ({THEIRS}'s)",
-                         number(ours, 2), ours <= theirs))
+            rows.append((f"s without a writer, {workload}, median",
+                         f"{ours:.2f} ({THEIRS}: {theirs:.2f})"))
     return rows

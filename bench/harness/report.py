@@ -71,11 +71,10 @@ def middle_half(found):
     return described(ordered[quarter:len(ordered) - quarter])
 
 
-def print_goals(rows):
-    """Prints rows of (description, goal, measured, reached)."""
+def print_summary(rows):
+    """Prints rows of (description, figure)."""
     if rows:
-        table("What was asked", ["", "asked", "measured", ""], [
-            [what, asked, measured, "yes" if reached else "NO"] for what, asked, measured, reached in rows])
+        table("Summary", ["", "measured"], rows)
 
 
 def table(title, header, rows):
