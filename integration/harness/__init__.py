@@ -61,8 +61,7 @@ def free_port():
 
 
 def node_environment(package, profile="ci"):
-    """The environment in which `node` finds an npm package of scripts/setup. Skips the test without that
-    package."""
+    """Returns an environment in which `node` finds this npm package. Skips the test if it is missing."""
     import pytest  # scripts use this module without pytest
     modules = pathlib.Path("/usr/local/lib/outrider-tests/node_modules")
     if not (modules / package).is_dir():
@@ -71,8 +70,7 @@ def node_environment(package, profile="ci"):
 
 
 def not_applicable(reason):
-    """The reason of a skip that no installation would cure. With CI set, every other skip fails
-    (conftest.py)."""
+    """Marks a reason to skip that no installation would remove. In CI, other skips fail (tiers.py)."""
     return NOT_APPLICABLE + reason
 
 
@@ -180,7 +178,7 @@ class Process:
         return text if limit is None else text[-limit:]
 
     def wait_for_log(self, text):
-        """A thread of its own writes the log, so a line can appear after the response that caused it."""
+        """Waits for the text. A separate thread writes the log, so a line can lag behind its response."""
         deadline = clock.now() + DEADLINE
         while text not in self.log(None):
             assert clock.now() < deadline, f"{text!r} is not in the log:\n{self.log()}"

@@ -25,8 +25,7 @@ def says(status, body=b"no", fields=()):
 
 @contextlib.contextmanager
 def behind(sidecar, app, requests, first, queued=True):
-    """A first call is held by the gate; `requests` have all come meanwhile, and wait. Yields the first client
-    and the others."""
+    """Sends `requests` while the gate blocks a first call. Yields the first client and the others."""
     before = len(app.requests)
     with contextlib.ExitStack() as stack:
         leader = stack.enter_context(RawClient(sidecar.port))

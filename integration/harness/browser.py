@@ -20,7 +20,7 @@ KEYS = {"Tab": "\ue004", "Enter": "\ue007", "Left": "\ue012"}
 
 
 class Browser:
-    """One window. `scripts=False`: JavaScript is off. `awaits_pages=False`: no call waits for a page."""
+    """Drives one window. `scripts` enables JavaScript, and `awaits_pages` makes calls wait for a page."""
 
     def __init__(self, width=1200, height=900, scripts=True, dark=False, awaits_pages=True):
         self.port = free_port()
@@ -106,7 +106,7 @@ class Browser:
                    {"actions": [{"type": "key", "id": "keys", "actions": actions}]})
 
     def click(self, x, y, count=1):
-        """`count=2`: the second click of a double click."""
+        """Clicks at this point. With `count=2`, the click is the second one of a double click."""
         for kind in ("mousePressed", "mouseReleased"):
             self.command("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=count)
 

@@ -23,7 +23,7 @@ class BusyLedger(Ledger):
 
     def __init__(self):
         self.gate, self.hangs, self.streams_end = threading.Event(), False, False
-        self.fields = []  # of each response
+        self.fields = []  # added to each response
         super().__init__()
 
     def serve(self, exchange):

@@ -63,7 +63,7 @@ class Child(subprocess.Popen):
             self._wait_until_stopped()
 
     def _wait_until_stopped(self):
-        """One thread takes the signal. The others go on serving until that thread gets a core."""
+        """Waits for all threads to stop. They keep serving until the signalled thread gets a core."""
         deadline = time.monotonic() + DEADLINE  # the test's clock may be stopped
         with contextlib.suppress(ChildProcessError):  # the child has ended
             while not os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT | os.WNOHANG):

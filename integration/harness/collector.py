@@ -8,8 +8,8 @@ import struct
 from harness.sidecar import wait_until
 from harness.upstream import ScriptedUpstream
 
-# Message -> number -> (name, type). Types: varint, fixed32, fixed64, bytes, text, or a message; a list:
-# repeated.
+# This maps each message's field numbers to (name, type). A type is varint, fixed32, fixed64, bytes, text,
+# or a message. A type in a list marks a repeated field.
 SCHEMA = {
     "ExportTraceServiceRequest": {1: ("resource_spans", ["ResourceSpans"])},
     "ResourceSpans": {1: ("resource", "Resource"),

@@ -31,7 +31,7 @@ class Crowd:
         return clock.now() - began
 
     def check(self):
-        """Raises the error of a stand-in that has ended."""
+        """Raises the error of a simulated sidecar that has ended."""
         for task in self.tasks:
             if task.done():
                 task.result()

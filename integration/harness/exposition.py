@@ -10,7 +10,7 @@ SUFFIXES = {"counter": ["_total"], "gauge": [""], "histogram": ["_bucket", "_sum
 
 
 class Exposition:
-    """`samples`: {(name, frozenset of label pairs): value}; `types`: {family: type}."""
+    """`samples` maps (name, frozenset of label pairs) to a value. `types` maps a family to its type."""
 
     def __init__(self, text, open_metrics):
         self.samples = {}

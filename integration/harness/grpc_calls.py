@@ -9,7 +9,7 @@ STORE = '[store.keys]\nkind = "memory"\n'
 
 
 class Hangs:
-    """A script that sends `first`, and responds when `go` is set. `ended`: its call is over."""
+    """A script that sends `first`, and responds when `go` is set. It sets `ended` after the call."""
 
     def __init__(self, *first):
         self.first, self.go, self.ended = first, threading.Event(), threading.Event()

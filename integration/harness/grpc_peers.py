@@ -29,8 +29,8 @@ def metadata(keys):
 
 
 class GrpcServer(grpc.GenericRpcHandler):
-    """Script n serves the n-th call, and the last one all further calls. `health`: the serving status of each
-    service."""
+    """Script n serves the n-th call, and the last one all further calls. `health` maps each service to
+    its serving status."""
 
     def __init__(self, *scripts, credentials=None, options=(), port=0):
         self.scripts, self.calls, self.health = scripts or (echo,), [], {"": 1}

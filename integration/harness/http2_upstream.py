@@ -51,7 +51,7 @@ class Connection:
         self.encoder, self.decoder, self.lock = hpack.Encoder(), hpack.Decoder(), threading.RLock()
         self.streams, self.pings, self.closed = {}, 0, False
         self.peer_settings = {}
-        self.last_id = 1 << 31  # of our GOAWAY
+        self.last_id = 1 << 31  # as sent in GOAWAY
 
     def send(self, frame):
         with self.lock, contextlib.suppress(OSError):

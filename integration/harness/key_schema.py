@@ -73,7 +73,7 @@ def count_unknown(sidecar):
 
 
 def keep_up(sidecar):
-    """Does a sidecar's upkeep until none is left."""
+    """Calls the schema's maintenance, as a sidecar does, until no work remains."""
     while query(sidecar, "SELECT outrider.delete_expired(200)") == [(200,)]:
         pass
 

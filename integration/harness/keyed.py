@@ -97,7 +97,7 @@ class Redis:
 # ---- stores ------------------------------------------------------------------------------------------------
 
 
-# The remaining life of an entry is its clock, so this script shortens each life by ARGV[1] milliseconds.
+# An entry's age follows from its TTL, so this script shortens each TTL by ARGV[1] milliseconds.
 AGE_ENTRIES = """
 for _, name in ipairs(redis.call('KEYS', '*')) do
   local life = redis.call('PTTL', name)

@@ -1,4 +1,4 @@
-"""Sends requests through a Service of a whole cluster, and counts what became of them."""
+"""Sends requests through a Service of a whole cluster, and counts their outcomes."""
 import collections
 import contextlib
 import http.client

@@ -119,7 +119,7 @@ class Group:
         self.starters.submit(sidecar.start).result()
 
     def freeze(self, sidecar):
-        """Stops the sidecar at any moment."""
+        """Sends SIGSTOP. Each freeze permits one late write for each worker."""
         self.freezes += 1
         sidecar.signal(signal.SIGSTOP)
 

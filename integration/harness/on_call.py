@@ -49,7 +49,7 @@ def evil_sidecar():
 
 @contextlib.contextmanager
 def equipped_sidecar():
-    """Yields a sidecar that leads, gossips, serves version 1, and has a certificate near its end."""
+    """Yields a sidecar that leads, gossips, serves version 1, and has a certificate that expires soon."""
     certificate = ROOT.issue(f"{DOMAIN}/ledger", begins=-90 * 86400, lasts=3 * 86400)
     group = {"secret": "s" * 32, "backend": "control"}
     shards = {**group, "partitions": 4, "partition_by": "header:Id"}

@@ -30,8 +30,10 @@ def general_name(name):
 
 
 class Certificate:
-    """Three files in a directory. Without an issuer it is a root. `begins` and `lasts` are seconds from
-    now."""
+    """Keeps a certificate, its key and its CA in a directory. Without an issuer, the certificate is a root.
+
+    `begins` and `lasts` are seconds from now.
+    """
 
     def __init__(self, *names, issuer=None, signs=False, begins=-60, lasts=86400, usage=None):
         self.serial = next(NUMBERS)

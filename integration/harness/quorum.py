@@ -55,7 +55,7 @@ class ControlNode(Process):
     """One `outrider control`. Its data outlives its process."""
 
     name = "control"
-    host = "127.0.0.1"  # of all its ports
+    host = "127.0.0.1"  # all ports listen here
     # A busy machine must not cause an election. Tests about elections set a shorter time.
     election_timeout = "2s"
 

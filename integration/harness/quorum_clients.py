@@ -108,7 +108,7 @@ class Client:
         key = self.rng.choice(KEYS)
         self.count += 1
         value = f"{self.number}.{self.count}"
-        if self.rng.random() < 0.04:  # so that logs have several segments, and snapshots several parts
+        if self.rng.random() < 0.04:  # fills several log segments
             value += f"+{self.rng.randrange(60_000)}"
         action, = self.rng.choices(list(ACTION_PERCENT), ACTION_PERCENT.values())
         call = Call(self.number, node.node_name, "write", 0.0)
@@ -221,7 +221,7 @@ class Client:
         call.outcome = "ok"
         if path == "/kv/range":
             call.seen = states_of(response.get("kvs", []))
-        elif path == "/kv/deleterange" and response.get("deleted", "0") == "0":  # as good as a read
+        elif path == "/kv/deleterange" and response.get("deleted", "0") == "0":  # equivalent to a read
             call.kind, call.asked, call.changes, call.seen = "read", next(iter(call.changes)), {}, {}
         elif call.kind == "cas" and not response.get("succeeded"):
             call.outcome = "compared"

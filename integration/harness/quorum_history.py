@@ -19,16 +19,16 @@ import collections
 import dataclasses
 
 WRITES = ("write", "cas")
-FIRST_REVISION = 2  # an empty key space is of revision 1
+FIRST_REVISION = 2  # an empty key space has revision 1
 
 
 @dataclasses.dataclass(slots=True)
 class Call:
     """One call of a client. `kind`: write | cas | read | serializable.
 
-    `changes`: key -> value, None for a deletion; all at once. A value is written by one call only.
+    `changes` maps keys to values, or to None for a deletion, and is atomic. No two calls write one value.
     `outcome`: ok | compared (a cas whose comparison failed) | refused (it had no effect, for sure) | unknown.
-    `seen`: key -> (value, mod revision), of the keys in `asked` (None: all).
+    `seen` maps the keys that were read to (value, mod revision). `asked` is the key, or None for all keys.
     """
     client: int
     node: str
@@ -68,7 +68,7 @@ class States:
                 values.append(value)
 
     def at(self, key, revision):
-        """(value, mod revision), or None when the key is not there."""
+        """Returns (value, mod revision), or None if the key does not exist at this revision."""
         revisions, values = self.of_key.get(key, ((), ()))
         place = bisect.bisect_right(revisions, revision) - 1
         if place < 0 or values[place] is None:

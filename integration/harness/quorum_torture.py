@@ -146,7 +146,7 @@ class Killer:
         self.history = history
         self.rng = random.Random(f"{options.seed}:killer")
         self.strikes = {fault: 0 for fault in options.faults}
-        self.kills = 0  # of nodes
+        self.kills = 0  # counts killed nodes
         self.losses = 0
         self.clients = options.clients
         self.lying = options.broken == "lying"

@@ -24,6 +24,6 @@ class Section:
                 self.settings.append(span)
 
     def says(self, words):
-        """Ties a step that has no command to its text."""
+        """Asserts that the section has these words. Tests use it for a step without a command."""
         assert words in self.text, f"the recipe no longer says: {words}"
         return words

@@ -1,4 +1,4 @@
-"""Redis and Valkey as people rent them: with TLS, replicas, Sentinels, or as a cluster."""
+"""Redis and Valkey as managed services run them: with TLS, replicas, Sentinels, or as a cluster."""
 import binascii
 import collections
 import contextlib

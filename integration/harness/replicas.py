@@ -13,7 +13,7 @@ class Replica(Ledger):
         self.log, self.cut, self.peers = [], False, []
         # The response for this target waits after it has read the position.
         self.slow_target, self.arrived, self.may_respond = None, threading.Event(), threading.Event()
-        # So many of the next health checks report the position before the last write.
+        # This many of the next health checks report the position before the last write.
         self.stale_checks = 0
         super().__init__()
 

@@ -101,7 +101,7 @@ class Gate:
 
 @contextlib.contextmanager
 def endpoints(*scripts):
-    """One upstream for each script."""
+    """Yields one upstream for each script."""
     with contextlib.ExitStack() as stack:
         yield [stack.enter_context(ScriptedUpstream(script)) for script in scripts]
 

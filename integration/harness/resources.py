@@ -26,5 +26,5 @@ def peak_memory(sidecar):
 
 
 def open_files(limit):
-    """A prefix: the program under this limit of open files."""
+    """Returns a prefix that runs a program under this limit of open files."""
     return ["sh", "-c", f'ulimit -n {limit} && exec "$@"', "sh"]

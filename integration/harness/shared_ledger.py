@@ -34,7 +34,7 @@ class SharedLedger:
 
 
 def by_itself(sidecar):
-    """How many reads its own application has served while it did not lead."""
+    """Returns how many reads this sidecar's own application has served as a follower."""
     found = re.search(rb'guarded_requests_total\{group="ledger",outcome="follower"\} (\d+)',
                       sidecar.admin("/metrics").body)
     return int(found[1])

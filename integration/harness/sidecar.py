@@ -137,13 +137,16 @@ class Sidecar(Process):
             self.choose_ports()
 
     def stop(self):
-        """A test that finds its log line by the path would depend on the order, if another used that path."""
+        """Stops the sidecar. A path by which a test finds its log line must not have been used twice."""
         paths = [line["path"] for line in self.access_lines()] if self.unique_paths else []
         super().stop()
         assert not [path for path in self.unique_paths if paths.count(path) > 1], "tests share these paths"
 
     def ready(self):
-        """Leaves out the application and other members, which a test may start later or never."""
+        """Returns whether the sidecar is ready, apart from its application and other members.
+
+        A test may start those later, or never.
+        """
         try:
             return self.admin("/ready?sidecar").status == 200
         except (OSError, ProtocolError):

@@ -58,7 +58,7 @@ class UpstreamConnection:
 
     @property
     def received(self):
-        """Exactly the bytes the proxy sent on this connection."""
+        """Returns exactly the bytes that the proxy sent on this connection."""
         return bytes(self.wire.received)
 
     def send(self, data):
@@ -151,8 +151,7 @@ def respond_ok(exchange):
 
 
 class ScriptedUpstream:
-    """Invariants: `requests` holds only requests that arrived whole; `errors` everything that was not
-    HTTP/1.1."""
+    """`requests` lists only complete requests. `errors` lists each violation of HTTP/1.1."""
     clears = 0  # counts the calls of clear()
 
     def __init__(self, script=respond_ok, port=0, host="127.0.0.1"):
@@ -241,7 +240,7 @@ class ScriptedUpstream:
             self._accepting = False
             thread = threading.Thread(target=self._serve, args=(connection,), daemon=True)
             thread.start()
-            self._threads.append(thread)  # stop() joins what is here
+            self._threads.append(thread)  # stop() joins these threads
 
     def _serve(self, connection):
         try:

@@ -23,7 +23,7 @@ STATUS_LINE = re.compile(rb"(HTTP/1\.[01]) ([1-9][0-9][0-9]) ([\t\x20-\x7e\x80-\
 REQUEST_LINE = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([\x21-\x7e\x80-\xff]+) (HTTP/1\.[01])\Z")
 CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}\Z")
 LINE_MAX = 1 << 20
-# A close that takes longer may be the work of an idle timeout.
+# A close that takes longer may be caused by an idle timeout.
 CLOSE_SECONDS_MAX = 10.0
 OVER_HTTP2 = os.environ.get("OUTRIDER_CLIENT") == "http2"  # see over_http2.py
 LISTENER_PORTS = set()  # admin ports and applications keep HTTP/1.1
@@ -51,12 +51,12 @@ class Message:
     complete: bool = False
 
     def all(self, name):
-        """Every value of a field, in order."""
+        """Returns every value of a field, in order."""
         name = name.encode() if isinstance(name, str) else name
         return [value for key, value in self.fields if key.lower() == name.lower()]
 
     def one(self, name):
-        """The field's only value, None when absent; two lines of it are an error."""
+        """Returns the field's only value, or None if it is absent. A repeated field is an error."""
         values = self.all(name)
         if len(values) > 1:
             raise ProtocolError(f"{name!r} came {len(values)} times: {values!r}")
@@ -106,7 +106,7 @@ class Wire:
                     raise
 
     def fill(self):
-        """Reads once; False at the end of the stream."""
+        """Reads once. Returns False at the end of the stream."""
         if self.ended:
             return False
         try:
@@ -132,7 +132,7 @@ class Wire:
                 raise Truncated(f"{self.ended} before {data!r}: {bytes(self.buffer[:300])!r}")
 
     def line(self):
-        """One line without its CRLF; a lone CR or LF is an error."""
+        """Returns one line without its CRLF. A lone CR or LF is an error."""
         while (end := self.buffer.find(b"\n")) < 0:
             if len(self.buffer) > LINE_MAX:
                 raise ProtocolError("a line without an end")
@@ -161,7 +161,7 @@ class Wire:
         return data
 
     def at_end(self):
-        """True when the stream ended cleanly between messages (waits for the next byte)."""
+        """Waits for the next byte. Returns True if the stream ends cleanly instead."""
         return not self.buffer and not self.fill()
 
     def field_lines(self):
@@ -277,7 +277,7 @@ def wire_name(name):
 
 
 def unsent_bytes(sock):
-    """Bytes in the send queue that the peer's kernel has not acknowledged."""
+    """Counts the bytes in the send queue that the peer's kernel has not acknowledged."""
     count = array.array("i", [0])
     fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, count)
     return count[0]
@@ -333,7 +333,7 @@ class RawClient:
                         deadline = clock.now() + 1
                         while unsent_bytes(self.sock) and clock.now() < deadline:
                             os.sched_yield()
-        except (OSError, ValueError) as error:  # ValueError: closed here meanwhile
+        except (OSError, ValueError) as error:  # ValueError: the test closed it
             self.send_error = error
 
     def send_in_background(self, data):
@@ -341,7 +341,7 @@ class RawClient:
         self._sender.start()
 
     def sent(self, timeout=DEADLINE):
-        """Waits for the background send; True when it ended."""
+        """Waits for the background send, and returns whether it has ended."""
         self._sender.join(timeout)
         return not self._sender.is_alive()
 
@@ -375,7 +375,7 @@ class RawClient:
 
 
 def chunked(body, rng=None, trailers=(), extension=b""):
-    """The chunked form of a body, in one chunk or cut at random."""
+    """Returns the chunked form of a body, in one chunk or cut at random."""
     out = bytearray()
     at = 0
     while at < len(body):

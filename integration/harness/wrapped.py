@@ -134,7 +134,7 @@ class ColdGroup:
         return wait_until(leading, timeout, "a leader", interval=0.05)
 
     def transfer(self, leader):
-        """Asks again while no other member may lead, as after a restart."""
+        """Requests a transfer. Retries while no other member may lead, as after a restart."""
         def accepted():
             return leader.admin("/leader/app/transfer", "POST").status == 200 or clock.sleep(0.2)
         wait_until(accepted, 30, "a transfer")
