@@ -14,7 +14,6 @@ namespace {
 
 // The chart fixes these values. Its StatefulSet, its headless Service and the Secret share one name.
 constexpr const char* kQuorumName = "outrider-control";
-constexpr const char* kQuorumClientLabel = "outrider-control-client";
 constexpr int kQuorumNodes = 3;
 constexpr std::uint16_t kQuorumPort = 2379;
 

@@ -19,6 +19,9 @@ inline constexpr std::uint16_t kDefaultGossipPort = 7946;
 // The value of this label names a pod's gossip pool.
 inline constexpr const char* kGossipLabel = "outrider/gossip";
 
+// The quorum's NetworkPolicy admits only pods with this label.
+inline constexpr const char* kQuorumClientLabel = "outrider-control-client";
+
 // Returns the quorum's namespace from --control, or else from an earlier injection. An empty result means
 // that the workload joins no quorum. Throws InjectRefusal if the pods could not find the quorum.
 std::string control_namespace(const Workload& workload, const InjectOptions& options);

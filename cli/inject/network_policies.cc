@@ -24,9 +24,17 @@ bool matches_pods(const Json& selector, const Workload& workload) {
 }
 
 // Returns the labels that tell the pods of this workload from other pods.
-const Json& own_labels(const Workload& workload) {
+Json own_labels(const Workload& workload) {
     const Json& selected = at(workload.object(), "spec", "selector", "matchLabels");
-    return selected.empty() ? workload.labels() : selected;
+    if (!selected.empty()) return selected;
+
+    // The labels of --control must not count, or a second injection would give other selectors.
+    Json labels = workload.labels();
+    if (labels.is_object()) {
+        labels.erase(kGossipLabel);
+        labels.erase(kQuorumClientLabel);
+    }
+    return labels;
 }
 
 // Narrows a peer or a policy's spec to the workload's sidecars, because other pods may use the same number.
