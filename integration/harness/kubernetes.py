@@ -26,7 +26,7 @@ REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 TIMEOUT = 180.0
 POLL_INTERVAL = 0.2
 MISSING_TOOL = 77
-SUCCESSFUL_REQUEST = re.compile(r'"status":2\d\d,| 2\d\d$')
+SUCCESSFUL_REQUEST = re.compile(r'"status":2\d\d,| status=2\d\d | 2\d\d$')
 RBAC = "rbac.authorization.k8s.io"
 # Any other resource is in the core group.
 GROUPS = {"leases": "coordination.k8s.io", "endpointslices": "discovery.k8s.io", "roles": RBAC,

@@ -9,6 +9,7 @@ import re
 import shutil
 
 import pytest
+import yaml
 
 from harness.built import PROGRAM
 from harness.kubernetes import REPOSITORY, TIMEOUT, Cluster, Namespace, helm_directory
@@ -17,6 +18,7 @@ from harness.recipe_text import Section
 from harness.sidecar import wait_until
 
 IMAGE = "registry.example/outrider:0.3.0"
+DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
 PAGE = "kubernetes-fleet"
 README = (REPOSITORY / "README.md").read_text()
 README_COMMANDS = re.search(r"```sh\n(helm .*?)```", README, re.S)[1].splitlines()
@@ -33,7 +35,11 @@ class Operator:
         self.cluster, self.folder, self.helm = cluster, folder, helm
         self.shop, self.quorum = Namespace(cluster, "default"), Namespace(cluster, "outrider")
         shutil.copytree(REPOSITORY / "deploy", folder / "deploy")
-        shutil.copy(pathlib.Path(__file__).with_name("deployment.yaml"), folder)
+        # Without a pause, the original pods lose requests in any rolling update, before a sidecar can help.
+        workload, service = yaml.safe_load_all(DEPLOYMENT.read_text())
+        (application,) = workload["spec"]["template"]["spec"]["containers"]
+        application["lifecycle"] = {"preStop": {"sleep": {"seconds": 10}}}
+        (folder / "deployment.yaml").write_text(yaml.safe_dump_all([workload, service]))
         cluster.outrider_image(IMAGE)
         self.run("kubectl apply -f deployment.yaml")
         self.shop.rollout("deployment/shop")
