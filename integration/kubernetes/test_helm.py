@@ -89,7 +89,7 @@ def test_an_upgrade_works_after_the_advised_patch(namespace, shell, tmp_path, po
     assert port_name("containers") == "http"
 
     for _ in range(2):
-        shell(UPGRADE + " --post-renderer-args=--new")
+        shell(UPGRADE.replace("inject -f", "inject --new -f") + " --post-renderer-args=--new")
         assert (port_name("containers"), port_name("initContainers")) == ("app-3000", "http")
     shell("helm rollback shop 1")
     assert template(namespace) == original

@@ -123,7 +123,8 @@ def test_a_restricted_namespace_accepts_the_manifest(restricted, source):
     assert_accepted(restricted, render(restricted.server, source))
 
 
-@pytest.mark.parametrize("flags", ["", "--config mine", "--keys-secret keys", "--leader", "--exec"])
+@pytest.mark.parametrize("flags", ["", "--config mine", "--keys-secret keys", "--leader", "--exec",
+                                   "--control core"])
 @pytest.mark.needs("kube-apiserver")
 def test_a_restricted_namespace_accepts_what_inject_prints(restricted, flags):
     objects = parse(outrider("inject", "-f", DEPLOYMENT, "--image", "outrider:test", *flags.split()))
@@ -180,7 +181,8 @@ def test_the_pod_monitor_and_the_reference_fit_an_injected_pod():
     assert monitor["selector"]["matchLabels"].items() <= pod_of(objects[0])["metadata"]["labels"].items()
     assert monitor["podMetricsEndpoints"][0]["port"] in [port["name"] for port in sidecar["ports"]]
     table = (REPOSITORY / "docs/reference/inject.md").read_text().partition("## Variables")[2]
-    assert set(re.findall(r"`([A-Z_]+)`", table)) == {variable["name"] for variable in sidecar["env"]}
+    variables = sidecar["env"] + spec_of(injected(shop(), "--control", "core"))["initContainers"][0]["env"]
+    assert set(re.findall(r"`([A-Z_]+)`", table)) == {variable["name"] for variable in variables}
 
 
 @pytest.mark.needs("kube-apiserver")
@@ -213,14 +215,15 @@ def test_every_configuration_is_valid_and_listens_on_both_families(api_server, t
     assert len(files) == 3
     for text in [*files, (MANIFESTS / "sidecar/sidecar.toml").read_text()]:
         (tmp_path / "file.toml").write_text(text)
-        assert outrider("validate", "-c", tmp_path / "file.toml", POD_IP=address, POD_NAME="a-0",
-                        KEYS_URL="redis://keys", OUTRIDER_CONTROL_SECRET="s" * 32) == "OK\n"
+        assert outrider("validate", "-c", tmp_path / "file.toml", POD_IP=address,
+                        POD_NAME="outrider-control-0", KEYS_URL="redis://keys",
+                        OUTRIDER_CONTROL_SECRET="s" * 32) == "OK\n"
         assert "0.0.0.0" not in text
 
 
 def test_no_manifest_has_a_secret_or_an_image_of_another_version():
     text = "".join(path.read_text() for path in MANIFESTS.rglob("*.*"))
-    assert not re.search(r'kind: Secret|^ *(secret|password) *=(?! "\$\{\w+\}"$)', text, re.M)
+    assert not re.search(r'kind: Secret|^ *(secret|password) *=(?! "(\$|\\u0024)\{\w+\}"$)', text, re.M)
     versions = re.findall(r"(?:image: outrider:|newTag: )([\w.]+)", text)
     assert set(versions) == {outrider("--version").strip()}
 

@@ -18,11 +18,12 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9902"
         outrider/config: |
-          # `outrider inject` updates this file until you edit it. Checksum: 2a8dad45
+          # `outrider inject` updates this file until you edit it. Checksum: fcb1f380
+          # \u0024 is a dollar sign that envsubst and Flux leave alone.
           [node]
-          name    = "${POD_NAME}"
-          address = "${POD_IP}"
-          service = "${POD_NAMESPACE:-default}.ledger"
+          name    = "\u0024{POD_NAME}"
+          address = "\u0024{POD_IP}"
+          service = "\u0024{POD_NAMESPACE:-default}.ledger"
 
           [admin]
           listen        = "127.0.0.1:9901"
@@ -42,10 +43,10 @@ spec:
 
           [[cluster]]
           name      = "app"
-          endpoints = ["${UPSTREAM:-unix:/run/outrider/app.sock}"]
+          endpoints = ["\u0024{UPSTREAM:-unix:/run/outrider/app.sock}"]
 
           [store.keys]
-          url = "${KEYS_URL}"
+          url = "\u0024{KEYS_URL}"
     spec:
       securityContext:
         runAsNonRoot: true

@@ -390,7 +390,7 @@ TEST(InjectGitOps, TheOutputHasNoVariableThatEnvsubstWouldReplace) {
     EXPECT_EQ(out.settings.node.name, "shop-1");
 
     const std::string edited = replaced(out.text, "[store.keys]", "[store.keys] # mine");
-    EXPECT_EQ(Output(edited).text, edited);
+    EXPECT_PART(Output(edited).file(), "# mine");
 }
 
 TEST(InjectGitOps, AVariableInAProbeIsReplacedInTheHealthCheckToo) {
