@@ -1,5 +1,5 @@
 // Says which guardrails are lost when one set of routes and clusters replaces another
-// in a rollout (docs/recipes/rollouts.md) or a reload. Pure.
+// in a rollout (docs/reference/rollouts.md) or a reload. Pure.
 //
 // The comparison follows requests, not route names. It looks at each pair of an old and a new route that can
 // get the same request, so it notices routes that are added, reordered, widened or removed.

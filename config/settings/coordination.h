@@ -141,7 +141,7 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
             .or_string = true,
             .doc = "Authenticates the members to each other: one secret, or a list. Two members need one "
                    "secret in common, so a [rolling update can change "
-                   "it](../explanations/leadership.md#changes)."});
+                   "it](leadership.md#changes)."});
     v.field(
         "standby", s.standby, kStandbys,
         {.doc = "With `hot` the application runs beside every member. With `cold` it runs only beside the "
@@ -149,7 +149,7 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
     v.field("lease", s.lease, {1s, 5min},
             {.unset = "`\"5s\"`; `\"15s\"` with `backend = \"kubernetes\"`",
              .doc = "After this time a dead leader is replaced, and a leader that reaches no majority stops. "
-                    "With a [shorter lease](../explanations/leadership.md#how-long-a-lease) that happens "
+                    "With a [shorter lease](leadership.md#how-long-a-lease) that happens "
                     "sooner, but a slow "
                     "network, disk or machine may cost a leader its lead. A quorum waits at least 2 s. Only "
                     "a Kubernetes Lease may exceed 1 minute."});
@@ -162,17 +162,17 @@ inline void describe(FieldVisitor& v, LeadershipSettings& s) {
         "reads", s.reads, kReads,
         {.doc = "Whose application serves GET and HEAD on guarded routes. `followers` spreads reads over all "
                 "instances, if the application [reports how far it "
-                "is](../explanations/leadership.md#reads-from-followers)."});
+                "is](leadership.md#reads-from-followers)."});
     v.field("max_staleness", s.max_staleness, {100ms, 5min},
             {.doc = "Where the application reports positions: how far behind the leader a follower may be. A "
                     "member that is further behind serves no reads, and [does not stand for "
-                    "election](../explanations/leadership.md#replicas-that-lag). Each follower asks the "
+                    "election](leadership.md#replicas-that-lag). Each follower asks the "
                     "leader four times in "
                     "this time, so a short time costs more messages."});
     v.field("backend", s.backend, kLeadershipBackends,
             {.doc = "Three or five members vote. For groups of any size, the quorum of "
                     "[`[control]`](#control-a-quorum-for-sidecars) decides, or a [Kubernetes "
-                    "Lease](../explanations/leadership.md#with-a-kubernetes-lease) with the group's name."});
+                    "Lease](leadership.md#with-a-kubernetes-lease) with the group's name."});
     // A rule refuses these keys with a Lease, and says why.
     const bool knows_partitions = s.backend != LeadershipBackend::kMembers;
     v.field("partitions", s.partitions, {2, 1024},

@@ -119,7 +119,7 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
          .doc = "**Who the caller is.** A response is replayed only for the same values. `credentials` is "
                 "every field of the request that [tells callers apart](#which-fields-carry-credentials); the "
                 "same key and request with other credentials get 409. Every other entry [separates callers "
-                "fully](../explanations/idempotency.md#who-shares-a-key), so a retry with another value is "
+                "fully](idempotency.md#who-shares-a-key), so a retry with another value is "
                 "executed again. A "
                 "scope in the file replaces the default: `[\"credentials\", \"query:tenant\"]` adds to it, "
                 "and `[\"header:X-User\"]` replays after a token was refreshed. Name what something in front "
@@ -151,7 +151,7 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
             {.unset = "`node.service` with `redis` and `postgres`, which need one of the two; else empty",
              .values = "up to 253 letters, digits, `_`, `.`, `-`",
              .doc = "Routes and sidecars with the same store and namespace [share their "
-                    "keys](../explanations/idempotency.md#a-key-belongs-to-a-service). Required if the "
+                    "keys](idempotency.md#a-key-belongs-to-a-service). Required if the "
                     "routes of one store differ in listener, clusters or `match.headers`. Empty means the "
                     "default."});
     v.field(

@@ -43,7 +43,7 @@ inline void describe(FieldVisitor& v, NodeSettings& s) {
              .doc = "A directory for this sidecar alone, which it locks. Required with "
                     "[`[leadership]`](#leadershipname-one-leader-at-a-time) where members vote: the sidecar "
                     "remembers the highest token there. With `[control]` it keeps its last "
-                    "[versions](../recipes/rollouts.md#what-a-sidecar-serves) there. In Kubernetes an "
+                    "[versions](rollouts.md#what-a-sidecar-serves) there. In Kubernetes an "
                     "`emptyDir` will do."});
 }
 

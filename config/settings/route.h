@@ -287,7 +287,7 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
                     "like a GET. Set it for gRPC methods and POST queries without an effect."});
     v.field("upstream_deduplicates", s.upstream_deduplicates,
             {.doc = "The upstream executes each idempotency key once, so outrider may [repeat a "
-                    "POST that has a key](../explanations/idempotency.md#retries-by-the-sidecar): "
+                    "POST that has a key](idempotency.md#retries-by-the-sidecar): "
                     "once after a broken connection, and as `retry` says. "
                     "It needs no store. With an upstream that ignores keys, such a request is executed "
                     "twice."});

@@ -1,4 +1,4 @@
-// Compares the canaries of a trial with the median of the other sidecars (docs/recipes/rollouts.md, "The
+// Compares the canaries of a trial with the median of the other sidecars (docs/reference/rollouts.md, "The
 // judge"). Pure.
 //
 // The judge counts canaries, not requests. A burst of errors affects one canary for one report, while a bad

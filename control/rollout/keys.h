@@ -1,4 +1,5 @@
-// The keys of one service in the quorum, and their JSON values (docs/recipes/rollouts.md, "The keys"). Pure.
+// The keys of one service in the quorum, and their JSON values (docs/reference/rollouts.md, "The keys").
+// Pure.
 //
 // Any client of the quorum may have written a value, so decoding never fails. A missing or mistyped field
 // keeps its default. Lists, lines and numbers are truncated to the bounds below.

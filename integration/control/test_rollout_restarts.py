@@ -1,4 +1,4 @@
-"""What a sidecar serves after a restart (docs/recipes/rollouts.md, "What a sidecar serves").
+"""What a sidecar serves after a restart (docs/reference/rollouts.md, "What a sidecar serves").
 
 The unit tests of Participant cover the retry after a minute.
 """

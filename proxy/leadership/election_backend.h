@@ -22,7 +22,7 @@ namespace outrider::proxy {
 inline constexpr std::string_view kTokenDoubtAdvice =
     "Correct the wrong clock, or start the members that did not reply. The group then replaces a token that "
     "is too low. Until then the storage may refuse writes, if members lost their state "
-    "(docs/explanations/leadership.md, "
+    "(docs/reference/leadership.md, "
     "\"Clocks\").";
 
 class ElectionBackend {

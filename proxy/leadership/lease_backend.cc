@@ -133,7 +133,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         if (!secrets_.empty() && !record.secret.empty() && std::ranges::count(secrets_, record.secret) == 0)
             return "the leader " + node +
                    " uses the secret in the Lease; add that one to `secret`, or remove the key "
-                   "(docs/explanations/leadership.md, \"With a Kubernetes Lease\")";
+                   "(docs/reference/leadership.md, \"With a Kubernetes Lease\")";
         return {};
     }
 

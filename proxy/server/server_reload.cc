@@ -63,7 +63,7 @@ std::string leadership_differs(const config::Settings& now, const config::Settin
     return "leadership: groups, members, secret, lease, standby, guarded listeners, [control], node.name, "
            "node.address and node.state stay as they are while a sidecar runs. To change the secret, restart "
            "one sidecar at a time, with a list of the old and the new secret "
-           "(docs/explanations/leadership.md). For the "
+           "(docs/reference/leadership.md). For the "
            "other keys, stop all sidecars of the "
            "group, then start them with the new file";
 }
