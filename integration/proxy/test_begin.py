@@ -6,11 +6,11 @@ import socket
 
 import pytest
 
-from harness import accepts, free_port
+from harness import accepts, clock, free_port
 from harness.built import PROGRAM
 from harness.pki import ROOT, TlsUpstream
 from harness.redis_servers import Server, installed
-from harness.sidecar import Sidecar, app, route, run, wait_until
+from harness.sidecar import Sidecar, app, cluster, namespace_or_skip, route, run, wait_until
 
 
 class WithoutFile(Sidecar):
@@ -48,6 +48,18 @@ def test_hold_0_closes_the_port_with_the_applications():
         assert sidecar.get().status == 200
         upstream.stop()
         wait_until(lambda: not accepts(sidecar.port))
+
+
+@pytest.mark.needs("namespaces")
+def test_a_remote_application_counts_for_readiness_only_without_a_file():
+    body = route(cluster="app") + cluster("app", "192.0.2.1:3000", health={"kind": "tcp"})
+    with contextlib.closing(namespace_or_skip(addresses=["192.0.2.1"])) as namespace, namespace.entered(), \
+            WithoutFile("--to", "192.0.2.1:3000") as sidecar, Sidecar(body) as with_file:
+        assert sidecar.admin("/ready").status == 503
+        with socket.create_server(("192.0.2.1", 3000)):
+            wait_until(lambda: sidecar.admin("/ready").status == 200)
+        wait_until(lambda: clock.advance(2) or sidecar.admin("/ready").status == 503)
+        assert with_file.admin("/ready").status == 200
 
 
 def test_the_printed_file_is_the_same_configuration_and_finds_the_same_keys(tmp_path):
