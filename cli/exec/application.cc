@@ -68,7 +68,9 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         wait_for_boot(origin);
         if (!stopping()) serve();
         wait_until_gone();
-        return program_.exited() ? program_.first_exit_code() : program_.exit_code();
+
+        // The first process has no exit code if it was never forked, or if its parent process was killed.
+        return program_.first_process_exited() ? program_.first_exit_code() : program_.exit_code();
     }
 
   private:
@@ -79,7 +81,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         log_info("started {}; waiting until it listens at {}", name(), config::to_string(options_.address));
         while (!stopping() && !booted_) {
             wait_and_step();
-            // Clients would reach such an application directly, and their retries would be executed again.
+            // The application may open the platform's port by mistake. Clients would then bypass outrider,
+            // and their retries would be executed again.
             if (origin == uv::SocketOrigin::kOwn && has_listener(options_.listen).value_or(false)) {
                 give_up({fmt::format(
                     "{} must listen at {}, but outrider's own address {} is now in use; if the "
@@ -93,7 +96,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     // The server's own handlers never see the signals that take_signals() has blocked.
     void serve() {
         proxy::Server server(options_.config_name, options_.config_text);
-        server.set_wrapper([this] { on_drain(); });
+        // The server now leaves the timing of each drain to this class.
+        server.set_wrapper(/*on_drain=*/[this] { on_drain(); });
         const auto poll = uv::Poll::open(server.loop(), signals_, *this);
         if (!poll) give_up({"cannot receive signals: " + poll.error().message});
         (*poll)->watch(/*readable=*/true, /*writable=*/false);
@@ -142,7 +146,7 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
 
         const Instant now = uv::read_boot_clock();
         reap(now);
-        if (program_.exited() || gone_at_) begin_stop(SIGTERM);
+        if (program_.first_process_exited() || gone_at_) begin_stop(SIGTERM);
         if (!stopping()) return;
 
         if (!gone_at_) advance_application_stop(now);
@@ -198,9 +202,10 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         if (!signalled_) signal_application();
         signalled_ = true;
 
-        // After a signal, an orphan may be the server itself, whose shell has ended. Its requests go on.
+        // If `sh -c` has started the application, SIGTERM ends the shell first. The application is then an
+        // orphan, which must not be killed while it finishes its requests.
         const bool orphans_may_serve = stop_was_requested_ && !drained;
-        if (!program_.exited() || orphans_may_serve || orphans_have_deadline_) return;
+        if (!program_.first_process_exited() || orphans_may_serve || orphans_have_deadline_) return;
         orphans_have_deadline_ = true;
         program_.set_kill_at(now + kOrphanGrace);
         // The background jobs of a shell ignore SIGINT.
@@ -208,9 +213,10 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     }
 
     void signal_application() {
-        // Heroku and systemd signal every process, and a second signal makes many servers drop their
-        // requests. The supervisor's signal alone proves too little, because `pkill -f outrider` also sends
-        // one.
+        // Heroku and systemd signal every process, and a second signal makes many applications drop their
+        // requests. In that case the application's parent process (supervisor.h) has received a signal too.
+        // But `pkill -f outrider` reaches that parent without the application. So the application counts as
+        // signalled only if it has also closed its port.
         if (booted_ && program_.signalled_from_outside() && !has_listener(options_.address).value_or(true)) {
             log_info("{} has had the signal already, and has closed its port", name());
         } else if (stop_signal_ == SIGINT) {
@@ -269,7 +275,8 @@ int run_application(const ApplicationOptions& options) {
     if (!origin) return failed(origin.error().message);
     const bool address_was_taken = has_listener(options.address).value_or(false);
 
-    // An application on a Unix socket gets no PORT, because it might also open the platform's port.
+    // The application must not inherit the platform's PORT, which belongs to outrider. With a Unix socket,
+    // the application has no port of its own, so the variable is removed.
     std::optional<std::string> port;
     if (!config::is_unix_socket(options.address.host)) port = std::to_string(options.address.port);
     const auto program = Program::start({.command = options.command, .variables = {{"PORT", port}}},

@@ -155,7 +155,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
             program_.reset();
             probes_.clear();
             core_.on_gone();
-        } else if (program_->exited()) {
+        } else if (program_->first_process_exited()) {
             core_.on_exited();
         }
     }

@@ -43,9 +43,9 @@ class Program {
     void on_reaped(pid_t pid);
 
     // Returns true once the first process has ended.
-    bool exited() const { return shared_.exit_code >= 0; }
+    bool first_process_exited() const { return shared_.exit_code >= 0; }
 
-    // Returns the first process's exit code as a shell reports it. Requires exited().
+    // Returns the first process's exit code as a shell reports it. Requires first_process_exited().
     int first_exit_code() const { return shared_.exit_code; }
 
     // Returns true if the supervisor got SIGTERM or SIGINT from a process other than the wrapper.
