@@ -1,5 +1,5 @@
 // Finds the guardrails that are lost when new routes and clusters replace old ones, in a rollout
-// (docs/recipes/rollouts.md) or a reload. A guardrail is a protection that a change must not remove by
+// (docs/reference/rollouts.md) or a reload. A guardrail is a protection that a change must not remove by
 // accident: the list of allowed callers, the idempotency keys, or the placement of keys on shards.
 //
 // The comparison follows requests, not route names. It looks at each pair of an old and a new route that can

@@ -17,7 +17,7 @@ import urllib.parse
 
 import pytest
 
-from harness import accepts, clock, faulty_clock, free_port, postgres, toml_table
+from harness import accepts, faulty_clock, free_port, postgres, toml_table
 from harness.clock import DEADLINE
 from harness.resilience import Subject
 from harness.sidecar import Sidecar, cluster, request_bytes, route, run, wait_until
@@ -97,7 +97,7 @@ class Redis:
 # ---- stores ------------------------------------------------------------------------------------------------
 
 
-# The remaining life of an entry is its clock, so this script shortens each life by ARGV[1] milliseconds.
+# An entry's age follows from its TTL, so this script shortens each TTL by ARGV[1] milliseconds.
 AGE_ENTRIES = """
 for _, name in ipairs(redis.call('KEYS', '*')) do
   local life = redis.call('PTTL', name)
@@ -130,8 +130,7 @@ class StoreKind:
             self.postgres.start()
         if self.movable_clock and not self.shared:
             self.clock = faulty_clock.FaultyClock(tempfile.mkdtemp(prefix="clock-"))
-            self.environment = {"LD_PRELOAD": clock.preload(faulty_clock.library()),
-                                **self.clock.environment()}
+            self.environment = self.clock.preloaded()
         if self.kind == "redis":
             self.redis = Redis().start()
         if self.kind == "log":

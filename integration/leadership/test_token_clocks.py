@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from harness import clock, faulty_clock
+from harness import clock
 from harness.coordination import OutriderCluster
 from harness.faulty_clock import FaultyClock
 from harness.ledger_group import Group, post
@@ -21,7 +21,7 @@ def group_with_clock(seconds, quorum=None):
     wrong = group.sidecars[0]
     wrong.clock = FaultyClock(wrong.directory)
     wrong.clock.set_wall(seconds)
-    variables = {"LD_PRELOAD": clock.preload(faulty_clock.library()), **wrong.clock.environment()}
+    variables = wrong.clock.preloaded()
     wrong.prefix = ["env", *(f"{name}={value}" for name, value in variables.items())]
     for ledger in group.ledgers[1:]:
         ledger.healthy = False
@@ -97,7 +97,7 @@ def test_a_token_that_fell_is_replaced_when_the_clocks_agree_again():
 
 
 def test_with_a_quorum_tokens_fall_only_if_the_quorum_and_the_sidecars_both_forget_a_fast_clock():
-    """This is the limit that docs/explanations/leadership.md states."""
+    """This is the limit that docs/reference/leadership.md states."""
     with OutriderCluster(1) as quorum, group_with_clock(HOUR, quorum) as group:
         fast, second, _ = group.sidecars
 
