@@ -273,7 +273,10 @@ int run_application(const ApplicationOptions& options) {
     if (const int code = prepare_for_program(name); code != 0) return code;
     const Result<uv::SocketOrigin> origin = check_own_port(options.listen);
     if (!origin) return failed(origin.error().message);
-    const bool address_was_taken = has_listener(options.address).value_or(false);
+    if (has_listener(options.address).value_or(false)) {
+        return failed("another process already listens at " + config::to_string(options.address) +
+                      ", and would get the requests for " + name + "; stop that process, or change --to");
+    }
 
     // The application must not inherit the platform's PORT, which belongs to outrider. With a Unix socket,
     // the application has no port of its own, so the variable is removed.
@@ -284,12 +287,6 @@ int run_application(const ApplicationOptions& options) {
     if (!program) return failed("cannot start " + name + ": " + program.error().message);
 
     init_log();
-    if (address_was_taken) {
-        log_warning(
-            "another process already listens at {}, and gets the requests for {}; stop that process, or "
-            "change --to",
-            config::to_string(options.address), name);
-    }
     return ApplicationRunner(options, **program, *signals).run(*origin);
 }
 

@@ -118,6 +118,24 @@ def pay(container):
     return container.get("/pay", method="POST", body=b"", fields=[("Idempotency-Key", "a")])
 
 
+def test_another_process_at_the_port_of_the_application_gets_no_requests():
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        done = run("run", "--to", str(other.getsockname()[1]), "--listen", f"127.0.0.1:{free_port()}",
+                   "--", "true")
+    assert done.returncode == 1 and "another process already listens" in done.stderr
+
+
+def test_a_client_that_waits_for_the_store_is_served_after_a_signal():
+    with socket.create_server(("127.0.0.1", 0)) as silent_store:
+        url = f"redis://127.0.0.1:{silent_store.getsockname()[1]}"
+        with Container("--keys", url, "--service", "shop") as box:
+            box.wait_for_port()
+            with box.client() as client:
+                client.send(request_bytes("/", last=True))
+                box.signal(signal.SIGTERM)
+                assert client.response().status == 200
+
+
 def test_the_port_opens_after_the_boot_and_the_first_key_finds_its_store():
     with Server() as redis, \
             Container("--keys", f"redis://127.0.0.1:{redis.port}", "--service", "shop", files=()) as box:

@@ -62,8 +62,10 @@ class ProcessTree {
   public:
     void find_processes() {
         std::map<pid_t, bool> living;
-        for (const pid_t id : ids_in("/proc"))
-            if ((living[id] = contains(id))) cpu_times_.try_emplace(id, 0);
+        for (const pid_t id : ids_in("/proc")) {
+            living[id] = contains(id);
+            if (living[id]) cpu_times_.try_emplace(id, 0);
+        }
         std::erase_if(cpu_times_, [&](const auto& entry) { return !living.contains(entry.first); });
         in_tree_ = std::move(living);
     }
@@ -99,7 +101,9 @@ class ProcessTree {
         return in_tree_[id];
     }
 
-    std::map<pid_t, bool> in_tree_ = {{::getppid(), true}, {::getpid(), false}};
+    static constexpr bool kInside = true;
+    static constexpr bool kOutside = false;
+    std::map<pid_t, bool> in_tree_ = {{::getppid(), kInside}, {::getpid(), kOutside}};
     std::map<pid_t, std::int64_t> cpu_times_;
 };
 

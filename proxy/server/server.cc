@@ -488,6 +488,8 @@ void Server::begin_drain(Drain::Scope scope) {
     // Without an inbound listener, no load balancer has to notice the drain.
     if (scope == Drain::Scope::kInbound && std::ranges::none_of(snapshot_->settings.listeners, is_inbound))
         times.delay = Duration(0);
+    // Clients may be queued while the stores still connect. No successor would take over an own socket.
+    if (notify_wrapper_ && !listeners_.uses_inherited_socket()) listeners_.accept();
     if (notify_wrapper_) times = {.delay = Duration(0), .timeout = Duration::max()};
     drain_.start(scope, times,
                  listeners_.uses_inherited_socket() ? uv::SocketOrigin::kInherited : uv::SocketOrigin::kOwn,
