@@ -210,6 +210,7 @@ Result<void> Admin::listen(const config::AdminSettings& settings) {
         if (auto ok = open(*socket, Pages::kAll); !ok) return ok.error().with_context("OUTRIDER_SOCKET");
         if (config::is_unix_socket(settings.listen.host)) return {};
     }
+    // All users may connect, because `outrider exec` may run as another user (admin.h).
     const std::string path = uv::SocketAddress::to_listen(socket->host, 0)->path();
     if (::chmod(path.c_str(), 0666) != 0)
         log_warning("only this user may be able to reach {}: {}", path, uv::error_text(-errno));

@@ -3,7 +3,7 @@
 //
 // There are two listeners. `listen` serves everything, but accepts changes only from loopback peers.
 // `status_listen` serves /ready, /live, /metrics and /leader/GROUP. In a pod, OUTRIDER_PROBE_PORT serves
-// /ready and /live, so that kubelet's probes work with any file.
+// /ready and /live, so that kubelet's probes work whatever the configuration file says.
 //
 // The Unix socket of OUTRIDER_SOCKET serves the same pages as `listen`, to the same local users. If `listen`
 // is a TCP port, all users may connect, so `outrider exec` can run as another user. If `listen` is another
@@ -77,8 +77,8 @@ class Admin final : public AdminInterface {
     bool listens_on(const uv::SocketAddress& address) const override;
     std::vector<Alert> alerts() override;
 
-    // Returns true if no web page of a stranger can have this Host: an IP address, localhost, or this node's
-    // configured name or address. The port is ignored.
+    // Returns true if `authority` is an IP address, localhost, or this node's configured name or address. A
+    // stranger's web page cannot have such a Host. The port is ignored.
     bool is_own_name(std::string_view authority) const;
 
     using Done = std::function<void(AdminReply)>;
@@ -135,7 +135,8 @@ class Admin final : public AdminInterface {
 
     Server& server_;
     std::unique_ptr<Overview> overview_;
-    std::string host_;  // of `listen`
+    // Holds the host part of admin.listen, for is_own_name().
+    std::string host_;
     std::vector<std::unique_ptr<Port>> ports_;
 };
 

@@ -250,7 +250,8 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
                                " overrides them",
                        .action = std::string(rollout::kOverriddenAdvice)});
     }
-    // Canaries skip this alert. An alert that only they have would undo every trial that adds a guardrail.
+    // A canary, which serves a new version on trial, skips this alert. A version that adds a guardrail would
+    // raise the alert only at the canaries, and would therefore always fail its trial.
     if (const std::string how = rollout::describe(rollouts.participant().own_file());
         !how.empty() && !rollouts.participant().canary()) {
         out.push_back(

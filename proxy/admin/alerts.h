@@ -20,8 +20,8 @@ class AlertHistory {
   public:
     explicit AlertHistory(WallTime now) : well_since_(now) {}
 
-    // Takes all current alerts, and returns those that are older than their grace, with `since` set. Failing
-    // alerts come first, and then older ones before newer ones.
+    // Takes all current alerts, and returns those that have lasted for their Alert::grace, with `since` set.
+    // Failing alerts come first, and then older ones before newer ones.
     std::vector<Alert> update(std::vector<Alert> alerts, WallTime now);
 
     // Returns when update() last returned an alert, or the time of construction if it never has.

@@ -233,7 +233,7 @@ void Overview::collect(Points points, const std::function<void(Json)>& done) {
     // A request can arrive before the timer of the first sample.
     if (hours_.empty()) sample_routes(server_.loop().now());
     const auto respond = [this, points, done] {
-        // Each worker reports in order, so the traffic arrives first.
+        // Each worker handles these two requests in order, so traffic_ is renewed before the JSON is built.
         server_.collect_traffic([this](TrafficReport traffic) { traffic_ = std::move(traffic); });
         server_.collect_reports(
             [this, points, done](const WorkerReport& report) { done(overview_json(report, points)); });

@@ -56,6 +56,7 @@ class Overview {
     static AdminReply page(const Json& overview);
 
   private:
+    // Takes the sample of every 5 s, and schedules the next one.
     void sample();
     void sample_routes(Instant now);
     Json all_routes_json() const;
@@ -72,6 +73,7 @@ class Overview {
     std::vector<Alert> traffic_alerts_;        // as of the last sample
     TrafficReport traffic_;                    // renewed by samples and pages
     std::optional<QuorumProbe> quorum_probe_;  // created by the first collect()
+    // Marks the point of the charts at which a new configuration was first seen.
     struct Reload {
         std::int64_t point;
         std::uint64_t generation;

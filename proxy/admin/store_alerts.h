@@ -9,6 +9,7 @@
 namespace outrider::proxy {
 
 // Appends alerts to `out` if the store fails, may lose keys, is running out of room, or has unknown keys.
+// store_monitor.h defines that term.
 void add_store_alerts(std::vector<Alert>& out, const StoreReport& store);
 
 }  // namespace outrider::proxy

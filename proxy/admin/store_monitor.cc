@@ -25,7 +25,7 @@ struct StoreMonitor::Polled {
     static constexpr Duration kListDelayPerKey = std::chrono::milliseconds(300);
     static constexpr std::uint64_t kListDelayKeysMax = 100;
     static constexpr Duration kListDelayMax = kListDelayPerKey * kListDelayKeysMax;
-    // A log whose disk hangs never reports its status.
+    // A store of the kind "log" whose disk hangs never reports its status.
     static constexpr Duration kSilenceMax = std::chrono::seconds(15);
 
     // Returns true if a listing of the unknown keys must begin.

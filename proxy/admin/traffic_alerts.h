@@ -1,8 +1,8 @@
 // Derives alerts from the requests of the last minute, which Overview has counted. The functions
 // keep no state.
 //
-// If chance alone can raise an alert at a single sidecar, its id begins with "traffic ". A rollout's trial
-// ignores those alerts, because it evaluates the same requests itself.
+// Some alerts depend on which requests a sidecar happens to get. Their ids begin with "traffic ". A rollout's
+// trial ignores those alerts, because it evaluates the same requests itself.
 #pragma once
 
 #include <optional>

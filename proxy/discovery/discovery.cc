@@ -312,6 +312,7 @@ class Discovery::Cluster final : private Timer {
     InstanceRoster roster_;
     std::unique_ptr<uv::IdentityFiles> roots_;  // null without `ca`
     EndpointSet set_;
+    // Holds the endpoints from inherit(), until the cluster's own sources find one.
     EndpointSet inherited_;
     bool truncated_ = false;  // too many endpoints; logged
 };
@@ -444,6 +445,7 @@ void Discovery::watch_kubernetes(const std::set<std::string>& services) {
                     instances[address] = true;  // ready
                 set_instances(config::DiscoverKind::kKubernetes, service, instances);
             }
+            // An empty `why` clears the failure.
             set_failure(config::DiscoverKind::kKubernetes, service, why);
         };
         watches_[service] = std::make_unique<kubernetes::ServiceWatch>(

@@ -142,13 +142,16 @@ class Discovery {
         std::string failure;
     };
 
+    // Represents one source of instances: the registry, gossip or Kubernetes.
     struct Provider {
         OnWanted on_wanted;
         std::map<std::string, Service> services;  // the wanted ones
     };
 
     Service* find_service(config::DiscoverKind kind, const std::string& name);
+    // Makes clusters_ match configured_ and prepared_. A cluster with unchanged sources keeps running.
     void start_clusters();
+    // Tells each provider which services these clusters name, and forgets all other services.
     void want_services(const std::vector<config::ClusterSettings>& clusters);
     void watch_kubernetes(const std::set<std::string>& services);
 

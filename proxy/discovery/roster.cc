@@ -23,6 +23,7 @@ void InstanceRoster::update(Instant now, const Instances& listed, const std::set
     // Failing endpoints are removed first, so that the working ones stay.
     std::stable_partition(lost.begin(), lost.end(), [&](const auto& one) { return failing.contains(one); });
 
+    // The last minute's removals count too, so that several small losses cannot add up to more than half.
     const std::size_t half = (endpoints_.size() + removed_.size()) / 2;
     const bool replaced = 2 * lost.size() <= endpoints_.size();
     for (const std::string& address : lost) {

@@ -7,7 +7,8 @@
 //
 // Invariants:
 //   * Within a minute, losses alone remove at most half of the endpoints.
-//   * The other lost endpoints stay until they fail, or until as many ready instances have replaced them.
+//   * The other lost endpoints are *retained*, and stay in use until they fail. They may also go, within the
+//     limit above, once the ready instances are at least as many as the lost ones.
 //   * A lost endpoint that fails is removed even if it is the last one: another service may get its address.
 //
 // This code is pure: it reads no clock and touches no socket.

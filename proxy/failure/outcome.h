@@ -1,5 +1,5 @@
 // Defines which requests count as failed. The admin page, `outrider top`, the alerts, the metric
-// outrider_http_failures_total and the judge of a rollout all use this one definition. The
+// outrider_http_failures_total and a rollout's trial of a new version all use this one definition. The
 // functions are pure.
 //
 // A request counts once, by the response that its client got. A failed attempt that was retried counts only

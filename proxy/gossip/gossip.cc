@@ -177,6 +177,7 @@ void Gossip::on_packet(const uv::SocketAddress& from, const mesh::Envelopes::Pac
         port_.drop("malformed");
         return;
     }
+    // A packet that does not name this process as its receiver may be a replay, so only a ping is accepted.
     if (!packet.named && message->kind != swim::Message::Kind::kPing) {
         port_.drop("other_receiver");
         return;
@@ -364,7 +365,8 @@ bool Gossip::mark(const std::string& endpoint, std::optional<Duration> avoid_for
 }
 
 std::uint64_t Gossip::subject(const std::string& check, const EndpointAddress& endpoint) const {
-    // On another machine 127.0.0.1:8080 is another application.
+    // On another machine 127.0.0.1:8080 is another application, so the hash of a local endpoint includes this
+    // node's address.
     const bool local = endpoint.address.is_unix() || config::is_loopback(endpoint.address.ip());
     Sha256 hash;
     hash.add(check + " " + endpoint.id + " " +

@@ -87,7 +87,9 @@ class Gossip final : private Timer {
 
   private:
     void on_timeout(Instant now) override;
+    // Looks up the seeds, which are the addresses in gossip.join.
     void resolve_seeds();
+    // Replaces the addresses of the element of gossip.join with the index `entry`.
     void set_seeds(std::size_t entry, const std::vector<std::string>& ips);
     void on_packet(const uv::SocketAddress& from, const mesh::Envelopes::Packet& packet);
     std::string handle_request(std::string_view request);
@@ -95,12 +97,14 @@ class Gossip final : private Timer {
     std::string own_version() const;
     void take_version(std::string_view bytes);
     void fetch_text_until(Instant until, const std::string& sha256, std::function<void(Text)> done);
+    // Carries out the protocol's pending effects, such as datagrams to send.
     void carry_out();
     void send(const swim::Effects::Datagram& datagram);
     void probe(const swim::Effects::Probe& probe);
     void on_note(const swim::Effects::Note& note);
     void note_endpoint(const swim::Member& member);
     void publish();
+    // Implements HealthChecker::Sharing::subject.
     std::uint64_t subject(const std::string& check, const EndpointAddress& endpoint) const;
 
     uv::Loop& loop_;
@@ -125,8 +129,9 @@ class Gossip final : private Timer {
 
     std::set<std::string> wanted_;  // services that clusters name
 
-    // Holds the services whose members have changed. Each lists the endpoints to withdraw unless a ready
-    // member of the service has them.
+    // Holds the services whose members have changed. Each service lists candidates for removal, as unready
+    // endpoints. publish() makes such an endpoint ready again if a ready member of the service has that
+    // address.
     std::map<std::string, Instances> changed_;
 
     std::vector<std::string> avoided_;

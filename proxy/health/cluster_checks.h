@@ -60,7 +60,7 @@ class HealthChecker::Cluster final : private Timer {
 
     config::Protocol protocol{};
 
-    // This is the last clear result of probe_ports().
+    // True if probe_ports() last found an endpoint that listens, and false if all endpoints refused.
     std::optional<bool> listens;
 
   private:

@@ -227,8 +227,9 @@ void ClusterHealth::mark_refused(EndpointHealth& endpoint, Refusal refusal, std:
     {
         const std::lock_guard lock(mutex_);
         const bool misdirected = refusal == Refusal::kMisdirected;
-        // A full accept queue makes connects time out.
+        // A full accept queue makes connects time out. So an endpoint that still responds is only busy.
         const bool busy = refusal == Refusal::kTimeout && checked_ && endpoint.responded_.load();
+        // A refusal is known if the endpoint's state already reflects it.
         const bool known = misdirected ? endpoint.misdirected() : endpoint.unhealthy() && !endpoint.busy();
         if (endpoint.removed_ || known || endpoint.cold()) return;
 

@@ -13,7 +13,8 @@
 //
 // Invariants:
 //   * no endpoint is or stays ejected while no other one is usable
-//   * a busy endpoint is unhealthy, but gets requests while no endpoint is usable
+//   * a busy endpoint, which times out but still completes responses, counts as unhealthy. It gets requests
+//     only while no endpoint is usable
 //   * at most half of the endpoints are avoided, and none while all others are unhealthy
 #pragma once
 
@@ -89,7 +90,8 @@ class EndpointHealth {
     std::atomic<std::uint8_t> bits_{0};
     std::atomic<std::uint32_t> streak_{0};  // failures in a row
     std::atomic<std::uint32_t> generation_{0};
-    std::atomic<bool> probation_{false};  // unejected, no response yet
+    // True from the end of an ejection until the next success. One failure then ejects the endpoint again.
+    std::atomic<bool> probation_{false};
     std::atomic<std::uint32_t> probes_ended_{0};
     std::atomic<bool> probe_refused_{false};
     std::atomic<bool> responded_{false};
@@ -162,7 +164,7 @@ class ClusterHealth {
 
     void end_probe(EndpointHealth& endpoint, bool refused);
 
-    // Avoids the endpoints whose ids are in `marked`; if there are too many, the first ones win. Call it
+    // Avoids the endpoints whose ids are in `marked`, in that order, up to half of all endpoints. Call it
     // again when the endpoints or their health change.
     void avoid(const std::vector<std::string>& marked, Instant now);
 
@@ -251,6 +253,7 @@ class ClusterHealth {
     const std::string name_;
     const std::function<void(const std::string&)> on_changed_;
     std::atomic<std::uint64_t> version_{1};
+    // Holds `consecutive_failures`, or 0 without outlier detection.
     std::atomic<std::uint32_t> threshold_{0};
     std::atomic<std::uint64_t> ejections_{0};
     std::atomic<std::uint64_t> ejections_refused_{0};

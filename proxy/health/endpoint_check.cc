@@ -179,7 +179,7 @@ void HealthChecker::Check::on_result(ProbeResult result, const std::string& reas
     // A program that is still starting is not unhealthy.
     if (health_->cold() && !reason.empty()) {
         const config::HealthSettings& settings = cluster_.settings();
-        // The query may hold a secret.
+        // The message omits the query, which may hold a secret.
         const std::string request = settings.kind == config::HealthKind::kHttp
                                         ? "GET " + settings.path.substr(0, settings.path.find('?')) + ": "
                                         : "";

@@ -43,9 +43,13 @@ class HealthChecker::Check final : private Timer {
   private:
     void on_timeout(Instant now) override;
     void send_probe();
+    // Connects to the endpoint's own port, and sends the real check once that succeeds.
     void probe_own_port();
+    // Returns true if sidecars share this check's results through gossip.
     bool shared() const;
     void update_subject();
+    // Returns true if the prober's result is recent, and equals `healthy`. The prober is the sidecar that
+    // checks for all others.
     bool prober_says(bool healthy) const;
     void on_result(ProbeResult result, const std::string& reason);
     Duration wait() const;
@@ -69,6 +73,7 @@ class HealthChecker::Check final : private Timer {
     // This is true if the check uses another `port`, and the endpoint's own port has yet to accept again.
     bool own_port_refused_ = false;
 
+    // Identifies this check among all sidecars; see HealthChecker::Sharing.
     std::uint64_t subject_ = 0;
     bool last_refused_ = false;
 

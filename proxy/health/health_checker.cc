@@ -81,7 +81,7 @@ Readiness::Dependency HealthChecker::dependency(const config::ClusterSettings& s
     if (std::ranges::none_of(statuses, &EndpointStatus::usable)) {
         if (!statuses.empty()) why = statuses.front().reason;
     } else if (cluster.checked()) {
-        // With hold = "0s" an endpoint is usable before its first check.
+        // With hold = "0s" an endpoint is usable before its first check, so a check must also have passed.
         if (cluster.count.passed != 0) state = State::kUp;
     } else if (!cluster.listens.has_value()) {
         if (!watched) state = State::kUnwatched;
@@ -91,7 +91,7 @@ Readiness::Dependency HealthChecker::dependency(const config::ClusterSettings& s
         why = "connection refused";
     }
 
-    // A single probe cannot tell for how long the application has been down.
+    // A single probe cannot tell for how long the application has been down, so the outage counts at once.
     if (!watched && !cluster.checked() && cluster.listens == false) hold = Duration(0);
     if (state == State::kDown && paused_.contains(settings.name)) state = State::kPaused;
     return {.id = "cluster " + settings.name,

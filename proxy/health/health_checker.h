@@ -49,8 +49,9 @@ struct CheckReport {
 
 class HealthChecker {
   public:
-    // Receives the Outrider-Applied field of a check's response, which is the application's replication
-    // position. The value is empty if earlier responses had the field and this one lacks it.
+    // Receives the Outrider-Applied field of a check's response. That field holds the application's
+    // replication position: the last write that the application has applied. The value is empty if earlier
+    // responses had the field and this one lacks it.
     using OnApplied = std::function<void(const std::string& applied)>;
 
     // `on_changed` runs after a cluster's health may have changed. `on_check` runs before each check, and
@@ -83,7 +84,8 @@ class HealthChecker {
     // all refuse become unhealthy. Otherwise a cluster with [cluster.health] is skipped.
     void probe_ports(const std::string& cluster, bool closes_listener);
 
-    // Returns true if all endpoints refused the last probe_ports() that had a clear result.
+    // Returns true if all endpoints refused the last probe_ports(). An inconclusive probe, such as a timeout,
+    // leaves the result unchanged.
     bool ports_closed(const std::string& cluster) const;
 
     bool paused(const std::string& cluster) const { return paused_.contains(cluster); }

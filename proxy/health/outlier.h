@@ -3,8 +3,9 @@
 // threshold(). The class reads no clock, and is not thread-safe.
 //
 // Invariants
-//   * At most max_ejected() endpoints are ejected at once. When that number shrinks, the ejections that would
-//     end first are due at once. So a caller that replaces endpoints should add before it removes.
+//   * At most max_ejected() endpoints are ejected at once. When that limit shrinks, the excess ejections end
+//     at once, beginning with those that would end first. So a caller that replaces endpoints should add
+//     before it removes.
 //   * The k-th consecutive ejection lasts min(2^(k-1), kOutlierEjectionsMax) * ejection. Each whole
 //     `ejection` period without a failure streak lowers k by one.
 //   * A returning endpoint is on probation: threshold() is 1 until a success. So an endpoint that is still
@@ -83,7 +84,8 @@ class OutlierPolicy {
         bool used = false;
         bool ejected = false;
         bool probation = false;
-        std::uint32_t level = 0;  // next ejection lasts 2^level
+        // The next ejection lasts 2^level times OutlierLimits::ejection, up to the maximum.
+        std::uint32_t level = 0;
         Instant until{};          // ejected only
         Instant healthy_since{};  // start of the level's decay
         std::uint64_t times = 0;
@@ -92,6 +94,7 @@ class OutlierPolicy {
     void uneject(Endpoint& endpoint, Instant now);
     Endpoint& at(OutlierHandle handle);
     const Endpoint& at(OutlierHandle handle) const;
+    // Lowers the endpoint's level by one for each whole `ejection` period since healthy_since.
     void decay_level(Endpoint& endpoint, Instant now) const;
     void release_excess();
 

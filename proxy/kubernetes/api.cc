@@ -89,6 +89,7 @@ Result<void> Api::read_credentials() {
 }
 
 http::Fetch Api::send(http::FetchRequest request, http::FetchSink sink) {
+    // After a failure, the last good credentials may still work.
     static_cast<void>(read_credentials());
     request.authority = authority_;
     request.fields =

@@ -57,10 +57,13 @@ class Api {
     uv::Loop& loop_;
     const std::string directory_;
     const std::string authority_;
+    // Holds only the root certificates of `ca.crt`, which verify the API server. The type is tls::Identity
+    // because that class lets read_credentials() replace them.
     const std::shared_ptr<tls::Identity> roots_ = std::make_shared<tls::Identity>();
     const http::FetchTarget target_;
     std::string namespace_;
     std::string token_;
+    // Holds `ca.crt` as last loaded, so that an unchanged file is not parsed again.
     std::string roots_text_;
 };
 

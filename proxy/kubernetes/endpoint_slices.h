@@ -85,7 +85,9 @@ class EndpointSlices {
     };
 
     static Slice parse(const nlohmann::json& object);
+    // Makes `port` the selected one, by setting last_port_ and other_ports_.
     void remember(const Port& port);
+    // Selects the port by the rules at the top of this file.
     Choice choose_port();
     std::set<std::string> addresses(const Choice& port, bool Endpoint::* condition) const;
 
@@ -95,7 +97,8 @@ class EndpointSlices {
     std::size_t entries_ = 0;
     bool overflowed_ = false;  // since the last list
     std::optional<Port> last_port_;
-    std::set<std::string> other_ports_;  // names seen beside last_port_
+    // Holds the names of the Service's other ports, as seen beside last_port_. Rule 2 never selects them.
+    std::set<std::string> other_ports_;
 };
 
 }  // namespace outrider::kubernetes

@@ -49,7 +49,8 @@ BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, 
     slots_.reserve(parts.size());
     for (Part* const part : parts) {
         part->enter(*this, outcome);
-        // An item that is sent again must keep its timestamps, so that it overwrites itself.
+        // The body as received may lack the timestamps that the item was given. An item that is sent again
+        // needs the same timestamps to overwrite itself, so a shared call discards the received form.
         if (parts.size() > 1 || !layer->settings_.keeps_format()) part->item.received.clear();
         slots_.push_back({part, part->request, std::move(part->item), part->target});
     }
@@ -150,7 +151,8 @@ void BatchLayer::Batch::compose_body() {
 void BatchLayer::Batch::on_progress(Progress progress) {
     if (queued_size_ != 0) group_->set_stalled(progress == Progress::kWaiting);
 
-    // A sent request without a client is soon cancelled, and would then be missing from the halves.
+    // An exchange whose client has left cancels its request soon after kSent. That request's item would then
+    // be missing if the call is refused and sent again in halves. So the parts do not learn of kSent.
     if (progress == Progress::kSent && may_need_halves()) {
         progress = Progress::kSending;
         layer_->worker_.loop().schedule(clients_check_timer_, kBatchClientsCheckInterval);
@@ -176,7 +178,8 @@ void BatchLayer::Batch::abandon(const Part& part) {
     }
 
     if (request_->sent) {
-        // The part that left may have reported an unknown outcome to its store.
+        // The part that left may have reported an unknown outcome to its store. Its item stays in the body,
+        // so the call must not be retried.
         request_->repeatable = false;
         part.request->outlives_client = true;
     } else {
@@ -415,7 +418,7 @@ void BatchLayer::Batch::on_refused() {
 // Returns the parts to the queue, which sends them in two smaller calls. Repeated halving isolates
 // a bad item.
 void BatchLayer::Batch::send_halves() {
-    // InfluxDB has stored the good lines of a refused call.
+    // The call counts as not executed, except with InfluxDB, which stores the good lines of a refused call.
     not_executed_ = !request_->other_attempt_sent && layer_->settings_.format != BatchFormat::kInflux;
     std::vector<filters::BatchQueue::Member> members;
     for (Slot& slot : slots_) {
@@ -474,7 +477,7 @@ void BatchLayer::Batch::split_response() {
     const auto split = layer_->splitter_.split(items(), response_body_);
     if (settings.keeps_format()) {
         record_proof(split.ok());
-        // The queue then sends each part alone.
+        // Safe requests may be sent again. The queue now sends each part alone, because the split has failed.
         if (!split && request_->route->settings->safe) {
             send_halves();
             return;

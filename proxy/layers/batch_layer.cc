@@ -140,7 +140,7 @@ void BatchLayer::on_timeout(Instant) {
 
 void BatchLayer::send_from(const Ref<Group>& group) {
     if (proofs_.any_unsplittable(worker_.loop().now())) {
-        // A call that fails at once may cancel other parts.
+        // The loop works on a copy, because a call that fails at once may cancel other parts.
         const auto waiting = group->waiting;
         for (const auto& [id, part] : waiting) {
             if (group->waiting.contains(id) && proof_of(part->target) == BatchOutcome::kUnsplittable)
@@ -224,7 +224,8 @@ void BatchLayer::Part::on_whole_body() {
         return;
     }
 
-    // A server that does not number its results may respond to a single text without an array.
+    // A server that does not number its results may respond to a single text without an array. So such
+    // requests count as a separate target, which needs its own proof.
     target = filters::key_hash(
         fmt::format("{} {} {} {}", decision.single_text && settings.renumber.empty(), context.choice,
                     context.authority, filters::without_parameters(context.target, settings.ignore_query)));

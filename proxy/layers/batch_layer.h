@@ -12,7 +12,7 @@
 // Calls are sent at the end of the loop's turn, so that the requests of one turn share a call.
 //
 // A part with an idempotency key stays in its call after its client's timeout, so that its response can be
-// stored. A call that has only such parts no longer counts against its queue's limit.
+// stored. Once all its clients have timed out, a call no longer counts against its queue's limit.
 //
 // In some formats, a batch looks like a single request. A target must then first prove that its 2xx responses
 // can be split (filters/batch/split_proofs.h). Until then each request is a batch of one, outside the queue.

@@ -81,7 +81,8 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void fail_now() { fail(failure_); }
 
     const Ref<Request> request;
-    filters::BatchItem item;  // moves into its batch
+    // The batch takes the item over, and returns it if the part must wait again.
+    filters::BatchItem item;
 
     // This hash identifies the request's target for proof_of().
     std::uint64_t target = 0;
@@ -180,14 +181,17 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     void on_call_deadline();
     void check_clients();
 
-    // True if another part's bad item can keep a good item from being stored until the halves are sent.
+    // True if one bad item makes the server refuse the whole call. The good items are then stored only after
+    // send_halves() has sent them again in smaller calls.
     bool may_need_halves() const { return slots_.size() > 1 && layer_->settings_.atomic; }
 
+    // True if the response goes to the only part as it comes, without being split.
     bool passes_through() const { return slots_.size() == 1 && layer_->settings_.keeps_format(); }
     Part& only_part() const { return *slots_.front().part; }
     std::vector<const filters::BatchItem*> items() const;
     void write_head();
     void compose_body();
+    // Makes the call time out at once if no client waits for its response.
     void expire_unless_awaited();
     void unblock_queue();
     void copy_log_fields(Request& to) const;

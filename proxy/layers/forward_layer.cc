@@ -95,6 +95,7 @@ class ForwardLayer::Hooks final : public CallHooks {
     std::optional<Instant> hold_until() const override { return now() + hold_left(); }
 
     void write_fields(http::HeadWriter& out) const override {
+        // The request now goes to a leader, and its time there does not count against `hold`.
         clock_.stop(now());
         out.field(http::kMemberField, state_.password());
         if (asks_go_ahead_) out.field(http::kGoAheadField, "?1");
@@ -268,7 +269,7 @@ bool ForwardLayer::ForwardedRequest::decide_retry(Failure failure) {
     if (failure == Failure::kNotLeading) return true;
     hooks_->count_wait();
     if (found_no_connection(failure)) return hooks_->hold_left() > Duration(0);
-    // Without a successor, kLeaderLost comes only after `hold`.
+    // Without a successor, kLeaderLost comes only after `hold`, so the request must not wait again.
     const bool lost = failure == Failure::kMisdirected || failure == Failure::kUpstreamReset ||
                       (failure == Failure::kLeaderLost && hooks_->knows_leader());
     if (!lost || !may_repeat_at_next_leader(*request_)) return false;

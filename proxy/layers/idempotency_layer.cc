@@ -141,6 +141,8 @@ void IdempotentRequest::claim() {
     keyed.person = key.person;
     keyed.label.key = key.person.hex();
     idempotency::IdempotencyPolicy policy = route.content_policy;
+    // A stored response must not be replayed after execute_copy() has rejected it. Nor may it be replayed if
+    // the sender has since made a write that the store has missed.
     policy.stale_after =
         key.cookie_changed ? Duration(0) : route.store->missed_writes.time_since(key.person, now());
     store().arrive(*this, keyed, policy, now());
@@ -172,6 +174,7 @@ void IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) 
     if (debug_log_enabled())
         log_debug("request {}: idempotency key: {}", request_->context.request_id, claim_text(result));
     if (!has_sink()) {
+        // The client has left during the claim. If the store has granted the key, the key must be released.
         const auto* const unused = std::get_if<idempotency::Forward>(&result);
         if (unused == nullptr) {
             end_without_client();

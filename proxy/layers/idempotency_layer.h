@@ -13,13 +13,14 @@
 //   * If the owner's client disconnects, the request continues and is reported. Only a stream that is too
 //     large to store is closed.
 //   * If the owner times out after it was sent, its client gets the error, and the request is "late". The
-//     attempt goes on until attempt_end, and its response is stored for the client's retry.
+//     attempt goes on until Request::attempt_end, and its response is stored for the client's retry.
 //   * A body above max_request is an "upload": its start claims the key, and its rest streams. If the
 //     upload breaks off, the key's outcome is unknown. An early success is sent at once, and recorded when
 //     the upload ends.
 //
 // In content mode, the key is derived from the request itself. Such a request is executed when in doubt: if
-// the store fails, or if the stored response may belong to another guest (filters/content_copies.h).
+// the store fails, or if the stored response may belong to another guest. Guests are visitors who have no
+// session of their own yet, and so may send equal cookies (filters/content_copies.h).
 #pragma once
 
 #include "filters/idempotency/store.h"

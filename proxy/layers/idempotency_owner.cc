@@ -64,7 +64,8 @@ idempotency::Report report_of_refusal(const Request& request) {
     return idempotency::Released{};
 }
 
-// Counts and logs an application that has called outrider.mark() too `early`, or else not at all.
+// With on_unknown = "fence", the application must call outrider.mark() last in its transaction. This function
+// counts and logs a call that came too `early`, or else a missing call.
 void count_wrong_mark(const Request& request, WorkerContext& worker, bool early) {
     const RouteEntry& route = *request.route;
     const auto& counters = early ? route.idempotency->early_marks : route.idempotency->unmarked;
@@ -211,8 +212,8 @@ void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
     finish_if_ready();
 }
 
-// The store learns of the failure first. Only a client that already has a part of the response is
-// aborted at once.
+// The store learns of the failure first. The client gets its error after the report. Only a client that
+// already has a part of the response is aborted at once.
 void IdempotentRequest::on_failed(const Failed& failed) {
     failed_ = failed;
     ended_ = true;
@@ -422,7 +423,8 @@ void IdempotentRequest::limit_unused_stream() {
 // that leaves, and `reexecute` would run the request again.
 void IdempotentRequest::close_unused_stream() {
     inner_.reset();
-    // The close may roll a transaction back, so with a fence the application's mark decides.
+    // The close may roll a transaction back, so with on_unknown = "fence" the application's outrider.mark()
+    // decides.
     if (!request_->claim.empty()) {
         report(idempotency::Aborted{});
         return;

@@ -28,7 +28,8 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
 
     void start() override { request_body_.collect(); }
     void read_disable() override {
-        // A slow client must not hold the key of a response that is buffered anyway.
+        // A response that will be stored is buffered anyway, so it ignores backpressure. Otherwise a slow
+        // client would keep the key in flight.
         if (has_sink() && !ended_ && (too_large_ || status_ == 0)) Relay::read_disable();
     }
     void expire() override;
@@ -52,6 +53,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void on_body_refused(bool too_large) override;
     void claim();
     void on_claim_result(const idempotency::ClaimResult& result) override;
+    // Sends the request upstream as the owner of its key.
     void forward(const idempotency::Forward& allowed);
     void decode_and_replay(const idempotency::Replay& stored);
     void replay_response(const idempotency::Replay& replay);
@@ -62,6 +64,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void refuse(filters::KeyOutcome outcome, Failure failure, std::string detail = {},
                 std::optional<Duration> retry_after = {});
     void fail_sink(const Failed& failed) { take_sink().on_failed(failed); }
+    // Sends the request upstream without a claim. The response goes straight to the sink, and is not stored.
     void forward_unprotected();
 
     // These serve content mode (filters/content_copies.h).
@@ -70,10 +73,12 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
                filters::changes_cookie(request_->context, settings().cookies, head);
     }
     bool client_left() const { return !has_sink() || request_->client || request_->client_ended; }
+    // Tells the store that this sender's earlier requests must no longer be replayed (overtake_layer.h).
     void overtake_own_person() {
         store().overtake(request_->context.key->person, [](bool) {});
     }
     void execute_copy();
+    // Returns the record. If the response changes the sender's cookie, an added line says who may get it.
     std::shared_ptr<const idempotency::StoredResponse> response_to_store() const;
 
     // These receive the owner's response, and buffer or stream it.
@@ -92,6 +97,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
 
     // These report the owner's outcome to the store.
     idempotency::Report report_at_end() const;
+    // Works like report(), and also counts a late response in the metrics.
     void report_response(idempotency::Report result);
     void report(idempotency::Report result);
     void on_settled(idempotency::Settled settled, bool durable) override;
@@ -103,6 +109,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void cancel() override;
     void stop_waiting() override;
     void cancel_response_timers();
+    // Asks the store to cancel a pending claim. on_claim_result() still follows.
     void abandon_claim();
     void continue_without_client();
     void limit_unused_stream();

@@ -99,6 +99,7 @@ class LocalHooks final : public CallHooks {
     const LeaseGuard guard_;
     const Instant began_;
     const Reads::ResponseTo response_to_;
+    // Holds Reads::floor() from before the request was sent.
     leadership::Position floor_;
     std::optional<std::uint32_t> partition_;
 };
@@ -302,7 +303,8 @@ void LeaderLayer::GuardedRequest::refuse_member(std::string_view why) {
     sink().on_failed({Failure::kMisdirected});
 }
 
-// The position that the application reports becomes the client's session.
+// The client gets the application's position as Outrider-Session. If the client sends that field back, a
+// follower serves its read only after reaching that position.
 void LeaderLayer::GuardedRequest::on_head(http::ResponseHead& head) {
     if (unfiltered_ && state().reads.by_followers() && !request_->client) {
         http::FieldRef* const field = head.find(http::kAppliedField);

@@ -1,6 +1,6 @@
-// Keeps content mode from mistaking a deliberate repetition for a duplicate. A person may add an
-// item, remove it, and add it again. The removal "overtakes" the first request, so that the third one
-// is executed (filters/idempotency/rules/rules.h).
+// Keeps content mode from mistaking a deliberate repetition for a duplicate. A "person" is a sender whom a
+// cookie or a credential identifies. A person may add an item, remove it, and add it again. The removal
+// "overtakes" the first request, so that the third one is executed (filters/idempotency/rules/rules.h).
 //
 // This layer tells the stores of content mode about each write of a person, on any route of the listener. The
 // write waits for the stores before it is sent, so they know of it before the client can react. A request

@@ -74,7 +74,7 @@ class ElectionBackend {
     virtual std::string shared_secret() const { return {}; }
 
     // True while the Lease may still name this process, and a release can succeed. If the process ended now,
-    // the other members would wait for a whole lease.
+    // the other members would wait for a whole lease period.
     virtual bool blocks_others() const { return false; }
 
     // True if the backend carries each member's MemberStatus. A Kubernetes Lease does not, and neither does
@@ -86,7 +86,7 @@ class ElectionBackend {
     virtual void set_status(const leadership::MemberStatus&) {}
 
     // Returns the other members' statuses, or an empty map unless has_statuses(). A dead member disappears
-    // within about a lease.
+    // within about one lease period.
     virtual const leadership::MemberStatuses& statuses() const {
         static const leadership::MemberStatuses none;
         return none;
@@ -99,7 +99,8 @@ class ElectionBackend {
     // True once a member has responded to seek_successor(). The backends that do not ask always return true.
     virtual bool has_successor() const { return true; }
 
-    // True once the members in statuses() will learn of this member's latest status before a release.
+    // True once this member's latest status is sure to reach the members in statuses() before any later
+    // release of the lease.
     virtual bool status_delivered() const { return true; }
 
     // These implement Partitions::Candidate for the election of a partition (partitions.h).

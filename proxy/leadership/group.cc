@@ -150,7 +150,8 @@ void Leadership::Group::set_reach(const leadership::ReachStatus& reach) {
 
 void Leadership::Group::report_health(Instant now) {
     const bool fit = healthy_ && (!standby_ || standby_->program().may_lead());
-    // An application that stops together with its sidecar fails its checks, but finishes its requests.
+    // An application that stops together with its sidecar fails its checks, but finishes its requests. So a
+    // hand-over during a drain stays a planned one.
     const bool planned = fit || (owner_.draining_ && !standby_);
     const bool leaving = (standby_ && standby_->program().leaving()) || only_votes();
     candidacy().set_healthy(fit && !leaving, now,

@@ -86,12 +86,14 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     void schedule_wakeup(Instant now);
     void log_backend_problem();
 
+    // Tells the candidacy whether this member is fit to lead, and how urgent a hand-over would be.
     void report_health(Instant now);
 
     // True if only other members have a route. This member then must not lead, because it could not serve
     // their requests.
     bool only_votes() const;
 
+    // True if this member has joined the election, and its candidacy is willing to lead.
     bool willing() const;
 
     // Composes what this member tells the others.
@@ -108,9 +110,10 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     leadership::Transfers::Input transfer_input(Instant now) const;
     void advance_transfers(Instant now);
     void advance_drain(Instant now);
+    // Begins an urgent hand-over, because the application has lost writes.
     void step_down_after_loss(Instant now);
 
-    // Lets the term go on and tells the operator why, unless the hand-over also has another reason.
+    // Calls a transfer off, and tells the operator why. Does nothing if the hand-over also has another cause.
     void refuse_transfer(const std::string& reason, Instant now);
 
     void advance_hand_over(Instant now);
@@ -140,6 +143,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
 
     // Describes the latest loss of writes by the application, for an alert.
     std::string loss_;
+    // Identifies the term that loss_ describes.
     leadership::Token loss_term_ = 0;
 
     // A draining leader without a successor serves until this time.

@@ -21,9 +21,9 @@ struct MemberCondition {
     bool has_certificate = true;
 };
 
-// Tells each group whether this member is fit to lead. A hot member needs a usable endpoint in each cluster
-// of its application. For a cold member, that health is reported as its program's. Call it after each change
-// of health.
+// Tells each group whether this member is fit to lead. A hot member, whose application always runs, needs a
+// usable endpoint in each cluster of its application. A cold member runs its program only while it leads, so
+// that health goes to Leadership::set_program_healthy() instead. Call it after each change of health.
 void report_leader_health(Leadership& leadership, const Snapshot& snapshot, const HealthChecker& health,
                           MemberCondition member);
 

@@ -69,7 +69,7 @@ class LeaderPoll::Group final : private Timer {
     }
 
   private:
-    // Three polls in a lease show that the leader can be reached. Positions may need more.
+    // Three polls in each lease period show that the leader can be reached. Positions may need more.
     Duration interval() const {
         const bool positions =
             leader_state_->reads.by_followers() || leader_state_->reads.newest().token != 0;

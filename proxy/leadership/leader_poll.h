@@ -2,9 +2,9 @@
 // Each group's Reads (proxy/snapshot/reads.h) uses them to decide whether a follower may serve a read. Runs
 // on the main thread.
 //
-// A follower polls the leader's sidecar three times in a lease. Where applications report positions, it polls
-// at least four times in max_staleness. The request goes to the guarded listener (proxy/request/members.cc),
-// on a connection of its own.
+// A follower polls the leader's sidecar three times in each lease period. Where applications report
+// positions, it polls at least four times in each period of max_staleness. The request goes to the guarded
+// listener (proxy/request/members.cc), on a connection of its own.
 #pragma once
 
 #include <functional>

@@ -126,9 +126,9 @@ class Leadership {
     std::optional<leadership::WrapperOrder> on_wrapper_report(const std::string& group,
                                                               const leadership::WrapperReport& report);
 
-    // Grants a job of the application that no other member leads `partition` for `time`; a hand-over waits
-    // that long. `partition` may also name a group without partitions. Returns false if this member admits no
-    // requests there, or its lease ends sooner.
+    // Promises a job of the application that no other member will lead `partition` during the next `time`. A
+    // hand-over waits that long. `partition` may also name a group without partitions. Returns false if this
+    // member admits no requests there, or its lease ends sooner.
     bool reserve(const std::string& partition, Duration time);
 
     // Hands over every lead, and then calls `done` from the loop. This member keeps voting. The holder of a
@@ -165,8 +165,8 @@ class Leadership {
     // string. A leader's record comes before a status.
     std::string unproven_key(const std::string& group) const;
 
-    // Returns true if the group has a route, and records without its secret have blocked all its elections
-    // for two leases.
+    // Returns true if records that lack the group's secret have blocked all its elections for two lease
+    // periods. A group without a route never counts as blocked.
     bool blocked(const std::string& group) const;
 
     // Describes each election.
@@ -191,6 +191,7 @@ class Leadership {
     class Group;
     void watch_reach(const config::LeadershipSettings& group, const config::NodeSettings& node,
                      const config::HostPort& listener);
+    // Posts drain()'s callback once this member holds no lease any more.
     void check_drained();
     void publish_leaders(const std::string& group);
     std::vector<Group*> all_groups() const;  // one for each election

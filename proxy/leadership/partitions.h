@@ -3,8 +3,8 @@
 //
 // Members say in their status (roster.h) whether they may lead, and all compute the same placement
 // (control/leadership/placement.h). A member campaigns at once for a leaderless partition that is placed on
-// that member. For any other leaderless partition it waits one lease. A member hands over the partitions that
-// are placed elsewhere, one at a time.
+// that member. For any other leaderless partition it waits for one lease period. A member hands over the
+// partitions that are placed elsewhere, one at a time.
 //
 // These keys are under PREFIXleadership/GROUP/, beside the keys of each partition:
 //   partitions      "64 by header:X-Account", from the first member; a sidecar that differs does not join
@@ -81,6 +81,7 @@ class Partitions final {
     // Composes what this member tells the others.
     leadership::MemberStatus own_status() const;
 
+    // Returns true if this member is among those over which the partitions are spread.
     bool is_in_placement() const;
     void place();
     bool hand_over_next();

@@ -33,8 +33,8 @@ constexpr Duration kQuorumLeaseMin = 2s;
 // A partition has this takeover delay until the placement is known.
 constexpr Duration kNever = 24h * 365;
 
-// A partition reads its keys only once in this many leases, because a group has many partitions, and the
-// watch seldom fails.
+// A partition reads its keys only once in this many lease periods, because a group has many partitions, and
+// the watch seldom fails.
 constexpr int kPartitionPollLeases = 12;
 
 // Bounds the in-flight requests of campaigns. If all members campaigned for all free partitions at once,
@@ -298,8 +298,8 @@ class QuorumBackend final : public ElectionBackend {
                      });
     }
 
-    // A record without a valid proof counts as a leader without name, address or lease. It blocks the
-    // election, but gets no requests.
+    // A record's proof shows that its writer knows the group's secret. A record without a valid proof counts
+    // as a leader without name, address or lease. It blocks the election, but gets no requests.
     void read_leader(const v3::KeyValue& record, leadership::Keys& out) {
         out.leader.emplace();
         if (!leadership::is_proven(secrets_, record.key(), record.lease(), record.value())) return;

@@ -3,7 +3,7 @@
 //
 // Each running member has the key PREFIXleadership/GROUP/candidates/NODE, attached to a lease of its own.
 // `candidates` sorts before `leader` and `token`, so the election reads those two keys in one range without
-// any status. An idle member costs the quorum three renewals in a lease, and no write.
+// any status. An idle member costs the quorum three renewals in each lease period, and no write.
 //
 // One watch delivers statuses and leaders. So a member learns of a status before a later change of `leader`.
 #pragma once

@@ -57,7 +57,8 @@ class SuccessionRunner {
     // own position.
     const bool compares_;
 
-    leadership::Token term_ = 0;  // latest own token, unless compares_
+    // Holds the token of this member's latest term. It is used only if compares_ is false.
+    leadership::Token term_ = 0;
     Reads& reads_;
     const Probe probe_;
     const std::function<void()> changed_;

@@ -48,13 +48,15 @@ class TermGate {
     const std::map<std::string, std::uint64_t>& changes() const { return changes_; }
 
   private:
+    // Gives up the term if the application has seen a higher fencing token.
     void step_down_if_outdated(leadership::Candidacy& candidacy, Instant now);
     void publish_hand_over(std::optional<leadership::HandOver> hand_over, Duration time_max, Instant now);
 
     LeaderState& state_;
     const std::function<void(AbortScope)> abort_requests_;
     bool admits_ = false;
-    bool term_opened_ = false;  // admitted requests may continue
+    // True from a term's first admission until its end. Unlike admits_, it stays true during a hand-over.
+    bool term_opened_ = false;
     Instant reserved_until_{};
     leadership::RequestWait request_wait_;
     std::map<std::string, std::uint64_t> changes_;

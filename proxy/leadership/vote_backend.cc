@@ -120,6 +120,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
                    : "listening to the other members for one lease before it votes";
     }
 
+    // hosts_ always holds this member, and gains another one with that member's first message.
     bool alone() const override { return hosts_.size() == 1; }
     std::string problem() const override { return election_.disagreement(); }
     std::string token_doubt() const override { return std::string(election_.token_doubt()); }

@@ -120,7 +120,8 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
         pipeline_group_ = PipelineGroup::kNone;
     }
 
-    // A late response must not clear the timeouts of an endpoint that is always too slow.
+    // A late attempt counts as failed. A success would reset the failure streak of an endpoint that is always
+    // too slow.
     failed |= late();
     LateAttempt::leave_list();
     if (healthy_status_ && !failed) cluster_->record_success(*endpoint_);
@@ -240,7 +241,7 @@ void Attempt::on_response_head(http::ResponseHead& head) {
         sets_new_cookie(request.head(), head))
         cluster_->record_new_cookie(request.pipeline_user());
 
-    // Any other head shows that no refusal will come.
+    // This head is no refusal, so none will come, and the body may go on.
     if (go_ahead_timer_.scheduled()) call_.worker().loop().schedule(go_ahead_timer_, Duration(0));
     if (head.status == RequestBody::kGoAheadStatus && go_ahead_due_) {
         go_ahead_due_ = false;
@@ -297,6 +298,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     } else if (failure.error == http::ClientError::kConnectTimeout) {
         cluster_->record_connect_timeout(*endpoint_, error.text, wall);
     } else if (suggests_other_service(failure)) {
+        // The effect of a connect timeout fits: the endpoint becomes unhealthy, but keeps its connections.
         cluster_->record_connect_timeout(*endpoint_, error.text, wall);
     } else if (!local && is_endpoint_fault(failure)) {
         cluster_->record_failure(*endpoint_, error.text, wall);

@@ -102,6 +102,8 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
 
     bool is_endpoint_fault(const http::ClientFailure& failure) const;
     bool suggests_other_service(const http::ClientFailure& failure) const;
+    // Counts the attempt, and returns its share of the cluster's limits. Unlike cancel(), it leaves the
+    // stream alone.
     void end(AttemptOutcome outcome, bool failed);
     void report_progress() const;
     void trace(AttemptOutcome outcome, bool failed) const;
@@ -123,6 +125,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
 
     bool all_written_ = false;
     bool blocked_ = false;  // the upstream applies backpressure
+    // True once the response has a status that is no server error.
     bool healthy_status_ = false;
 
     // An HTTP/1.1 endpoint is presumed to work on the request until read_timeout expires.

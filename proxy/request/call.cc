@@ -11,8 +11,8 @@ namespace outrider::proxy {
 namespace {
 
 // If an upstream closes a keep-alive connection just as a request is sent, the outcome is unknown. Servers
-// close connections after some idle seconds, so a request without implicit retry takes a recently used
-// connection or a new one.
+// close connections after some idle seconds, so a request with Request::no_implicit_retry takes a recently
+// used connection or a new one.
 constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 
 // A late attempt charges this to the budget, for the request state that no client connection accounts for.
@@ -71,7 +71,8 @@ void Call::start() {
     protocol_ = request_->protocol(request_->cluster());
     history_.delivered = request_->sent ? 1 : 0;
 
-    // An earlier call has forwarded this request, so the implicit retry must not start counting again.
+    // An earlier call has already sent this request to a leader. That attempt counts, so that the request
+    // does not get a new implicit retry with each call.
     if (request_->sent && hooks_ && hooks_->pinned_endpoint().has_value()) history_.attempts = 1;
 
     if (!admitted_by_sink()) return;
@@ -84,7 +85,8 @@ void Call::start() {
     if (may_resend && !request_->route->forwards) request_->body.set_retry_buffer_limit(retry_buffer_limit());
 
     // A pipelined request starts while the previous response is still ending. Until that end, the upstream
-    // connection with the client's login is busy. So a pinned request waits for the loop's next turn.
+    // connection with the client's login is busy. So the request of a pinned client (downstream.h) waits for
+    // the loop's next turn.
     if (context.pin_id != 0 && !request_->head().http2) {
         back_off(Duration(0));
         return;

@@ -166,19 +166,25 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     std::optional<Ref<Endpoint>> pinned_endpoint() const {
         return hooks_ ? hooks_->pinned_endpoint() : std::nullopt;
     }
+    // Asks the cluster whether an attempt may start, and stores the chosen endpoint in `endpoint`.
     Admission admit(Ref<Endpoint>& endpoint);
     bool admitted_by_sink();
     void wait_for(Admission why);
+    // Returns true if the time for finding an endpoint (`hold`) has begun, and is not over.
     bool within_hold() const;
     void start_hold();
 
     // Returns true if a pause may cancel the request and send it again.
     bool is_safe() const { return request_->is_read_only() && !request_->no_implicit_retry; }
 
+    // Cancels the attempt for a pause, so that the request is sent again afterwards.
     void recall();
     void resend_recalled_soon();
+    // Returns false if the hooks set their own limit for waiting. A pause does not hold such a call.
     bool obeys_pause() const;
     bool held_by_pause() const { return cluster_->paused() && obeys_pause(); }
+    // Returns true if a pause has left an unsent request with a key too little time; see
+    // has_time_after_pause().
     bool too_late_after_pause() const;
     std::optional<Failure> why_forbidden() const;
     bool abort_if_revoked();
@@ -186,7 +192,9 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void back_off(Duration time);
     void stop_waiting();
     bool continue_late(Failure timeout);
+    // Leaves the worker's open calls, and releases the hooks.
     void unregister();
+    // Ends any wait and any attempt, without telling the sink. Attempt::cancel() explains `failed`.
     void stop_work(bool failed);
     Response kind_of(const http::ResponseHead& head) const;
     void accept(Response kind, int status);
@@ -212,6 +220,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     void attempt_refused(Failure why);
     void resend_or_fail(const http::ClientFailure& failure, const filters::AttemptResult& result);
+    // Returns true if the call does not pass this response on, as for a retry.
     bool discard_response(const http::ResponseHead& head);
     filters::Step decide(const filters::AttemptResult& result, std::string_view error = {});
     void log_step(std::string_view event, const filters::Step& step) const;

@@ -16,7 +16,8 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
     resend_or_fail(failure, classify_failure(failure));
 }
 
-// The call waits longer at each further server, because all servers may need more than connect_timeout.
+// A "busy" server has accepted the connection, but has not sent its HTTP/2 SETTINGS. The call waits longer at
+// each further one, because all servers may need more than connect_timeout.
 bool Call::leaves_busy_server() {
     const Duration wait_min = history_.busy_servers * request_->cluster().connect_timeout;
     return history_.busy_servers < filters::kBusyServersMax &&
@@ -36,6 +37,7 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const filters::Att
     const Instant now = worker_.loop().now();
     const ErrorClass error = classify_error(failure.error);
     const filters::Step step = decide(result, error.text);
+    // Only an attempt that has timed out is still active.
     if (attempt_.active()) {
         if (step.action == filters::Step::Action::kFail && continue_late(error.failure)) return;
         attempt_.cancel(AttemptOutcome::kTimeout, /*failed=*/true);

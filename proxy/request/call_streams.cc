@@ -45,7 +45,7 @@ std::string_view authority_for(const filters::Context& context, const EndpointAd
 // ---- the request ------------------------------------------------------------------------------------------
 
 void Call::attempt_ready() {
-    // Connecting may have taken long.
+    // Connecting may have taken long, so the permission to send is checked again.
     if (const std::optional<Failure> why = why_forbidden()) {
         fail(*why);
         return;
@@ -102,7 +102,7 @@ bool Call::keep_body_for_refusal() {
 // a request with a key and a batch keep their body. Any other exchange may last for hours, and must
 // not stay charged.
 void Call::attempt_drained() {
-    // The reserved bytes include a response that is buffered for its key.
+    // A response that is buffered for its key counts in the same reserved bytes, so they must then stay.
     if (body_is_buffered_ || (request_->response_is_recorded && responded())) return;
     request_->release_bytes(request_->reserved_bytes());
 }
@@ -316,8 +316,8 @@ void Call::end_stream() {
     sink().on_end({});
 }
 
-// Fails the call, and returns true, if a reload has removed its caller while that caller can still send or
-// receive. `response_flows` says that the response has begun.
+// A reload may remove a client from the route's `callers`. This function then fails that client's upload or
+// stream, and returns true. `response_flows` says that the response has begun.
 //
 // A complete request that awaits its response continues, since a 403 would wrongly deny its execution. A
 // complete request with `runs_to_completion` continues too.

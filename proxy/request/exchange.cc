@@ -412,7 +412,8 @@ void Exchange::on_bad_request(int status, const char* reason) {
 }
 
 void Exchange::on_aborted(http::AbortReason reason) {
-    if (delivery_.ended_early) {  // no failure of the response
+    // The response was already complete, so the abort does not count as a failure.
+    if (delivery_.ended_early) {
         delivery_.client_gone = reason != http::AbortReason::kShutdown;
         return;
     }
@@ -448,7 +449,8 @@ void Exchange::on_closed() {
     client.took = worker_.loop().now() - client_->began();
     record_ending(client);
 
-    // Only an HTTP/2 connection survives a canceled request. A gRPC call may fail as late as in its trailers.
+    // on_head() misses two signs that the application is down: a canceled request, and an error in gRPC
+    // trailers. In both cases only an HTTP/2 connection is left to drain.
     if (request_->downstream->speaks_http2() && (client.status == 0 || http::is_server_error(client.status)))
         drain_if_application_is_down();
     if (request_->route != nullptr) count_path(worker_, *request_);

@@ -94,7 +94,9 @@ class Exchange final : public http::RequestHandler,
     }
 
     filters::Context& context() { return request_->context; }
+    // Fills the filters' context from the request's head, its connection and its listener.
     void prepare_context();
+    // Records whether the client uses TLS, and its identity (the "caller") if it has a certificate.
     void identify_caller();
     void refuse_other_service();
 
@@ -119,6 +121,7 @@ class Exchange final : public http::RequestHandler,
     void record_grpc_code(std::optional<grpc::Code> code);
     void fail_grpc(const Problem& problem, int status, std::string_view detail,
                    std::optional<Duration> retry_after);
+    // Settles the call's gRPC code, and puts the matching HTTP status into `client`.
     void count_grpc(ClientOutcome& client);
 
     // Records how far the request and its response have come.
@@ -144,9 +147,12 @@ class Exchange final : public http::RequestHandler,
     // These handle a request whose client may have left (exchange_delivery.cc).
     bool detached() const { return client_ == nullptr; }
     Instant drop_time() const;
+    // Returns true if the request must go on after the client's stream has closed.
     bool must_deliver() const;
     void schedule_drop();
+    // Records that a response or an error has come for a client that has left, and schedules drop().
     void discard_response();
+    // Cancels the request, unless its response has begun on a connection that is still open.
     void drop();
 
     WorkerContext& worker_;

@@ -137,9 +137,10 @@ struct RequestSending {
     // True once the store was asked for the request's key. A large body may still be incomplete then.
     bool claims_key = false;
 
-    // True for the owner of an idempotency key, and for a batch that is not safe. If such a request may have
-    // been executed, only [route.retry] or `deduplicated` allows a retry. The request also avoids idle
-    // connections that may be about to close.
+    // An "implicit" retry is one that needs no [route.retry]. This flag forbids such retries for the owner of
+    // an idempotency key, and for a batch that is not safe. If such a request may have been executed, only
+    // [route.retry] or `deduplicated` allows a retry. The request also avoids idle connections that may be
+    // about to close.
     bool no_implicit_retry = false;
 
     // True if a store or a shared call goes on with the request after its source was cancelled.
@@ -248,9 +249,9 @@ class Request final : public RefCounted, public Linked, public RequestState {
     // Returns true if the request has claimed an idempotency key, or is a batch with such a request.
     bool owns_key() const { return attempt_end.has_value(); }
 
-    // Returns true if such a response means that the application did nothing, which frees the request's
-    // key. `retry_after` says whether the response has Retry-After, and `code` is its grpc-status. The
-    // route must have [route.idempotency].
+    // Returns true if a response with `status` means that the application did nothing, which frees the
+    // request's key. `retry_after` says whether the response has Retry-After, and `code` is its grpc-status.
+    // The route must have [route.idempotency].
     bool not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const;
 
     // Returns true if the method is safe, or the route declares all its requests `safe`.

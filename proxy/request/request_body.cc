@@ -31,7 +31,8 @@ void RequestBody::end(std::span<const http::Field> trailers, Arena& arena,
     if (state_.reader != nullptr) state_.reader->on_request_end();
 }
 
-// A request's fixed cost covers a small copy. A body without a bound was charged when it was buffered.
+// A small copy is not charged to the budget, because a request's fixed cost covers it. With the limit
+// SIZE_MAX, a layer has already charged the body.
 bool RequestBody::reserve_retry_buffer(std::size_t bytes) {
     if (state_.awaits_go_ahead)
         return bytes <= kSmallBodyBytesMax || retry_charge_.try_set(budget_, bytes, Budget::Level::kBody);

@@ -4,9 +4,10 @@
 // The "retry buffer" is a copy of the bytes that were sent upstream. It is discarded when it exceeds its
 // limit or the memory budget, and no retry is possible afterwards.
 //
-// A "go-ahead" is a 102 response with which the next sidecar asks for the rest of a body, instead of
-// refusing the request with 421. A body that awaits a go-ahead pauses after kBeforeGoAhead bytes. So a body
-// of any size can be sent elsewhere after a 421, and a small body costs no round trip.
+// The next sidecar refuses a request with 421 if that sidecar does not lead, or belongs to another service. A
+// "go-ahead" is a 102 response with which it accepts the request, and asks for the rest of the body. A body
+// that awaits a go-ahead pauses after kBeforeGoAhead bytes. So a body of any size can be sent elsewhere after
+// a 421, and a small body costs no round trip.
 //
 // Invariant: bytes from the client go to the reader at once, or are buffered while reads from the
 // client are disabled.

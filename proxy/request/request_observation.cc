@@ -109,7 +109,7 @@ bool Request::end_observation() {
     const bool known_key = context.key != nullptr && !context.key->from_content;
     const std::string_view key = known_key ? context.key->shared.raw() : head().value_of("Idempotency-Key");
 
-    // A part of a batch has only the attempts of the batch's call.
+    // A part of a batch never has `sent` set. Its upstream_time shows that the batch's call was sent.
     const bool forwarded = sent || (!context.batch_group.empty() && upstream_time);
     if (forwarded && !key.empty()) seen.key = chained_hash(route->seed, key);
     if (forwarded && body.complete()) {

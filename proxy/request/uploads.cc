@@ -28,7 +28,8 @@ Exchange* Uploads::longest_stalled() {
         }
         if (!first->upload_is_overdue()) break;
         if (first->stalled_since()) return first;
-        first->begin_upload_window();  // held by backpressure
+        // Backpressure holds this upload, so its client gets more time.
+        first->begin_upload_window();
     }
     return nullptr;
 }

@@ -6,14 +6,15 @@
 //
 // Both times count from the start, so a long hand-over shortens steps 2 and 3 instead of delaying the exit.
 //
-// An inbound drain serves the application's outgoing calls until the application has ended. So it closes only
-// the inbound listeners after step 2, and step 3 waits for widen().
+// An inbound drain stops only the traffic from outside the pod. It serves the application's outgoing calls
+// until the application has ended. So it closes only the inbound listeners after step 2, and step 3 waits for
+// widen().
 //
 // If the holder of a Kubernetes Lease finds no successor, it leads until the listeners have closed. It then
 // releases the Lease in step 3.
 //
-// With an inherited socket, new clients wait in its queue until this process has ended. So step 2 is skipped,
-// and event streams and tunnels get only one second in step 3.
+// If the service manager has passed a listening socket, new clients wait in that socket's queue until this
+// process has ended. So step 2 is skipped, and event streams and tunnels get only one second in step 3.
 #pragma once
 
 #include <cstdint>

@@ -93,11 +93,13 @@ class ListenerSet {
   private:
     void close_port(Listener& listener);
     Result<void> reopen_port(Listener& listener);
+    // Returns true if the set has a listener with the same name and configured address.
     bool has(const config::ListenerSettings& settings) const;
     bool owns(const uv::SocketAddress& address) const;
     Result<void> check_inherited(const Wanted& wanted) const;
     Result<uv::SocketAddress> address_of(const config::ListenerSettings& settings,
                                          const Wanted& wanted) const;
+    // Opens one socket for each worker. `opened` holds the listeners that this change has opened so far.
     Result<Listener> open_one(const config::ListenerSettings& settings, const Wanted& wanted,
                               const std::vector<Listener>& opened) const;
 

@@ -53,7 +53,7 @@ client::ClientOptions quorum_options(const config::Settings& settings,
 std::vector<const config::ClusterSettings*> application_of(const Snapshot& snapshot, bool has_file) {
     const config::Settings& settings = snapshot.settings;
     std::vector<const config::ClusterSettings*> out;
-    // A cold standby runs no program, so its wrapper stands for the whole application.
+    // A cold standby runs no program, so its wrapper (`outrider exec`) stands for the whole application.
     if (contains(settings.leadership, config::Standby::kCold, &config::LeadershipSettings::standby))
         return out;
     for (const config::ClusterSettings& cluster : settings.clusters) {
@@ -135,8 +135,8 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
     signals_ = std::make_unique<uv::Signals>(loop_, std::initializer_list<int>{SIGTERM, SIGINT, SIGHUP},
                                              [this](int s) { on_signal(s); });
     rotation_.emplace(loop_, [this] { on_signal(SIGUSR1); });
-    // Until the service's version is known, connections wait in the kernel: the routes of the own file
-    // may be stale.
+    // Until the service's version is known, connections wait in the kernel: the routes in the sidecar's own
+    // file may be stale.
     if (!rollouts_) begin_accepting();
     announce_start();
     return {};
@@ -198,7 +198,7 @@ void Server::announce_start() const {
 // The clients in the queue of an inherited socket never asked /ready. Their keyed requests would get 503
 // while the workers still connect to the store.
 void Server::begin_accepting() {
-    // A platform that runs one command does not ask either.
+    // If this process also runs the application, its platform does not ask /ready either.
     const bool waits_for_stores = listeners_.uses_inherited_socket() || notify_wrapper_;
     if (!waits_for_stores || (!draining() && stores_settled())) {
         listeners_.accept();

@@ -178,6 +178,8 @@ class Server {
     void make_upstream_parts();
     void announce_start() const;
     Result<void> open_access_log(const config::LogSettings& settings, unsigned workers);
+    // Returns the clusters of `newest`, its leader clusters, and the clusters of older snapshots still in
+    // use.
     std::vector<config::ClusterSettings> clusters_in_use(const config::Settings& newest) const;
     void release_unused_clusters();
 
@@ -199,7 +201,9 @@ class Server {
     std::vector<std::string> serve_version(const rollout::Version& version);
 
     std::shared_ptr<const Snapshot> make_snapshot(config::LoadResult& loaded);
+    // Makes `snapshot` the configuration in use, and passes it to the workers and the other parts.
     void activate(std::shared_ptr<const Snapshot> snapshot);
+    // Starts the elections. With [control], it first creates the client of the quorum.
     Result<void> open_leadership(const config::Settings& settings);
     Result<void> open_gossip(const config::Settings& settings);
     Result<void> open_admin(const config::AdminSettings& settings);
@@ -208,6 +212,7 @@ class Server {
     void check_leaders_health();
     void mark_cold_clusters();
     bool stores_settled() const;
+    // These two supply `refusal` and `starting` of Readiness::Facts.
     std::string refusal_reason() const;
     std::string starting_reason() const;
     proxy::Readiness::Facts readiness_facts() const;
@@ -218,7 +223,9 @@ class Server {
     bool port_must_be_closed(const std::string& listener, bool is_closed) const;
     void update_ports();
     void probe_protocols();
+    // Returns the readiness that gossip and the registry announce. It also calls watch_application().
     bool ready_for_callers();
+    // Decides readiness anew, and updates the listeners' ports, the workers and the log.
     void observe_readiness();
 
     // Returns true if a reload with the file content `text` would change a setting. What the served version
@@ -234,6 +241,7 @@ class Server {
     void close_listeners();
     void end_streams();
     Drain::Load remaining_load() const;
+    // Stops the workers, and then calls close_parts(), which ends the main loop.
     void finish(Duration span_flush_timeout);
     void close_parts(Duration span_flush_timeout);
 

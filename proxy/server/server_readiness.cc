@@ -131,6 +131,7 @@ void Server::probe_protocols() {
             continue;
         const config::HostPort& endpoint = cluster.endpoints.front();
         const std::string id = config::to_string(endpoint);
+        // An endpoint keeps its earlier probe. For a new endpoint the node is empty, and nothing is inserted.
         protocol_probes_.insert(before.extract(id));
         if (const auto address = uv::SocketAddress::to_connect(endpoint.host, endpoint.port))
             protocol_probes_[id].poll(loop_, *address, pod_.check_path);
@@ -181,8 +182,8 @@ void Server::schedule_application_poll() {
 
 bool Server::port_must_be_closed(const std::string& listener, bool is_closed) const {
     if (is_closed && draining()) return true;
-    // A canary keeps its port open. If its version has a wrong endpoint, the trial must see
-    // the failing requests.
+    // A canary, which serves a new version on trial, keeps its port open. If its version has a wrong
+    // endpoint, the trial must see the failing requests.
     if (rollouts_ && rollouts_->participant().canary()) return false;
     const auto found = closing_listeners_.find(listener);
     if (found == closing_listeners_.end()) return false;

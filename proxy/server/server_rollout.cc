@@ -35,7 +35,7 @@ rollout::Lines take_warnings(config::LoadResult& loaded) {
     rollout::Lines out;
     std::erase_if(loaded.diagnostics, [&](config::Diagnostic found) {
         using Severity = config::Diagnostic::Severity;
-        // `ctl` prints the word "warning" itself.
+        // A warning is formatted as an error, because `outrider ctl` adds the word "warning" itself.
         const bool warning = found.severity == Severity::kWarning;
         found.severity = Severity::kError;
         if (warning) out.push_back(config::to_string(found));
@@ -184,7 +184,8 @@ std::vector<std::string> Server::serve_version(const rollout::Version& version) 
     return {};
 }
 
-// A rollout's file is usually copied into the ConfigMap afterwards, which changes nothing that is in use.
+// After a rollout, operators usually copy its routes into the own file. The text then differs although the
+// settings do not, so this function compares the settings.
 bool Server::would_change_settings(const std::string& text) const {
     if (text == own_file_.text) return false;
     if (!rollouts_ || !rollouts_->participant().serving().text) return true;

@@ -46,8 +46,8 @@ config::StoreSettings with_password(config::StoreSettings settings, const std::s
     return settings;
 }
 
-// Returns the settings that an open store cannot change. The user is among them, because a pooler may choose
-// the database by the user.
+// Returns the settings that an open store cannot change. The user name is among them, because a connection
+// pooler may choose the database by the user.
 config::StoreSettings fixed_part(config::StoreSettings settings) {
     settings.url.password.clear();
     settings.postgres_url = {.parameters = settings.postgres_url.parameters};

@@ -105,6 +105,7 @@ class Worker::Listener final : public http2::ServerHandler {
 
     const std::shared_ptr<const http::ServerLimits>& limits() const override { return limits_; }
 
+    // Takes ownership of the connection `fd`. If `refused`, the client only gets a 503.
     void serve(int fd, bool refused) {
         auto* connection = new http::ServerConnection(worker_.loop(), *this, worker_.scratch_);
         connections_.push_back(*connection);
@@ -185,6 +186,7 @@ class Worker::Listener final : public http2::ServerHandler {
     Ref<Downstream> downstream_for(http::AcceptedConnection& connection, const http::RequestHead& head) {
         Ref<Downstream> downstream(connection.attachment ? downstream_of(connection)
                                                          : new Downstream(connection, head.http2));
+        // The lowest bit is set because the id 0 means "not pinned".
         if (downstream->pin_id() == 0 && http::authenticates_connection(head))
             downstream = downstream->pin_as(worker_.random().next() | 1);
         connection.attachment = Ref<RefCounted>(downstream.get());
@@ -285,6 +287,7 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
     Ref<WorkerSnapshot> next(new WorkerSnapshot);
     next->shared = snapshot;
 
+    // A cluster that only this map still references has neither a snapshot nor a request.
     std::erase_if(clusters_,
                   [](const auto& entry) { return entry.second.is_unique() && !entry.second->paused(); });
     std::unordered_set<std::string_view> configured;

@@ -37,7 +37,7 @@ void Reads::on_applied(std::string_view text, const std::string& group, leadersh
 
     const std::lock_guard lock(mutex_);
     const Instant now = uv::read_boot_clock();
-    // The second comparison excludes the floor of an earlier term.
+    // `floor` may come from an earlier term, so the position must also be behind this term's highest one.
     if (!lost_writes_ && is_behind(*applied, floor) && is_behind(*applied, reported_.highest)) {
         if (request == ResponseTo::kWrite || now >= loss_alert_until_) {
             reported_.fell_to = applied;

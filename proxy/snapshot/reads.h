@@ -38,9 +38,9 @@ class Reads {
     bool lost_writes() const { return lost_writes_; }
 
     // Returns true for an hour after a response below its floor(). In that hour, another low position in a
-    // read or a health check only extends the alert: an application that caches its position would otherwise
-    // lose every term. A low position in a write always ends the term, because a write on top of old data
-    // must not be acknowledged.
+    // read or a health check extends the alert, but does not end the term. An application that caches its
+    // position would otherwise lose every term. A low position in a write always ends the term, because a
+    // write on top of old data must not be acknowledged.
     bool alerts_loss(Instant now) const;
 
     enum class ResponseTo : std::uint8_t { kRead, kWrite };

@@ -335,6 +335,7 @@ bool depends_on_path(const Snapshot& snapshot, const RouteEntry& route) {
 
 PathHandling path_handling(const Snapshot& snapshot, const ListenerEntry& listener) {
     if (!listener.settings->normalize_path) return PathHandling::kUnchanged;
+    // Only an explicit normalize_path = true normalizes every path.
     if (listener.settings->normalize_path_given) return PathHandling::kNormalized;
     const bool depends =
         std::any_of(listener.routes.begin(), listener.routes.end(),

@@ -60,8 +60,10 @@ struct RouteIdempotency {
     std::vector<std::array<Counter*, filters::kKeyOutcomes.size()>> metrics;  // per worker, by outcome
     std::vector<Counter*> late_responses;                                     // per worker
     std::vector<idempotency::StoreMetrics> store_metrics;                     // per worker
-    std::vector<Counter*> early_marks;                                        // per worker
-    std::vector<Counter*> unmarked;                                           // per worker
+    // These two count, for each worker, the requests that called outrider.mark() too early, or not at all
+    // (docs/recipes/exactly-once.md).
+    std::vector<Counter*> early_marks;
+    std::vector<Counter*> unmarked;  // per worker
 
     // Holds the sums of `metrics` when this snapshot was built. Counters outlive a reload, but an alert about
     // a setting must ignore the earlier requests.

@@ -94,10 +94,12 @@ class AccessLogWriter {
     Buffer new_buffer() const;
     bool exchange(Buffer& full, bool even_when_full);
     void run();
+    // Makes `fd` the target, and closes the former one unless that is stdout.
     void adopt(int fd);
     void write_out(Buffer& buffer);
     bool write_all(std::string_view bytes, std::size_t& done);
     bool wait_writable();
+    // Logs that `lines` were lost to the errno `error`, at most once a minute.
     void report(int error, std::uint64_t lines, Instant now);
 
     const Options options_;
@@ -109,6 +111,7 @@ class AccessLogWriter {
     std::vector<Buffer> queue_;     // handed over, oldest first
     std::vector<Buffer> recycled_;  // empty, ready for reuse
     int reopened_fd_ = -1;
+    // These two count the buffers that were ever queued, and those that were written or dropped.
     std::uint64_t handed_over_ = 0;
     std::uint64_t finished_ = 0;
 

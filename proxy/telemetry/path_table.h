@@ -2,9 +2,9 @@
 // hang. The overview page and its alerts show the result. The table reads no clock, and is not thread-safe.
 //
 // A request's *wait* runs from the client's last byte to the response's head. So a slow upload, a download
-// and a stream do not look slow. A request is *overdue* once it has waited for kOverdueMin, and for twice as
-// long as its path's slowest response of the last hour. So long polls stop being overdue when the first one
-// has got its response.
+// and a stream do not look slow. A request is *overdue* once its wait reaches the longer of two times:
+// kOverdueMin, and twice its path's slowest response of the last hour. So long polls stop being overdue when
+// the first one has got its response.
 //
 // Clients choose the paths, so the table is bounded, and counting allocates nothing. A new path can replace
 // only the least busy path of its bucket:
@@ -81,7 +81,7 @@ using PathReports = std::map<std::uint64_t, PathReport>;
 // response at any worker. If that wait is not overdue, none of the path's requests counts as overdue.
 std::vector<PathReport> merge_paths(const std::vector<PathReports>& workers);
 
-// Returns the `count` most overdue paths, then as many of the most failing, the slowest and the busiest ones.
+// Returns up to `count` paths of each kind: the most overdue, the most failing, the slowest and the busiest.
 // No path appears twice.
 std::vector<PathReport> notable_paths(std::vector<PathReport> paths, std::size_t count);
 

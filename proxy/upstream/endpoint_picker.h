@@ -2,7 +2,7 @@
 //
 // An endpoint is "usable" if it is healthy. The cluster is in "panic" when too few endpoints are healthy. All
 // endpoints are usable then, except those at which another service has refused a request. If no endpoint is
-// left, those whose health says "busy" are usable.
+// left, the busy ones are usable; see EndpointHealth::busy().
 //
 // Invariant: all()[i]->index is i. An endpoint that has left the cluster is removed(), and never picked.
 #pragma once
@@ -90,7 +90,8 @@ class EndpointPicker {
     std::vector<filters::EndpointLoad> loads_;  // parallel to endpoints_
     std::unique_ptr<filters::Balancer> balancer_;
     std::shared_ptr<ClusterHealth> health_;
-    std::uint64_t health_seen_ = 0;      // the version behind usable_
+    // Holds the ClusterHealth::version() from which usable_ was computed. 0 forces a new computation.
+    std::uint64_t health_seen_ = 0;
     std::vector<std::uint64_t> usable_;  // a bit for each endpoint
     std::size_t usable_count_ = 0;
     bool panic_ = false;

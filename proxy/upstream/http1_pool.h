@@ -2,8 +2,8 @@
 // takes one slot (pool_context.h).
 //
 // A connection is either shared by all clients, or belongs to one client connection (downstream.h), and never
-// changes its kind. Pinned clients get their own connections. At a local endpoint all clients do, unless the
-// cluster is pipelined or has reuse = "always".
+// changes its kind. Pinned clients get their own connections. At an endpoint on this machine, every client
+// gets its own connections, unless the cluster is pipelined or has reuse = "always".
 #pragma once
 
 #include <cstddef>
@@ -59,8 +59,10 @@ class Http1Pool final : private http::ClientOwner {
     // Returns the client whose own connection the request needs, or null for a shared connection.
     Downstream* owner_for(const Endpoint& endpoint, const StreamOptions& options) const;
 
+    // Returns an idle connection for the request, or null. It closes a candidate that is dead or too old.
     PooledConnection* take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options);
     PooledConnection& open(const Ref<Endpoint>& endpoint, Downstream* owner, Duration connect_timeout);
+    // Removes the connection from all lists and counts of idle connections, if it is idle.
     void unlink(PooledConnection& connection);
 
     void on_connection_first_response(http::ClientConnection& connection) override;

@@ -191,7 +191,8 @@ http::ClientStream& Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     if (connection == nullptr) connection = &open(endpoint, owner, options.connect_timeout);
     connection->assign_to(peers_of(*endpoint, options));
 
-    // A member that forwards to its leader has no other replica to go to, and sets last_of_client.
+    // A follower that forwards to this leader has no other replica to go to, so it gets no GOAWAY. Its
+    // requests have last_of_client set.
     if (context_.local && options.client != nullptr && options.client->speaks_http2() &&
         !options.last_of_client)
         connection->pass_goaway_to(*options.client);
@@ -306,7 +307,7 @@ void Http2Pool::supervise(const Endpoint& endpoint) {
 }
 
 void Http2Pool::retire(Endpoint& endpoint) {
-    // An idle connection leaves the list when it retires.
+    // The loop works on a copy, because an idle connection leaves the list when it retires.
     const std::vector<Http2Upstream*> connections = endpoint.http2.connections;
     for (Http2Upstream* const connection : connections)
         connection->retire();

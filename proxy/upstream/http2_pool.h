@@ -80,7 +80,9 @@ class Http2Pool {
     // of its own.
     List<PoolLink<Http2Upstream>>* peers_of(Endpoint& endpoint, const StreamOptions& options) const;
 
+    // Chooses among the existing connections. Without a best(), the request needs a new one.
     Choice choose(Endpoint& endpoint, const StreamOptions& options) const;
+    // Chooses among all connections with this `owner`, even those that are busy for other clients.
     static Choice choose_at_limit(const Endpoint& endpoint, const Downstream* owner, bool fresh);
     Http2Upstream& open(const Ref<Endpoint>& endpoint, Downstream* owner, Duration connect_timeout);
 

@@ -170,6 +170,8 @@ class Pipeline {
         bool abandoned = false;
     };
     Entry* find(PipelineRequestId id);
+    // Works like front() on a queue that is not empty, but returns no value if that request's client has
+    // left.
     std::optional<PipelineRequestId> front_client() const;
     Unfinished finish(PipelineEnd end);
 

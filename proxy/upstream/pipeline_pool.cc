@@ -163,7 +163,8 @@ UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
     pipelines.connections.push_back(connection);
     context_.take_slot();
     context_.count_opened(*endpoint);
-    connection->budget->add_sockets(-1);  // it begins idle
+    // count_opened() has charged the budget, but the connection begins idle, and so must not count.
+    connection->budget->add_sockets(-1);
     connection->open(endpoint->address.address,
                      {.connect = settings.connect_timeout,
                       .read = settings.read_timeout,
@@ -174,7 +175,7 @@ UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
 }
 
 void PipelinePool::retire(Endpoint& endpoint) {
-    // An idle connection leaves the list when it retires.
+    // The loop works on a copy, because an idle connection leaves the list when it retires.
     const std::vector<UpstreamPipeline*> connections = endpoint.pipelines.connections;
     for (UpstreamPipeline* const connection : connections)
         connection->retire();
@@ -217,7 +218,8 @@ void PipelinePool::on_pipeline_gone(PipelineDriver& driver, bool start_alone) {
     Endpoint::Pipelines& pipelines = endpoint.pipelines;
     connection.count_depth();
     std::erase(pipelines.connections, &connection);
-    connection.budget->add_sockets(1);  // it ends idle
+    // The idle connection is not in the budget, but count_closed() will subtract it.
+    connection.budget->add_sockets(1);
     context_.count_closed(endpoint);
     context_.release_slot();
     if (start_alone) pipelines.after_break = true;

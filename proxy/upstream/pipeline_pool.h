@@ -44,8 +44,8 @@ class PipelinePool final : private PipelineOwner {
     std::string_view why_pooled(const Endpoint& endpoint) const;
 
   private:
-    // Returns false once the cluster has set a new cookie for `user`. That user may stand for several people,
-    // who must not see each other's cookies.
+    // Returns false once a response of this cluster has set a new cookie for `user`. That user may stand for
+    // several people, who must not see each other's cookies.
     bool may_share(PipelineUser user) const {
         const CookieUsers* const known = context_.cookie_users.get();
         if (known == nullptr) return true;
@@ -58,7 +58,9 @@ class PipelinePool final : private PipelineOwner {
     bool compares_speed() const { return context_.settings.channel.connections > 1; }
 
     bool has_room_in_pool(const Endpoint& endpoint) const;
+    // Returns the connection that the request joins, which may be new. Returns null if none has room.
     UpstreamPipeline* choose(const Ref<Endpoint>& endpoint, PipelineUser user);
+    // Returns true if another connection may open. `active` counts those that are not ending.
     bool may_open(const Endpoint& endpoint, std::size_t active) const;
     UpstreamPipeline& open(const Ref<Endpoint>& endpoint);
 

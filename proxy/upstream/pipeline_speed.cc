@@ -13,8 +13,8 @@ constexpr Duration kLatencyOffset = std::chrono::milliseconds(5);
 constexpr double kSlowerRatio = 1.2;
 constexpr double kChangedRatio = 3;
 
-// Pooled requests "fail more" above twice the pipelined share plus this margin. The margin also applies to
-// unanswered connections, since a few may only have a slow first request.
+// Pooled requests "fail more" if their share of failures exceeds twice that of pipelined ones by this margin.
+// The margin also applies to unanswered connections, since a few may only have a slow first request.
 constexpr double kFailureMargin = 0.1;
 constexpr Duration kShedFor = std::chrono::seconds(5);
 

@@ -6,8 +6,9 @@
 // that clients send anyway, and no request is sent twice. A comparison has two steps:
 //   1. The sample. Eight requests that would wait behind others take a pooled connection, one at a time.
 //      If these are not clearly quicker than the rest, the verdict is "pipelined".
-//   2. The trial. All requests take pooled connections for a moment. A sample also overtakes the queue of a
-//      server that is short of CPU, but all requests together cannot. Only a quicker trial means "pooled".
+//   2. The trial. All requests take pooled connections for a moment. The sample alone can mislead: at a
+//      server that is short of CPU, its few requests are quicker only because they overtake the others. Only
+//      a quicker trial means "pooled".
 //      A server may limit its connections, so a trial is aborted if requests fail or connections hang.
 // A verdict stands for a time that grows with the comparison's cost, or until the latency changes threefold.
 //
@@ -93,6 +94,7 @@ class PipelineSpeed {
     };
 
     void begin_window(Phase phase, Instant at);
+    // Returns the window's responses per second.
     double window_rate(Instant now) const;
     double failure_share() const { return static_cast<double>(failed_) / static_cast<double>(ended_); }
     bool pooled_fail_more() const;
@@ -100,6 +102,8 @@ class PipelineSpeed {
     std::optional<Verdict> end_sample(Instant now);
     std::optional<Verdict> end_trial(Instant now);
     std::optional<Verdict> abort_trial(Instant now);
+    // Adopts `verdict` for `stands_for`, or for longer if it repeats the last one. Returns only a changed
+    // verdict.
     std::optional<Verdict> decide(const Verdict& verdict, Duration stands_for, Instant now);
 
     Phase phase_ = Phase::kSample;
@@ -117,7 +121,9 @@ class PipelineSpeed {
     // Phase::kSample measures two windows, and keeps the typical latency of the first one here.
     std::optional<Duration> first_window_;
 
-    Latencies sample_;  // full outside Phase::kSample
+    // Holds the latencies of the sample. It stays full until the next comparison, so assign() adds no
+    // request.
+    Latencies sample_;
     Instant next_sample_at_{};
 
     // A window is compared with this latency: the pipelined one in a trial, and later the verdict's winner.

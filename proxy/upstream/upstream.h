@@ -260,6 +260,8 @@ class WorkerCluster final : public ClusterCapacity {
     bool within_unproven_connections(std::size_t max) const override {
         return http1_.has_shared_idle() || http1_.unproven() < max;
     }
+    // Checks max_requests and max_connections, and may close a connection to make room. With `any_endpoint`,
+    // it may replace `endpoint` by one that has a free HTTP/2 stream.
     Admission check_limits(Ref<Endpoint>& endpoint, config::Protocol protocol, Downstream* client,
                            bool any_endpoint);
     bool may_evict_in_place(const LateAttempt& attempt) const;
