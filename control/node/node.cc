@@ -38,6 +38,7 @@ Node::Node(NodeLoop& loop, std::unique_ptr<NodePeers> peers, std::unique_ptr<Nod
       hub_(options.watches),
       history_clock_(settings_.history, settings_.max_store.value),
       peers_(std::move(peers)),
+      requests_(RequestTable::Limits(), client_id_),
       next_read_context_(mix64(options.seed + 2)),
       storage_(std::move(storage)) {
     LogReplay::State& state = storage_->found().state;

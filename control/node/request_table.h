@@ -64,7 +64,12 @@ class RequestTable {
     };
 
     RequestTable() : RequestTable(Limits()) {}
-    explicit RequestTable(Limits limits) : limits_(limits) {}
+
+    // `run_id` is random for each start of the node, and chooses where the sequence numbers begin. A leader's
+    // response names only the number, so a late one for an earlier run must not match a request of this run.
+    // Halving leaves room to count without wrapping to 0.
+    explicit RequestTable(Limits limits, std::uint64_t run_id = 0)
+        : limits_(limits), last_sequence_(run_id / 2) {}
 
     bool full() const { return entries_.size() >= limits_.requests_max || bytes_ >= limits_.bytes_max; }
     std::size_t size() const { return entries_.size(); }

@@ -38,6 +38,20 @@ TEST(RequestTable, GivesARequestBackOnce) {
     EXPECT_EQ(table.bytes(), 0U);
 }
 
+TEST(RequestTable, ANumberFromAnEarlierRunFindsNothing) {
+    RequestTable earlier(RequestTable::Limits(), 1001);
+    RequestTable restarted(RequestTable::Limits(), UINT64_MAX);
+    Waits lost;
+    Waits request;
+    const std::uint64_t stale = earlier.add(entry(lost, 1), t0 + 5s);
+    const std::uint64_t number = restarted.add(entry(request, 1), t0 + 5s);
+
+    EXPECT_NE(number, 0U);
+    EXPECT_EQ(restarted.find(stale), nullptr);
+    EXPECT_TRUE(restarted.take(number));
+    EXPECT_TRUE(earlier.take(stale));
+}
+
 TEST(RequestTable, ACommandWaitsWhileTheWindowIsFull) {
     RequestTable table({.window_bytes = 100});
     Waits first;
