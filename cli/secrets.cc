@@ -48,18 +48,35 @@ struct SecretsArguments {
     std::string directory = "outrider-secrets";
 };
 
-Result<void> make_secrets_directory(const std::string& path) {
+bool is_present(const std::string& path) {
+    std::error_code ignored;
+    return std::filesystem::exists(path, ignored);
+}
+
+// Creates the directory and its .gitignore, unless the directory has all three values already.
+Result<void> prepare_secrets_directory(const std::string& path) {
+    const bool has_key = is_present(path + "/rollout.key");
+    const bool has_control = is_present(path + "/control.secret");
+    const bool has_gossip = is_present(path + "/gossip.secret");
+    if (has_key && has_control && has_gossip) return {};
+    if (has_key || has_control || has_gossip) {
+        fmt::print(stderr,
+                   "outrider: warning: {} lacks some of its files. Their new values will not match Secrets "
+                   "that you have applied before; in that case, restore the files\n",
+                   path);
+    }
+
+    const int cause = ::mkdir(path.c_str(), S_IRWXU) == 0 ? 0 : errno;
+    if (cause != 0 && cause != EEXIST) return errno_error("cannot create " + path, cause);
+
     // The command often runs in a repository of manifests, where the values must not be committed.
-    if (::mkdir(path.c_str(), S_IRWXU) == 0) return create_secret_file(path + "/.gitignore", "*");
-    const int cause = errno;
-    if (cause == EEXIST) return {};
-    return errno_error("cannot create " + path, cause);
+    if (is_present(path + "/.gitignore")) return {};
+    return create_secret_file(path + "/.gitignore", "control.secret\ngossip.secret\nrollout.key");
 }
 
 // Returns the value in the file, without its last newline. A missing file is created with `fresh`.
 Result<std::string> stored_secret(const std::string& path, const Result<std::string>& fresh) {
-    std::error_code ignored;
-    if (!std::filesystem::exists(path, ignored)) {
+    if (!is_present(path)) {
         if (!fresh) return fresh;
         const Result<void> created = create_secret_file(path, *fresh);
         if (!created) return created.error();
@@ -88,7 +105,7 @@ Result<std::string> public_key_of_stored_key(const std::string& path) {
 }
 
 Result<std::string> secret_manifests(const SecretsArguments& arguments) {
-    const Result<void> directory = make_secrets_directory(arguments.directory);
+    const Result<void> directory = prepare_secrets_directory(arguments.directory);
     if (!directory) return directory.error();
 
     const Result<std::string> control = stored_shared_secret(arguments.directory + "/control.secret");

@@ -35,7 +35,14 @@ def test_a_second_run_adds_a_namespace_with_the_same_values(tmp_path):
     other = values(printed(tmp_path / "other", "core"))["core"]
     assert len({*first.values(), *other.values()}) == 6
     assert all(path.stat().st_mode & 0o077 == 0 for path in (directory, *directory.iterdir()))
-    assert (directory / ".gitignore").read_text() == "*\n"
+    assert (directory / ".gitignore").read_text().split() == list(FILES)
+
+
+def test_an_incomplete_directory_gets_a_warning_and_is_ignored_by_git(tmp_path):
+    (tmp_path / "control.secret").write_text("c" * 32)
+    assert "will not match" in run("secrets", "--dir", tmp_path, "core").stderr
+    assert (tmp_path / ".gitignore").read_text().split() == list(FILES)
+    assert run("secrets", "--dir", tmp_path, "core").stderr == ""
 
 
 def test_existing_values_stay_and_the_private_key_is_left_out(tmp_path):
