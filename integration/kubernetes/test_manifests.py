@@ -218,7 +218,7 @@ def test_every_configuration_is_valid_and_listens_on_both_families(api_server, t
         assert outrider("validate", "-c", tmp_path / "file.toml", POD_IP=address,
                         POD_NAME="outrider-control-0", KEYS_URL="redis://keys",
                         OUTRIDER_CONTROL_SECRET="s" * 32) == "OK\n"
-        assert "0.0.0.0" not in text
+        assert not re.search(r"\b0\.0\.0\.0", text)
 
 
 def test_no_manifest_has_a_secret_or_an_image_of_another_version():
