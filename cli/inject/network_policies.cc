@@ -190,7 +190,7 @@ void add_own_policy(Workload& workload, const Json& spec) {
         workload.add("networking.k8s.io/v1", "NetworkPolicy", name_of(workload.object()) + "-outrider");
     policy["metadata"]["annotations"].emplace("argocd.argoproj.io/sync-options", "PruneLast=true");
     policy["spec"] = spec;
-    workload.note("the sidecars need " + title_of(policy) +
+    workload.warn("the sidecars need " + title_of(policy) +
                   ". To undo the injection with Helm or Flux, roll the workload back before that policy");
 }
 

@@ -15,10 +15,10 @@ namespace {
 constexpr const char* kGuaranteedCpu = "250m";
 constexpr std::string_view kQuantityUnits[] = {"", "m", "k", "M", "G", "T", "Ki", "Mi", "Gi", "Ti"};
 
-bool is_positive_quantity(const std::string& text) {
+bool is_quantity(const std::string& text) {
     const std::size_t unit = std::min(text.find_first_not_of("0123456789."), text.size());
     const bool has_two_points = text.find('.') != text.rfind('.');
-    return !has_two_points && contains(kQuantityUnits, text.substr(unit)) && thousandths(text) > 0;
+    return !has_two_points && contains(kQuantityUnits, text.substr(unit));
 }
 
 // Adds those entries of `quantities` that `amounts` lacks, each with `prefix` before its name.
@@ -47,8 +47,12 @@ bool is_guaranteed(const Workload& workload) {
 std::string annotated_quantity(const Workload& workload, const char* resource, const char* bound) {
     const std::string key = fmt::format("outrider/{}-{}", resource, bound);
     std::string value = workload.annotation(key.c_str());
-    if (!value.empty() && !is_positive_quantity(value))
-        throw InjectRefusal{"the pod annotation " + key + " must be a quantity, such as 500m or 128Mi"};
+    if (value.empty()) return value;
+
+    // Docker's 128m for megabytes means 0.128 bytes in Kubernetes.
+    const char* const least = std::string_view(resource) == "memory" ? "16Mi" : "1m";
+    if (!is_quantity(value) || thousandths(value) < thousandths(least))
+        throw InjectRefusal{"the pod annotation " + key + " must be a quantity of at least " + least};
     return value;
 }
 

@@ -58,7 +58,7 @@ TEST(InjectResources, AnAnnotationSetsOneValueAndTheOtherFollowsWhereItMust) {
 }
 
 TEST(InjectResources, RefusesAnnotationsThatTheApiServerWouldNotTake) {
-    for (const std::string wrong : {"much", "1GB", "-1", "0", "1.2.3", "Mi"})
+    for (const std::string wrong : {"much", "1GB", "-1", "0", "1.2.3Gi", "Mi", "128m"})
         EXPECT_PART(refusal(annotated(shop(), "outrider/memory-limit: '" + wrong + "'")), "be a quantity");
     EXPECT_PART(refusal(annotated(shop(), "outrider/cpu-request: '2', outrider/cpu-limit: '1'")),
                 "must not be above");
