@@ -86,12 +86,14 @@ void change_at_random(Json& value, std::mt19937& random) {
         return;
     }
     const auto child = std::next(value.begin(), static_cast<std::ptrdiff_t>(random() % value.size()));
-    const auto choice = random() % 5;
-    if (choice == 0) {
+    enum Change { kErase, kInsert, kDescend };
+    constexpr Change kChanges[] = {kErase, kInsert, kDescend, kDescend, kDescend};
+    const Change change = kChanges[random() % std::size(kChanges)];
+    if (change == kErase) {
         value.erase(child);
-    } else if (choice == 1 && value.is_array()) {
+    } else if (change == kInsert && value.is_array()) {
         value.insert(child, sample);
-    } else if (choice == 1) {
+    } else if (change == kInsert) {
         value["new" + std::to_string(random() % 3)] = sample;
     } else {
         change_at_random(*child, random);
