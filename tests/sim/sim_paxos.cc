@@ -6,6 +6,8 @@
 //
 // In half of the seeds restarts lose the state, also of all members at once, under the clocks of
 // wall_clocks.h. A token may then fall only if its leader doubts it.
+#include <fmt/format.h>
+
 #include "control/leadership/election.h"
 #include "tests/sim/progress.h"
 #include "tests/sim/wall_clocks.h"
@@ -176,7 +178,8 @@ class Voters final : public Progress<Election> {
 
     void check_redundancy() override {
         for (std::size_t i = 0; i < members_.size(); ++i)
-            if (now_ > accepted_at_[i] + 2 * lease_) fail(name(i) + " does not vote for the leader");
+            if (now_ > accepted_at_[i] + 2 * lease_)
+                fail(fmt::format("{} does not vote for the leader", name(i)));
     }
 
     static const char* name_of(Message::Kind kind) {
