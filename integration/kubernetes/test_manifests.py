@@ -274,6 +274,10 @@ def test_the_line_for_ci_fails_when_the_committed_output_is_stale(tmp_path):
         (tmp_path / "shop/deployment.yaml").write_text(changed)
         assert shell(compare, tmp_path).returncode == 1
 
+    committed = (tmp_path / "rendered/shop.yaml").read_text()
+    assert shell(generate, tmp_path).returncode != 0
+    assert (tmp_path / "rendered/shop.yaml").read_text() == committed
+
 
 @pytest.mark.parametrize("flags", [["--leader"], ["--exec", "--keys-secret", "keys", "--control", "quorum"]])
 @pytest.mark.needs("kubectl", "envsubst")
