@@ -17,7 +17,7 @@ HOUR = 3600
 
 def group_with_clock(seconds, quorum=None):
     """Returns a group whose first member's wall clock is this far ahead. Only that member is healthy."""
-    group = type("ClockGroup", (Group,), {"quorum": quorum})()
+    group = Group(quorum=quorum)
     wrong = group.sidecars[0]
     wrong.clock = FaultyClock(wrong.directory)
     wrong.clock.set_wall(seconds)
