@@ -12,7 +12,7 @@ from harness import Process, accepts, free_port
 from harness.keyed import assert_replay, fresh_key, post_bytes
 from harness.postgres import Postgres
 from harness.resilience import echo, endpoints
-from harness.sidecar import run
+from harness.sidecar import run, wait_until
 
 pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime]
 
@@ -77,11 +77,14 @@ class Server(Process):
 def send_through(program, app, store, key):
     """Starts the program, sends one keyed request, and kills the program. Returns the response."""
     port = free_port()
-    options = ["--listen", f"127.0.0.1:{port}", "--admin", f"127.0.0.1:{free_port()}",
+    admin = f"127.0.0.1:{free_port()}"
+    options = ["--listen", f"127.0.0.1:{port}", "--admin", admin,
                "--to", str(app.port), "--keys", store, "--service", "shop"]
-    with Server(port, *program, "run", *options) as sidecar, sidecar.client() as client:
-        client.send(post_bytes(key))
-        response = client.response()
+    with Server(port, *program, "run", *options) as sidecar:
+        wait_until(lambda: run("ready", "--admin", admin).returncode == 0, 60, "readiness", 0.2)
+        with sidecar.client() as client:
+            client.send(post_bytes(key))
+            response = client.response()
         assert response.status == 200, sidecar.log()
         return response
 
@@ -105,13 +108,13 @@ def test_a_key_survives_the_program_on_disk_and_in_postgres(program, tmp_path):
 
 @pytest.mark.parametrize("architecture", [NATIVE])
 def test_the_static_program_looks_for_no_name_service_module(program, tmp_path):
-    """Without HOME, libpq looks up the user's account."""
+    """Without a password and HOME, libpq looks up the user's account to find ~/.pgpass."""
     (tmp_path / "nsswitch.conf").write_text("passwd: systemd files\nhosts: myhostname files dns\n")
     script = f'mount --bind {tmp_path}/nsswitch.conf /etc/nsswitch.conf && exec env -u HOME "$@"'
     traced = ["unshare", "--mount", "sh", "-c", script, "sh",
               "strace", "--follow-forks", "--trace=openat", f"--output={tmp_path}/opened", *program]
     with Postgres() as postgres, endpoints(echo) as (app,):
-        url = postgres.url().replace("127.0.0.1", "localhost")
+        url = f"postgres://postgres@localhost:{postgres.port}/shop"
         send_through(traced, app, url, fresh_key())
     opened = (tmp_path / "opened").read_text()
     assert "/etc/passwd" in opened and "/etc/hosts" in opened
