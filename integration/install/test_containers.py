@@ -79,6 +79,9 @@ def host():
         yield host
         host.attempt("podman logs --names $(podman ps --all --quiet)")
         host.run("podman rm --all --force --time 0")
+        # Each container's monitor starts one more podman, which writes into the folder.
+        wait_until(lambda: subprocess.run(["pgrep", "-f", folder], capture_output=True).returncode != 0, 60,
+                   "the end of podman's clean-up", interval=0.2)
 
 
 def assert_keys_outlive_the_containers(host):

@@ -18,7 +18,8 @@ pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime]
 
 ROOT = pathlib.Path(__file__).parents[2]
 FILES = ROOT / "build/package"
-EMULATORS = {"amd64": "qemu-x86_64", "arm64": "qemu-aarch64"}
+# This processor lacks pointer authentication, whose emulation makes a login with SCRAM take seconds.
+EMULATORS = {"amd64": ["qemu-x86_64"], "arm64": ["qemu-aarch64", "-cpu", "cortex-a72"]}
 NATIVE = "arm64" if os.uname().machine == "aarch64" else "amd64"
 each_architecture = pytest.mark.parametrize("architecture", EMULATORS)
 os.environ.setdefault("CONTAINERS_CONF", str(ROOT / "integration/idempotency/containers.conf"))
@@ -52,7 +53,7 @@ def test_each_file_has_the_version_and_a_right_checksum(version):
 def program(architecture, tmp_path):
     """Unpacks the tarball into tmp_path, and returns the command that runs its program."""
     output_of("tar", "-xzf", only(f"*-linux-{architecture}.tar.gz"), "--strip-components=1", cwd=tmp_path)
-    emulator = [] if architecture == NATIVE else [EMULATORS[architecture]]
+    emulator = [] if architecture == NATIVE else EMULATORS[architecture]
     return [*emulator, str(tmp_path / "outrider")]
 
 

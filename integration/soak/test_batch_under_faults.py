@@ -239,9 +239,9 @@ def test_batch_under_faults(rng):
     with World() as world, concurrent.futures.ThreadPoolExecutor(20) as threads:
         world.build(rng)
         script, until = random.Random(rng.random()), clock.now() + SECONDS
-        clients = [threads.submit(world.client, random.Random(rng.random())) for _ in range(20)]
         events = script.sample([world.restart_servers, world.pause, world.reload, world.crowd, world.drain,
-                                world.kill, world.check], 7)
+                                world.kill, world.assert_promises_held], 7)
+        clients = [threads.submit(world.client, random.Random(rng.random())) for _ in range(20)]
         try:
             for number, world.busy_route in enumerate(itertools.cycle(ROUTES)):
                 if number >= len(ROUTES) and clock.now() > until:
