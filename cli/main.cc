@@ -23,10 +23,6 @@
 #include "config/text/syntax.h"
 #include "control/leadership/exec/exec_protocol.h"
 
-#ifndef OUTRIDER_VERSION
-#define OUTRIDER_VERSION "0.0.0"
-#endif
-
 namespace {
 
 using outrider::Duration;

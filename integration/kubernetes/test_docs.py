@@ -156,7 +156,7 @@ CHECKS = {
 
 def load_images(cluster):
     cluster.outrider_image(IMAGE)
-    cluster.outrider_image("outrider:0.3.0")
+    cluster.outrider_image("outrider:0.4.0")
     cluster.image("redis:7", "redis-server")
 
 

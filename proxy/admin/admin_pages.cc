@@ -17,10 +17,6 @@
 #include "proxy/admin/overview.h"
 #include "proxy/server/server.h"
 
-#ifndef OUTRIDER_VERSION
-#define OUTRIDER_VERSION "0.0.0"
-#endif
-
 namespace outrider::proxy {
 
 using namespace std::chrono_literals;
