@@ -4,9 +4,11 @@
 #include <array>
 #include <utility>
 
+#include <google/protobuf/descriptor.h>
 #include <google/protobuf/io/coded_stream.h>
 #include <google/protobuf/stubs/common.h>
 #include <google/protobuf/util/json_util.h>
+#include <nlohmann/json.hpp>
 #if GOOGLE_PROTOBUF_VERSION >= 4022000
 #include <absl/log/globals.h>
 #endif
@@ -158,17 +160,46 @@ bool is_about_unknown_field(std::string error) {
            error.find("nosuchfield") != std::string::npos;
 }
 
-// Parses strictly first. Protobuf's option to ignore unknown fields also ignores unknown enum names, and a
-// misspelt comparison must not turn into a different one.
-auto read_json(const std::string& object, google::protobuf::Message& message) {
-    google::protobuf::util::JsonParseOptions options;
-    auto status = google::protobuf::util::JsonStringToMessage(object, &message, options);
-    if (!status.ok() && is_about_unknown_field(std::string(status.message()))) {
-        options.ignore_unknown_fields = true;
-        message.Clear();
-        status = google::protobuf::util::JsonStringToMessage(object, &message, options);
+// Returns null if `type` has no such field, by the schema's name or in camelCase.
+const google::protobuf::FieldDescriptor* find_json_field(const google::protobuf::Descriptor& type,
+                                                         const std::string& name) {
+    for (int i = 0; i < type.field_count(); ++i) {
+        const google::protobuf::FieldDescriptor* const field = type.field(i);
+        if (field->name() == name || field->json_name() == name) return field;
     }
-    return status;
+    return nullptr;
+}
+
+// `value` is a message of `type`, or a list of such messages. first_object() has limited the depth.
+void erase_unknown_fields(nlohmann::json& value, const google::protobuf::Descriptor& type) {
+    if (value.is_array()) {
+        for (nlohmann::json& element : value)
+            erase_unknown_fields(element, type);
+    }
+    if (!value.is_object()) return;
+
+    for (auto member = value.begin(); member != value.end();) {
+        const google::protobuf::FieldDescriptor* const field = find_json_field(type, member.key());
+        if (field == nullptr) {
+            member = value.erase(member);
+            continue;
+        }
+        if (field->message_type() != nullptr) erase_unknown_fields(*member, *field->message_type());
+        ++member;
+    }
+}
+
+// Ignores unknown fields. Protobuf's option for that also ignores unknown enum names, and a misspelt
+// comparison must not turn into a different one.
+auto read_json(const std::string& object, google::protobuf::Message& message) {
+    auto status = google::protobuf::util::JsonStringToMessage(object, &message);
+    if (status.ok() || !is_about_unknown_field(std::string(status.message()))) return status;
+
+    nlohmann::json value = nlohmann::json::parse(object, nullptr, /*allow_exceptions=*/false);
+    if (value.is_discarded()) return status;
+    erase_unknown_fields(value, *message.GetDescriptor());
+    message.Clear();
+    return google::protobuf::util::JsonStringToMessage(value.dump(), &message);
 }
 
 // Removes escaped line breaks from the JSON's strings.

@@ -18,6 +18,24 @@ TEST(Requests, AMisspelledEnumIsRefused) {
     EXPECT_EQ(refusal(Call::kTxn, R"({"compare":[{"key":"YQ==","result":"LESS","unknown":1}]})").status, 200);
 }
 
+TEST(Requests, AnUnknownFieldDoesNotHideAMisspelledEnum) {
+    for (const char* body : {R"({"unknown":1,"compare":[{"key":"YQ==","result":"GRATER"}]})",
+                             R"({"compare":[{"key":"YQ==","result":"GRATER","unknown":1}]})",
+                             R"({"a":1,"success":[{"requestTxn":{"compare":[{"target":"MODE"}]}}],"z":1})"})
+        EXPECT_EQ(refusal(Call::kTxn, body).status, 400) << body;
+}
+
+TEST(Requests, AnUnknownFieldChangesNoOtherField) {
+    const auto parsed = parse_request(
+        Call::kPut,
+        R"({"unknown":1,"key":"YQ==","lease":9223372036854775807,"prevKv":true,"ignore_value":true})");
+    const auto& put = std::get<store::PutRequest>(std::get<Request>(parsed));
+    EXPECT_EQ(put.key, "a");
+    EXPECT_EQ(put.lease.value, INT64_MAX);
+    EXPECT_TRUE(put.prev_kv);
+    EXPECT_TRUE(put.ignore_value);
+}
+
 TEST(Requests, DepthAndSizeAreBoundedBeforeParsing) {
     std::string deep;
     for (std::size_t i = 0; i < kJsonDepthMax + 1; ++i)
