@@ -137,6 +137,7 @@ void Attempt::trace(AttemptOutcome outcome, bool failed) const {
     entry.method = context.request->method_text();
     entry.cluster = cluster_->name();
     entry.endpoint = endpoint_->address.id;
+    entry.secured = endpoint_->address.tls.mode != tls::Mode::kOff;
     entry.path = context.target;
     entry.outcome = metric_for(cluster_->metrics(), outcome).label;
     if (status_) entry.status = *status_;

@@ -229,6 +229,7 @@ void Request::log_line(bool observed_repeat) const {
     if (worker_.access_log() != nullptr) worker_.access_log()->append(entry, worker_.loop().now());
     if (context.trace == nullptr) return;
     entry.path = head().path();
+    entry.secured = context.secured;
     worker_.traces().add(request_span(entry, head().authority(), *context.trace));
 }
 

@@ -57,6 +57,9 @@ struct AccessEntry {
     std::string_view caller;
     std::string_view key_id;
     std::string_view repeat;  // "stopped" or "forwarded"
+
+    // True if the request came by TLS. Only a span shows this.
+    bool secured = false;
 };
 
 // These bound a field's size in bytes, after escaping. "…" replaces the rest. The text format has no other

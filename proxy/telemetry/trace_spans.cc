@@ -95,7 +95,7 @@ std::string request_span(const AccessEntry& entry, std::string_view host, const 
     if (!entry.route.empty()) span.mutable_name()->append(" ").append(entry.route);
 
     add_text(span, "http.request.method", entry.method);
-    add_text(span, "url.scheme", "http");
+    add_text(span, "url.scheme", entry.secured ? "https" : "http");
     add_text(span, "url.path", entry.path.substr(0, entry.path.find('?')), kAccessPathMax);
     add_text(span, "network.protocol.version", entry.protocol.substr(entry.protocol.find('/') + 1));
     add_text(span, "client.address", entry.client);
@@ -134,10 +134,10 @@ std::string attempt_span(const AttemptEntry& entry, const filters::TraceIds& ids
     span.set_kind(Span::SPAN_KIND_CLIENT);
     span.set_name(valid_text(entry.method));
     add_text(span, "http.request.method", entry.method);
-    add_text(
-        span, "url.full",
-        "http://" + std::string(entry.endpoint) + std::string(entry.path.substr(0, entry.path.find('?'))),
-        kAccessPathMax);
+    add_text(span, "url.full",
+             (entry.secured ? "https://" : "http://") + std::string(entry.endpoint) +
+                 std::string(entry.path.substr(0, entry.path.find('?'))),
+             kAccessPathMax);
     add_server(span, entry.endpoint);
     add_text(span, "outrider.cluster", entry.cluster);
     add_text(span, "outrider.outcome", entry.outcome);

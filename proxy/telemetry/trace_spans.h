@@ -25,6 +25,7 @@ struct AttemptEntry {
     std::string_view outcome;   // as in outrider_upstream_attempts_total
     int status = 0;             // 0: there was no response
     bool failed = false;        // the endpoint is to blame
+    bool secured = false;       // the endpoint speaks TLS
     WallTime ended;
     Duration duration{0};
 };

@@ -80,6 +80,18 @@ TEST(TraceSpans, ARequestIsAServersSpan) {
                     Pair("outrider.attempts", "1"), Pair("http.response.status_code", "201")));
 }
 
+TEST(TraceSpans, TheSchemeIsHttpsUnderTls) {
+    AccessEntry request = payment();
+    request.secured = true;
+    EXPECT_EQ(attributes(decoded(request_span(request, "h", kIds)))["url.scheme"], "https");
+
+    AttemptEntry attempt;
+    attempt.endpoint = "10.0.0.1:443";
+    attempt.path = "/pay";
+    attempt.secured = true;
+    EXPECT_EQ(attributes(decoded(attempt_span(attempt, kIds)))["url.full"], "https://10.0.0.1:443/pay");
+}
+
 TEST(TraceSpans, WhereATraceBeginsThereIsNoParent) {
     filters::TraceIds ids = kIds;
     ids.caller.fill('0');
