@@ -62,6 +62,18 @@ Result<void> check_store_roots(const std::vector<config::StoreSettings>& stores)
     return {};
 }
 
+// Fails if a file is in the place of a store's directory. A missing directory is created when the store
+// opens.
+Result<void> check_store_paths(const std::vector<config::StoreSettings>& stores) {
+    for (const config::StoreSettings& store : stores) {
+        std::error_code ignored;
+        const std::filesystem::file_status status = std::filesystem::status(store.path, ignored);
+        if (std::filesystem::exists(status) && !std::filesystem::is_directory(status))
+            return Error{store.path + " is a file; name a directory"};
+    }
+    return {};
+}
+
 // Returns the manifests in the folder `path`, or `path` itself if that is no readable folder. As with
 // kubectl, the files are ordered by name, and subfolders are skipped.
 std::set<std::string> manifest_files(const std::string& path) {
@@ -141,6 +153,9 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
     if (print_errors(loaded)) return 1;
 
     if (!print_only) {
+        // The store opens only after the application's boot, which may take long.
+        if (const Result<void> usable = check_store_paths(loaded.settings->stores); !usable)
+            return failed("--keys: " + usable.error().message);
         return run_application({.command = options.command,
                                 .address = loaded.settings->clusters.front().endpoints.front(),
                                 .listen = loaded.settings->listeners.front().listen,

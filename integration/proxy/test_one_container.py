@@ -251,6 +251,14 @@ def test_a_mistake_starts_no_application(arguments, code, words):
     assert (result.returncode, result.stdout) == (code, "") and words in result.stderr, result
 
 
+def test_a_file_in_place_of_the_keys_directory_starts_no_application(tmp_path):
+    file = tmp_path / "keys"
+    file.touch()
+    result = run("run", "--to", "1", "--keys", file, "--", "echo", "started",
+                 env={**os.environ, "PORT": str(free_port())})
+    assert (result.returncode, result.stdout) == (1, "") and f"{file} is a file" in result.stderr, result
+
+
 def test_the_command_keeps_its_words_and_gets_no_port_with_a_unix_socket():
     result = run("run", "--to", "/no/app.sock", "--", "sh", "-c", 'echo "${PORT-unset}" "$@"', "sh", "[a,b]",
                  "--", "--help", env={**os.environ, "PORT": str(free_port())})
