@@ -206,7 +206,8 @@ bool RedisLink::submit(const RedisRequest& request, Done done) {
 void RedisLink::send(PendingCall pending, std::string_view command) {
     connection_->command(command);
     calls_.push_back(std::move(pending));
-    // A running timer already fires no later than this call needs.
+    // A running timer is kept, because each call expires by its own `sent_at`. Behind an overdue call, a
+    // timeout below half of kBrokenAfterMin may last until kBrokenAfterMin.
     if (!call_deadline_.scheduled() && !read_delay_.scheduled()) arm_call_deadline();
 }
 
