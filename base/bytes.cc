@@ -50,6 +50,10 @@ std::string joined(const std::vector<std::string>& parts, std::string_view separ
     return out;
 }
 
+std::string count_of(std::uint64_t n, const std::string& noun) {
+    return std::to_string(n) + " " + noun + (n == 1 ? "" : "s");
+}
+
 void append_json_escaped(std::string& out, std::string_view s) {
     while (!s.empty()) {
         const auto c = static_cast<unsigned char>(s.front());

@@ -55,6 +55,9 @@ std::string to_lower(std::string_view s);
 // Concatenates `parts`, with `separator` between them.
 std::string joined(const std::vector<std::string>& parts, std::string_view separator);
 
+// Returns the number with the noun in singular or plural, as in "1 request" or "2 requests".
+std::string count_of(std::uint64_t n, const std::string& noun);
+
 // Decodes %XX escapes (RFC 3986 section 2.1). Returns nullopt if a '%' lacks its two hex digits.
 std::optional<std::string> percent_decoded(std::string_view s);
 

@@ -146,7 +146,7 @@ void add_secrets(CLI::App& app, int& code) {
                      "The namespaces of the quorum and of the workloads; they will trust each other")
         ->required()
         ->check([](const std::string& text) {
-            return std::string(is_namespace_name(text) ? "" : "expected the name of a namespace");
+            return is_namespace_name(text) ? "" : "expected the name of a namespace, not `" + text + "`";
         });
     command->add_option("--dir", arguments->directory,
                         "Keeps the values and the private rollout key (default ./outrider-secrets)");

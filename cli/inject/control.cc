@@ -123,7 +123,8 @@ std::string control_namespace(const Workload& workload, const InjectOptions& opt
     if (name.empty()) return name;
 
     if (!is_namespace_name(name))
-        throw InjectRefusal{fmt::format("the annotation {} must name a namespace", kControlAnnotation)};
+        throw InjectRefusal{
+            fmt::format("the annotation {} must name a namespace, not `{}`", kControlAnnotation, name)};
     if (uses_dns_of_node(workload.pod())) {
         throw InjectRefusal{
             "the pods use their node's DNS, which does not know the quorum; set `dnsPolicy: "

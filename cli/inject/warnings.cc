@@ -33,7 +33,7 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
     for (const config::StoreSettings& store : plan.settings->stores) {
         if (config::is_shared(store.kind)) continue;
         workload.warn(fmt::format(
-            "the workload has {}, and each sidecar has its own store {}. A retry with the same "
+            "the workload has {}, and each sidecar has its own store, named `{}`. A retry with the same "
             "Idempotency-Key that reaches another pod is executed twice: a payment is doubled. {}",
             pods, store.name,
             plan.own_file ? "Use a store of kind redis or postgres"

@@ -63,7 +63,8 @@ def test_an_unusable_file_is_neither_replaced_nor_quoted(tmp_path, name, text):
 
 
 def test_an_invalid_namespace_creates_nothing(tmp_path):
-    assert run("secrets", "--dir", tmp_path, "core", "a.b").returncode == 2
+    done = run("secrets", "--dir", tmp_path, "core", "a.b")
+    assert done.returncode == 2 and "`a.b`" in done.stderr
     assert not list(tmp_path.iterdir())
 
 

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/bytes.h"
 #include "base/contains.h"
 #include "control/rollout/own_files.h"
 #include "proxy/admin/group_alerts.h"
@@ -326,10 +327,6 @@ void check_gossip(std::vector<Alert>& out, const Gossip& gossip) {
 }
 
 }  // namespace
-
-std::string count_of(std::uint64_t n, const std::string& noun) {
-    return std::to_string(n) + " " + noun + (n == 1 ? "" : "s");
-}
 
 std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now) {
     std::map<std::string, WallTime> since;

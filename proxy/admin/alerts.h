@@ -12,9 +12,6 @@
 
 namespace outrider::proxy {
 
-// Returns the number with the noun in singular or plural, as in "1 request" or "2 requests".
-std::string count_of(std::uint64_t n, const std::string& noun);
-
 // Remembers when each alert began. An alert that is missing from one update begins anew.
 class AlertHistory {
   public:

@@ -4,6 +4,7 @@
 #include <map>
 #include <string>
 
+#include "base/bytes.h"
 #include "base/printable.h"
 #include "proxy/admin/alerts.h"
 #include "proxy/leadership/election_backend.h"

@@ -3,6 +3,7 @@
 #include <cstdint>
 #include <string>
 
+#include "base/bytes.h"
 #include "proxy/admin/alerts.h"
 #include "proxy/admin/key_search.h"
 

@@ -6,6 +6,8 @@
 
 #include <fmt/format.h>
 
+#include "base/bytes.h"
+
 namespace outrider::proxy {
 
 namespace {

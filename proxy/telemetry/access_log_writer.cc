@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/bytes.h"
 #include "base/check.h"
 #include "base/log.h"
 
@@ -172,7 +173,7 @@ void AccessLogWriter::stop() {
     }
     wake_.notify_one();
     thread_.join();
-    if (unreported_ != 0) log_warning("access log: {} lines dropped", unreported_);
+    if (unreported_ != 0) log_warning("access log: {} dropped", count_of(unreported_, "line"));
 }
 
 void AccessLogWriter::sync() {
@@ -284,8 +285,8 @@ bool AccessLogWriter::wait_writable() {
 void AccessLogWriter::report(int error, std::uint64_t lines, Instant now) {
     unreported_ += lines;
     if (reported_ && now - last_report_ < kReportInterval) return;
-    log_error("access log: {} lines dropped: cannot write to {}: {}", unreported_, options_.target,
-              std::strerror(error));
+    log_error("access log: {} dropped: cannot write to {}: {}", count_of(unreported_, "line"),
+              options_.target, std::strerror(error));
     reported_ = true;
     last_report_ = now;
     unreported_ = 0;

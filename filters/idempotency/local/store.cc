@@ -6,6 +6,7 @@
 #include <system_error>
 #include <utility>
 
+#include "base/bytes.h"
 #include "base/log.h"
 #include "base/process_limits.h"
 #include "base/task_thread.h"
@@ -59,9 +60,10 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
 
     if (const LocalLog* log = (*engine)->log()) {
         const StoreStatus status = (*engine)->status();
-        log_info("store {}: {} keys from {} records in {} read in {} ms", settings.name,
-                 status.in_flight + status.done + status.unknown.value_or(0), log->recovery().records,
-                 settings.path, millis_of(uv::read_clock() - begin));
+        log_info("store {}: {} from {} in {} read in {} ms", settings.name,
+                 count_of(status.in_flight + status.done + status.unknown.value_or(0), "key"),
+                 count_of(log->recovery().records, "record"), settings.path,
+                 millis_of(uv::read_clock() - begin));
     }
     return std::unique_ptr<LocalStore>(new LocalStore(std::move(*engine), settings, main));
 }

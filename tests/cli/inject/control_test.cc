@@ -98,7 +98,7 @@ TEST(InjectControl, RefusesPodsThatCouldNotFindTheQuorum) {
     EXPECT_PART(refusal(shop("hostNetwork: true"), kJoin), "dnsPolicy");
     EXPECT_PART(refusal(shop("dnsPolicy: Default"), kJoin), "dnsPolicy");
     EXPECT_EQ(refusal(shop("hostNetwork: true\ndnsPolicy: ClusterFirstWithHostNet"), kJoin), "no refusal");
-    EXPECT_PART(refusal(annotated(shop(), "outrider/control: a.b")), "must name a namespace");
+    EXPECT_PART(refusal(annotated(shop(), "outrider/control: a.b")), "must name a namespace, not `a.b`");
     EXPECT_PART(refusal(service("{ port: 80 }"), kJoin), "no workload");
 }
 

@@ -323,7 +323,7 @@ TEST(InjectKeys, AStoreForOneSidecarAmongSeveralGetsAWarning) {
     EXPECT_TRUE(
         Output(deployment(kNamedPort, "", "replicas: 2") + config_map(own_file("[::]:81", "[::1]:80", log)),
                {.config = "own"})
-            .says("its own store s"));
+            .says("its own store, named `s`"));
 }
 
 TEST(InjectAgain, KeepsEarlierOptionsUnlessNewOnesReplaceThem) {

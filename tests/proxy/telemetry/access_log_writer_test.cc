@@ -297,7 +297,7 @@ TEST_F(AccessLogWriterTest, CountsLinesThatAFullDiskRefusesAndSaysSoOnceAMinute)
     EXPECT_EQ(writer->dropped_lines(), 4u);
     const auto lines = log.lines();
     ASSERT_EQ(lines.size(), 2u);
-    EXPECT_THAT(lines[0], HasSubstr("access log: 1 lines dropped: cannot write to /dev/full: No space"));
+    EXPECT_THAT(lines[0], HasSubstr("access log: 1 line dropped: cannot write to /dev/full: No space"));
     EXPECT_THAT(lines[1], HasSubstr("access log: 3 lines dropped"));
 }
 
