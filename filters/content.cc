@@ -28,14 +28,14 @@ bool may_be_content(const Context& context, const http::FieldRef& field) {
 
 bool application_gets(const Context& context, const http::FieldRef& field) {
     const std::string_view name = context.request->name(field);
-    if (field.id == http::FieldId::kOutrider || rules_control(context.route->request_headers, name))
+    if (field.id == http::FieldId::kOutrider || sets_or_removes(context.route->request_headers, name))
         return false;
     return !http::is_forwarding_field(name) || context.listener->trust_forwarded || is_passed(context, field);
 }
 
 bool is_ignored_header(const Context& context, std::string_view name) {
-    return context.keys() &&
-           std::ranges::any_of(context.keys()->ignore_headers,
+    return context.idempotency_settings() &&
+           std::ranges::any_of(context.idempotency_settings()->ignore_headers,
                                [name](const std::string& one) { return iequals(one, name); });
 }
 

@@ -95,7 +95,9 @@ struct SharedContext {
 // One request and its response as the filters see them.
 struct Context : SharedContext {
     // Returns the route's [route.idempotency]. The request must have a route.
-    const std::optional<config::IdempotencySettings>& keys() const { return route->idempotency; }
+    const std::optional<config::IdempotencySettings>& idempotency_settings() const {
+        return route->idempotency;
+    }
 
     // The members from here to `from_balancer` are set before the first filter runs.
     const config::TraceSettings* tracing = nullptr;  // null without [trace]
@@ -286,7 +288,7 @@ bool is_passed(const Context& context, const http::FieldRef& field);
 
 // Returns whether the rules set or remove the field `name`, or a spelling that a CGI application would
 // confuse with that name (base/cgi_name.h).
-bool rules_control(const config::HeaderRules& rules, std::string_view name);
+bool sets_or_removes(const config::HeaderRules& rules, std::string_view name);
 
 // Each factory is defined in the file of its filter. Only chain.cc calls them.
 std::unique_ptr<const Filter> make_request_id();

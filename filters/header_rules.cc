@@ -41,7 +41,7 @@ class HeaderRulesFilter final : public Filter {
         if (rules.empty()) return Continue{};
         // The forwarding filter derived X-Forwarded-Port from these two fields, so that port could contradict
         // the rules' values.
-        if (rules_control(rules, "X-Forwarded-Proto") || rules_control(rules, "X-Forwarded-Host"))
+        if (sets_or_removes(rules, "X-Forwarded-Proto") || sets_or_removes(rules, "X-Forwarded-Host"))
             context.edits.added.remove("X-Forwarded-Port");
         apply(rules, context.request, context.edits.added);
         return Continue{};
@@ -56,7 +56,7 @@ class HeaderRulesFilter final : public Filter {
 
 }  // namespace
 
-bool rules_control(const config::HeaderRules& rules, std::string_view name) {
+bool sets_or_removes(const config::HeaderRules& rules, std::string_view name) {
     return std::any_of(rules.remove.begin(), rules.remove.end(),
                        [&](const std::string& removed) { return equal_to_cgi(removed, name); }) ||
            std::any_of(rules.set.begin(), rules.set.end(),

@@ -214,12 +214,12 @@ class Idempotency final : public Filter {
     }
 
     FilterStatus on_request(Context& context) const override {
-        if (!context.keys()) return Continue{};
-        const config::IdempotencySettings& settings = *context.keys();
+        if (!context.idempotency_settings()) return Continue{};
+        const config::IdempotencySettings& settings = *context.idempotency_settings();
         const std::string_view method = context.request->method_text();
         if (!contains(settings.methods, method)) return Continue{};
-        return settings.key_has_syntax() ? read_key_field(context, settings)
-                                         : read_key_parts(context, settings);
+        return settings.key_is_standard_header() ? read_key_field(context, settings)
+                                                 : read_key_parts(context, settings);
     }
 };
 

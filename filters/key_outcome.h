@@ -22,7 +22,7 @@ enum class KeyOutcome : std::uint8_t {
     kKeyless,           // forwarded: `key` selected nothing
     kMalformed,         // 400: invalid or disallowed key
     kTooLarge,          // 413: body exceeds max_request
-    kStoreError,        // 503: store failed or full
+    kStoreError,        // 503: store or memory unavailable
     kUnprotected,       // store failed, or content unusable
 };
 

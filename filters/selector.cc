@@ -85,7 +85,7 @@ Value field_value(const Context& context, std::string_view name, Lines lines) {
 // that a retry may reorder its fields.
 std::optional<std::string_view> credentials(const Context& context) {
     std::vector<std::string> lines;
-    const std::string cookies = named_cookies(context, context.keys()->cookies);
+    const std::string cookies = named_cookies(context, context.idempotency_settings()->cookies);
     if (!cookies.empty()) lines.push_back("cookie: " + cookies);
     for (const http::FieldRef& field : context.edits.received_fields()) {
         if (field.id == http::FieldId::kCookie && !cookies.empty()) continue;
@@ -179,7 +179,8 @@ std::string sorted_lines(std::vector<std::string> lines) {
 bool is_compared_credential(const Context& context, const http::FieldRef& field) {
     const std::string_view name = context.request->name(field);
     if (field.dropped || field_kind(name) != FieldKind::kCredential) return false;
-    if (iequals(name, "Idempotency-Key") || (context.keys() && context.keys()->key_in_field(name)))
+    if (iequals(name, "Idempotency-Key") ||
+        (context.idempotency_settings() && context.idempotency_settings()->key_in_field(name)))
         return false;
     // The session field says how new a replica's data must be. A retry may carry a newer value.
     if (iequals(name, http::kSessionField)) return false;

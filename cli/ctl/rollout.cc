@@ -37,7 +37,7 @@ constexpr int kExitPartial = 3;
 struct RolloutArguments {
     CtlOptionsPtr options;
     rollout::Plan plan;
-    std::optional<rollout::Undo::Wish> wish;  // undo and abort
+    std::optional<rollout::Undo::Request> undo_request;  // undo and abort
     std::string path;
     std::string signed_by;
     std::optional<std::uint64_t> number;  // history N, undo --to N
@@ -68,9 +68,9 @@ class RolloutRun final : private Timer {
         arguments_.plan.at = proxy::rfc3339(run_.loop().wall());
         const std::uint64_t seed = uv::random_seed();
         const Instant now = run_.loop().now();
-        if (arguments_.wish) {
-            command_ =
-                std::make_unique<rollout::Undo>(arguments_.plan, *arguments_.wish, lease_.id(), seed, now);
+        if (arguments_.undo_request) {
+            command_ = std::make_unique<rollout::Undo>(arguments_.plan, *arguments_.undo_request, lease_.id(),
+                                                       seed, now);
         } else {
             command_ = std::make_unique<rollout::Coordinator>(arguments_.plan, lease_.id(), seed, now);
         }
@@ -159,7 +159,8 @@ class RolloutRun final : private Timer {
 };
 
 // Tells `done` whether the sidecars' registrations and reports can be read; an undo also works without them.
-// The quorum has just responded, so if all attempts fail, the keys themselves are the cause.
+// The quorum has just responded. So if all attempts fail, forged registrations or reports have probably made
+// the response too large.
 void probe_sidecars(CtlRun& run, const rollout::Keys& keys, int attempts,
                     std::function<void(bool readable)> done) {
     store::TxnRequest txn;
@@ -186,7 +187,7 @@ int run_rollout(RolloutArguments& arguments) {
     // A lease retries for ever and reports no reason, so a read first checks that the quorum is reachable.
     return run.run([&] {
         read_view(run, keys, {rollout::get(keys.current())}, [&](const rollout::View&) {
-            if (arguments.wish) {
+            if (arguments.undo_request) {
                 probe_sidecars(run, keys, /*attempts=*/2, start);
             } else {
                 start(/*readable=*/true);
@@ -211,7 +212,8 @@ int apply_file(RolloutArguments& arguments) {
     return run_rollout(arguments);
 }
 
-// Returns the options that lead a printed command to the same quorum and service. None of them is a secret.
+// An undo may suggest another command. Returns the options that this command must repeat to reach the same
+// quorum and service. None of them is a secret.
 std::string options_to_repeat(const CLI::App& undo) {
     std::string out;
     for (const CLI::App* app = &undo; app != nullptr; app = app->get_parent()) {
@@ -290,10 +292,10 @@ void add_rollout_undo(CLI::App& undo, const std::shared_ptr<RolloutArguments>& a
         ->check([](const std::string& text) { return error_message(config::parse_public_key(text)); });
     undo.add_flag("--now")->description("Has no effect: an undo never has a trial");
     undo.callback([arguments, &undo] {
-        arguments->wish = rollout::Undo::Wish{.to = arguments->number,
-                                              .compare = guardrails_lost_between,
-                                              .options = options_to_repeat(undo),
-                                              .signed_by = arguments->signed_by};
+        arguments->undo_request = rollout::Undo::Request{.to = arguments->number,
+                                                         .compare = guardrails_lost_between,
+                                                         .options = options_to_repeat(undo),
+                                                         .signed_by = arguments->signed_by};
         *arguments->options->exit_code = run_rollout(*arguments);
     });
 }
@@ -326,6 +328,7 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
         one->add_option("--without", plan.without, "Do not wait for these sidecars")
             ->delimiter(',')
             ->allow_extra_args(false);
+        // Messages and docs call a guardrail (config/guardrails.h) a "safety".
         one->add_option("--allow", plan.allow, "Accept that the version weakens this safety")
             ->delimiter(',')
             ->allow_extra_args(false)
@@ -341,7 +344,7 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
     add_rollout_undo(*undo, arguments);
 
     add("abort", "End a trial; the current version stays")->callback([arguments] {
-        arguments->wish = rollout::Undo::Wish{.abort = true};
+        arguments->undo_request = rollout::Undo::Request{.abort = true};
         *arguments->options->exit_code = run_rollout(*arguments);
     });
 

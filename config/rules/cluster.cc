@@ -31,7 +31,7 @@ void check_endpoints(TableReader& table, const ClusterSettings& settings) {
 }
 
 void check_balance(TableReader& table, const ClusterSettings& settings) {
-    if (table.invalid("balance")) return;
+    if (table.has_error("balance")) return;
     const bool keyed = table.has("hash_key");
     const bool hashes = settings.balance == BalancerKind::kMaglev;
     if (hashes && !keyed) {
@@ -64,7 +64,7 @@ void apply_health_rules(TableReader& table, HealthSettings& settings,
         table.error("port", "cannot be used with a Unix socket as an endpoint");
     if (settings.kind != HealthKind::kGrpc && table.has("service"))
         table.error("service", "has no effect without kind = \"grpc\"");
-    if (!table.invalid("interval") && !table.invalid("timeout") && settings.timeout > settings.interval) {
+    if (!table.has_error("interval") && !table.has_error("timeout") && settings.timeout > settings.interval) {
         table.error_above("timeout", outrider::to_string(settings.timeout), "interval",
                           outrider::to_string(settings.interval));
     }
@@ -108,7 +108,7 @@ void apply_rules(TableReader& table, ClusterSettings& settings) {
     check_endpoints(table, settings);
     check_balance(table, settings);
     check_client_tls(table, settings.tls, settings.server_name);
-    if (table.valid("ca") && !table.invalid("tls") && settings.tls == tls::Mode::kOff)
+    if (table.has_valid("ca") && !table.has_error("tls") && settings.tls == tls::Mode::kOff)
         table.error("ca", "needs tls = \"public\" or \"mutual\"; otherwise requests travel in plain text");
     if (TableReader* health = table.child("health"))
         apply_health_rules(*health, *settings.health, settings.endpoints);

@@ -54,14 +54,14 @@ void check_scope(TableReader& table, const IdempotencySettings& settings) {
     warn_about_repeats(table, "scope", settings.scope);
 
     const bool compares_credentials = contains(settings.scope, Selector{Selector::Kind::kCredentials});
-    if (table.valid("cookies") && !settings.content() && (settings.webhook() || !compares_credentials))
+    if (table.has_valid("cookies") && !settings.content() && (settings.webhook() || !compares_credentials))
         table.warning("cookies", "has no effect: this route's mode or scope compares no credentials");
 }
 
 void apply_key_rules(TableReader& table, IdempotencySettings& settings) {
     if (table.has("header") && table.has("key")) {
         table.error("header", "cannot be combined with key; list \"header:NAME\" in key instead");
-    } else if (table.valid("header")) {
+    } else if (table.has_valid("header")) {
         settings.key = {{Selector::Kind::kHeader, std::exchange(settings.header, {})}};
     }
     warn_about_repeats(table, "key", settings.key);
@@ -131,10 +131,10 @@ void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
     if (settings.require) refuse("require", "a request without a key is its own key");
     if (settings.on_unknown == OnUnknown::kFence)
         refuse("on_unknown", "\"fence\" requires a key from the client");
-    if (!settings.key_has_syntax()) refuse("key", "a client's own key must be in one header field");
+    if (!settings.key_is_standard_header()) refuse("key", "a client's own key must be in one header field");
     if (!contains(settings.methods, "POST"))
         refuse("methods", "this mode covers only POST, and the list lacks POST");
-    if (!table.has("cookies") && !table.invalid("scope"))
+    if (!table.has("cookies") && !table.has_error("scope"))
         check_scope_identifies_person(table, settings.scope);
     if (contains(settings.cookies, "SESSION_COOKIE"))
         table.warning("cookies", "SESSION_COOKIE is a placeholder; name the application's session cookie");
@@ -207,12 +207,12 @@ void refuse_keys_of_other_kinds(TableReader& table, StoreKind kind) {
 
 void check_redis_connection(TableReader& table, const StoreSettings& settings) {
     for (const char* key : {"ca", "server_name"}) {
-        if (table.valid(key) && !settings.url.tls)
+        if (table.has_valid(key) && !settings.url.tls)
             table.error(key, "needs a rediss:// or rediss-sentinel:// url; this url uses plain text");
     }
     if (settings.server_name.starts_with(tls::kSpiffe))
         table.error("server_name", "must be a DNS name or an IP address");
-    if (table.valid("sentinel_password") && !settings.url.sentinel)
+    if (table.has_valid("sentinel_password") && !settings.url.sentinel)
         table.error("sentinel_password", "needs a redis-sentinel:// or rediss-sentinel:// url");
 }
 
@@ -240,7 +240,7 @@ void apply_fence_rules(TableReader& table, RouteSettings& settings) {
     const auto refuse = [&table](const std::string& other, const char* why) {
         table.error("on_unknown", "\"fence\" cannot be used with " + other + ": " + why);
     };
-    if (table.has("require") && table.valid("require") && !keys.require)
+    if (table.has("require") && table.has_valid("require") && !keys.require)
         refuse("require = false", "a request without a key has no claim to mark");
     keys.require = true;
     if (keys.on_store_error == OnStoreError::kForward)
@@ -250,7 +250,7 @@ void apply_fence_rules(TableReader& table, RouteSettings& settings) {
 }
 
 void apply_rules(TableReader& table, StoreSettings& settings) {
-    if (table.invalid("kind")) return;
+    if (table.has_error("kind")) return;
     if (!table.peek("url") &&
         !table.require_key("kind", "kind = \"log\"; or \"memory\", \"redis\", \"postgres\""))
         return;
@@ -258,7 +258,7 @@ void apply_rules(TableReader& table, StoreSettings& settings) {
     refuse_keys_of_other_kinds(table, settings.kind);
     if (settings.kind == StoreKind::kLog) table.require_key("path", "path = \"/var/lib/outrider/keys\"");
     if (settings.kind == StoreKind::kRedis) table.require_key("url", "url = \"redis://redis:6379\"");
-    if (settings.kind == StoreKind::kRedis && table.valid("url")) check_redis_connection(table, settings);
+    if (settings.kind == StoreKind::kRedis && table.has_valid("url")) check_redis_connection(table, settings);
     if (settings.kind == StoreKind::kPostgres) table.require_key("url", "url = \"${DATABASE_URL}\"");
     if (settings.kind == StoreKind::kLog && settings.sync == SyncMode::kNone) {
         table.warning("sync",

@@ -53,7 +53,7 @@ void apply_kubernetes_rules(TableReader& table, LeadershipSettings& settings) {
 void apply_rules(TableReader& table, QuorumSettings& settings) {
     check_client_tls(table, settings.tls, settings.server_name);
     const bool has_https_url = std::ranges::any_of(settings.endpoints, &QuorumEndpoint::https);
-    if (has_https_url && settings.tls == tls::Mode::kOff && !table.invalid("tls")) {
+    if (has_https_url && settings.tls == tls::Mode::kOff && !table.has_error("tls")) {
         table.error("endpoints",
                     "has an https:// URL, but tls is \"off\"; set tls = \"mutual\" for "
                     "your own CA, or tls = \"public\" for the system's roots");

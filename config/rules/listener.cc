@@ -7,7 +7,7 @@
 namespace outrider::config {
 
 void apply_rules(TableReader& table, ListenerSettings& settings) {
-    if (table.valid("max_target_bytes") && settings.max_target_bytes > settings.max_header_bytes) {
+    if (table.has_valid("max_target_bytes") && settings.max_target_bytes > settings.max_header_bytes) {
         table.warning("max_target_bytes", "is more than max_header_bytes (" +
                                               outrider::to_string(settings.max_header_bytes) +
                                               "), which is reached first");
@@ -19,7 +19,7 @@ void check_client_tls(TableReader& table, tls::Mode& mode, const std::string& se
         table.error("tls",
                     "\"optional\" is only for listeners, because a client never falls back to plain text");
         mode = tls::Mode::kOff;
-    } else if (table.valid("server_name") && !table.invalid("tls") && mode == tls::Mode::kOff) {
+    } else if (table.has_valid("server_name") && !table.has_error("tls") && mode == tls::Mode::kOff) {
         table.warning("server_name", "has no effect without tls = \"mutual\" or \"public\"");
     } else if (mode == tls::Mode::kPublic && server_name.starts_with(tls::kSpiffe)) {
         table.error("server_name",

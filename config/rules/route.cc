@@ -54,17 +54,17 @@ void apply_weight_rules(TableReader& route, std::vector<WeightedCluster>& cluste
     std::uint64_t total = 0;
     auto cluster = first;
     for (TableReader& table : tables) {
-        valid = valid && table.valid("name") && !table.invalid("weight");
+        valid = valid && table.has_valid("name") && !table.has_error("weight");
         total += cluster->weight;
         const auto same = [&](const WeightedCluster& other) { return other.name == cluster->name; };
-        if (table.valid("name") && std::any_of(first, cluster, same))
+        if (table.has_valid("name") && std::any_of(first, cluster, same))
             table.error("name", "cluster " + in_quotes(cluster->name) + " is listed twice");
         ++cluster;
     }
 
     if (!tables.empty() && valid && total == 0)
         route.error("clusters", "at least one weight must be above 0");
-    if (route.valid("cluster")) clusters.resize(1);
+    if (route.has_valid("cluster")) clusters.resize(1);
 }
 
 // Reads ranges.from into `ranges`, and adds each cluster that it names to `clusters`.

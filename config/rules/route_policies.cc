@@ -48,7 +48,7 @@ void check_single_attempt(TableReader& retry) {
 void apply_retry_rules(TableReader& table, Duration timeout, RetrySettings& settings) {
     read_conditions(table, settings.on);
     TableReader* backoff = table.child("backoff");
-    if (backoff != nullptr && !backoff->invalid("base") && !backoff->invalid("max") &&
+    if (backoff != nullptr && !backoff->has_error("base") && !backoff->has_error("max") &&
         settings.backoff_base > settings.backoff_max) {
         backoff->error_above("base", outrider::to_string(settings.backoff_base), "max",
                              outrider::to_string(settings.backoff_max));
@@ -65,19 +65,19 @@ void apply_retry_rules(TableReader& table, Duration timeout, RetrySettings& sett
 }
 
 void apply_rate_limit_rules(TableReader& table, RateLimitSettings& settings) {
-    if (!table.valid("burst")) settings.burst = static_cast<std::uint32_t>(std::ceil(settings.rate));
+    if (!table.has_valid("burst")) settings.burst = static_cast<std::uint32_t>(std::ceil(settings.rate));
     if (table.has("key") || !table.has("max_keys")) return;
     table.warning("max_keys", "has no effect without key: the whole route then shares one limit");
     settings.max_keys = RateLimitSettings{}.max_keys;
 }
 
 void check_concurrency(TableReader& table, const ConcurrencySettings& settings) {
-    if (!table.invalid("max") && !table.invalid("min") && settings.min > settings.max)
+    if (!table.has_error("max") && !table.has_error("min") && settings.min > settings.max)
         table.error_above("min", std::to_string(settings.min), "max", std::to_string(settings.max));
 }
 
 void check_fault(TableReader& route, TableReader& table, const FaultSettings& settings) {
-    if (table.invalid("percent") || table.invalid("delay") || table.invalid("abort")) return;
+    if (table.has_error("percent") || table.has_error("delay") || table.has_error("abort")) return;
     if (settings.delay == 0s && settings.abort == 0) {
         table.error_here("does nothing; give delay = \"200ms\", abort = 503 or both");
     } else if (settings.percent > 0) {
@@ -104,7 +104,7 @@ void check_batch_format(TableReader& table, const BatchSettings& settings) {
 
 void check_batch(TableReader& route, TableReader& table, const MatchSettings& match,
                  const BatchSettings& settings) {
-    if (table.valid("format")) check_batch_format(table, settings);
+    if (table.has_valid("format")) check_batch_format(table, settings);
     const auto& methods = match.methods;
     if (!methods.empty() && !contains(methods, "POST")) {
         table.error_here("batches POST requests, and match.methods does not list POST");
@@ -120,7 +120,7 @@ void check_batch(TableReader& route, TableReader& table, const MatchSettings& ma
 void apply_policy_rules(TableReader& route, RouteSettings& settings) {
     // The default timeout stops once the request is sent upstream. So only a timeout that the file sets can
     // conflict with per_try_timeout.
-    const Duration timeout = route.valid("timeout") ? settings.timeout : Duration(0);
+    const Duration timeout = route.has_valid("timeout") ? settings.timeout : Duration(0);
     if (TableReader* table = route.child("retry")) apply_retry_rules(*table, timeout, *settings.retry);
     if (TableReader* table = route.child("rate_limit")) apply_rate_limit_rules(*table, *settings.rate_limit);
     if (TableReader* table = route.child("concurrency")) check_concurrency(*table, *settings.concurrency);

@@ -87,7 +87,7 @@ struct IdempotencySettings {
 
     // Returns whether the key is one header field that must follow the syntax of Idempotency-Key. Any other
     // key is taken as opaque bytes.
-    bool key_has_syntax() const {
+    bool key_is_standard_header() const {
         return !webhook() && key.size() == 1 && key[0].kind == Selector::Kind::kHeader;
     }
 

@@ -136,9 +136,9 @@ class TableReader {
     void mark_invalid(std::string_view key) { invalid_.emplace(key); }
     void adopt(std::string_view key, TableReader inner);
 
-    // These two return what FieldReader has found. An absent key is neither valid nor invalid.
-    bool valid(std::string_view key) { return has(key) && !invalid(key); }
-    bool invalid(std::string_view key) const { return invalid_.contains(key); }
+    // These two return what FieldReader has found. Both return false for an absent key.
+    bool has_valid(std::string_view key) { return has(key) && !has_error(key); }
+    bool has_error(std::string_view key) const { return invalid_.contains(key); }
 
     // Returns the adopted readers of the tables under `key`, in file order.
     std::span<TableReader> children(std::string_view key);

@@ -7,7 +7,7 @@ namespace outrider::node {
 
 void ContactTracker::ask_voters(const raft::Configuration& members) {
     proto::Frame frame;
-    frame.mutable_heard_ask();
+    frame.mutable_contacts_request();
     for (const raft::Member& member : members.members) {
         if (member.voter && member.id != self_) peers_.send(member.id, frame);
     }
@@ -15,14 +15,14 @@ void ContactTracker::ask_voters(const raft::Configuration& members) {
 
 void ContactTracker::on_request(raft::NodeId from, const raft::Configuration& members) {
     proto::Frame frame;
-    proto::HeardTell& response = *frame.mutable_heard_tell();
+    proto::ContactsResponse& response = *frame.mutable_contacts_response();
     for (const raft::Member& member : members.members) {
         if (peers_.status(member.id).two_way) response.add_members(member.id.value);
     }
     peers_.send(from, frame);
 }
 
-void ContactTracker::on_response(raft::NodeId from, const proto::HeardTell& response) {
+void ContactTracker::on_response(raft::NodeId from, const proto::ContactsResponse& response) {
     if (response.members_size() > static_cast<int>(raft::kMembersMax)) return;
 
     std::vector<raft::NodeId>& heard = heard_by_[from];

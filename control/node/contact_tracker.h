@@ -1,7 +1,8 @@
 // Finds out which voters can reach each other, which decides whether a node is ready (readiness.h).
 //
-// A node knows only its own connections. So it sends a HeardAsk to the voters, and each responds with a
-// HeardTell that lists the members to which that voter has a working connection. Consensus uses none of this.
+// A node knows only its own connections. So it sends a ContactsRequest to the voters. Each voter's
+// ContactsResponse lists the members to which that voter has a working connection.
+// Consensus uses none of this.
 #pragma once
 
 #include <map>
@@ -20,14 +21,14 @@ class ContactTracker {
     // `peers` must outlive the tracker. The tracker only queues frames there, and its owner flushes them.
     ContactTracker(raft::NodeId self, NodePeers& peers) : self_(self), peers_(peers) {}
 
-    // Sends a HeardAsk to each other voter that is connected.
+    // Sends a ContactsRequest to each other voter that is connected.
     void ask_voters(const raft::Configuration& members);
 
-    // Responds to a peer's HeardAsk.
+    // Responds to a peer's ContactsRequest.
     void on_request(raft::NodeId from, const raft::Configuration& members);
 
     // Remembers a peer's response until on_peer_lost(). A list above raft::kMembersMax is ignored.
-    void on_response(raft::NodeId from, const proto::HeardTell& response);
+    void on_response(raft::NodeId from, const proto::ContactsResponse& response);
 
     void on_peer_lost(raft::NodeId peer) { heard_by_.erase(peer); }
 

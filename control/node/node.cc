@@ -23,6 +23,11 @@ store::Limits limits_of(const config::ControlSettings& settings) {
     return limits;
 }
 
+// The lowest bit is set so that the id is never 0, which a raft::Command without a client has.
+std::uint64_t client_id_from(std::uint64_t seed) {
+    return mix64(seed + 1) | 1;
+}
+
 }  // namespace
 
 Node::Node(NodeLoop& loop, std::unique_ptr<NodePeers> peers, std::unique_ptr<NodeStorage> storage,
@@ -33,7 +38,7 @@ Node::Node(NodeLoop& loop, std::unique_ptr<NodePeers> peers, std::unique_ptr<Nod
       fatal_(std::move(fatal)),
       limits_(limits_of(settings_)),
       identity_(*storage->found().state.identity),
-      client_id_(mix64(options.seed + 1) | 1),
+      client_id_(client_id_from(options.seed)),
       store_(std::move(storage->found().store)),
       hub_(options.watches),
       history_clock_(settings_.history, settings_.max_store.value),
@@ -252,12 +257,12 @@ void Node::on_frame(raft::NodeId from, proto::Frame& frame) {
         case proto::Frame::kMemberTell:
             on_member_tell(frame.member_tell());
             break;
-        case proto::Frame::kHeardAsk:
+        case proto::Frame::kContactsRequest:
             contact_tracker_.on_request(from, members());
             schedule_turn();
             break;
-        case proto::Frame::kHeardTell:
-            contact_tracker_.on_response(from, frame.heard_tell());
+        case proto::Frame::kContactsResponse:
+            contact_tracker_.on_response(from, frame.contacts_response());
             break;
         default:
             break;  // sent by a newer version
@@ -270,11 +275,11 @@ void Node::on_peer_connected(raft::NodeId) {
 
 // Requests to this peer may be lost, so reads and lease requests are retried. A command's outcome is known
 // once it is applied or another leader starts.
-void Node::on_peer_lost(raft::NodeId peer, bool replaced) {
+void Node::on_peer_lost(raft::NodeId peer, bool reconnected) {
     contact_tracker_.on_peer_lost(peer);
     if (closed_ || peer != core_->leader()) return;
 
-    if (!replaced) step(raft::LeaderGone{peer});
+    if (!reconnected) step(raft::LeaderGone{peer});
     retry_reads(Duration(0));
     for (const std::uint64_t sequence : requests_.of_kind(RequestTable::Kind::kLease)) {
         RequestTable::Entry* entry = requests_.find(sequence);

@@ -147,7 +147,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void transfer_to(raft::NodeId voter) { step(raft::TransferLeadership{voter}); }
 
     // Asks the connected voters which members they hear. contacts() shows their responses later.
-    void ask_who_is_heard();
+    void request_contacts();
 
     Contacts contacts() const { return contact_tracker_.contacts(members(), core_->leader()); }
 
@@ -221,7 +221,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void fail(const std::string& reason, End end = End::kFailed);
     void on_frame(raft::NodeId from, proto::Frame& frame) override;
     void on_peer_connected(raft::NodeId peer) override;
-    void on_peer_lost(raft::NodeId peer, bool replaced) override;
+    void on_peer_lost(raft::NodeId peer, bool reconnected) override;
     void on_peer_accepted(raft::NodeId peer) override;
     void on_peer_unreachable(raft::NodeId peer) override;
     void on_log_lost(const std::string& reason) override { fail(reason, End::kPermanent); }

@@ -6,6 +6,18 @@
 #include "control/node/node.h"
 
 namespace outrider::node {
+namespace {
+
+// Refuses a kind of change that only a newer version knows. The peer protocol has no number for this case,
+// so it borrows the number of a refusal that no follower retries.
+constexpr raft::Refusal kUnsupportedChange = raft::Refusal::kTooManyMembers;
+
+// Raft stores only an address for each member, so that text also carries this mark (environment/identity.h).
+bool wants_promotion(const raft::Member& member) {
+    return parse_member_address(member.address).promote;
+}
+
+}  // namespace
 
 void Node::change_members(Request& request, raft::ChangeMembership change) {
     RequestTable::Entry entry;
@@ -25,7 +37,7 @@ raft::Outcome Node::append_member_change(raft::ChangeMembership change) {
             ++voters;
             if (member.id == identity_.node || peers_->connected(member.id)) ++connected;
         }
-        if (connected < voters / 2 + 1) return {.refusal = raft::Refusal::kLastVoter};
+        if (connected < voters / 2 + 1) return {.refusal = raft::Refusal::kTooFewVoters};
     }
 
     raft::Effects effects = core_->step(loop_.now(), std::move(change));
@@ -69,12 +81,10 @@ void Node::on_member_ask(raft::NodeId from, const proto::MemberAsk& ask) {
     change.kind = static_cast<raft::ChangeMembership::Kind>(ask.kind());
     change.node = {ask.node()};
     change.address = ask.address();
-    // No Refusal describes a kind from a newer version. kTooManyMembers stands in, because the follower does
-    // not retry it.
     const bool is_known_kind =
         ask.kind() <= static_cast<std::uint32_t>(raft::ChangeMembership::Kind::kUpdate);
     const raft::Outcome outcome = is_known_kind ? append_member_change(std::move(change))
-                                                : raft::Outcome{.refusal = raft::Refusal::kTooManyMembers};
+                                                : raft::Outcome{.refusal = kUnsupportedChange};
 
     outgoing_.Clear();
     proto::MemberTell& tell = *outgoing_.mutable_member_tell();
@@ -144,8 +154,8 @@ void Node::on_member_tell(const proto::MemberTell& tell) {
     on_change_outcome(tell.sequence(), outcome);
 }
 
-// Completes the requests whose change this node has applied. If another leader overwrote a change, that
-// leader's no-op has refused the request (refuse_sent_before).
+// Completes the requests whose change this node has applied. A change that a new leader overwrote has no
+// request any more: refuse_sent_before() failed it when that leader's first entry was applied.
 void Node::complete_member_changes() {
     for (const std::uint64_t sequence : requests_.of_kind(Kind::kMembers)) {
         const RequestTable::Entry* entry = requests_.find(sequence);
@@ -159,7 +169,7 @@ void Node::complete_member_changes() {
 void Node::promote_caught_up_learner() {
     if (!leads()) return;
     for (const raft::Member& member : members().members) {
-        if (member.voter || !parse_member_address(member.address).promote) continue;
+        if (member.voter || !wants_promotion(member)) continue;
         if (!core_->caught_up(member.id)) continue;
         step(raft::ChangeMembership{raft::ChangeMembership::Kind::kPromote, member.id, {}});
         return;  // one at a time
@@ -188,7 +198,7 @@ void Node::on_hand_over_deadline() {
     if (done) done();
 }
 
-void Node::ask_who_is_heard() {
+void Node::request_contacts() {
     contact_tracker_.ask_voters(members());
     schedule_turn();
 }

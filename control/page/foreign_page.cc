@@ -20,7 +20,7 @@ bool is_for_foreign_page(const RequestOrigin& request) {
             browser |= !request.probe && value.find("PowerShell/") == std::string_view::npos;
         }
     }
-    return browser && !request.own_name;
+    return browser && !request.host_trusted;
 }
 
 }  // namespace outrider::page

@@ -22,8 +22,9 @@ struct RequestOrigin {
     // All header fields, including those that a Connection field names.
     std::span<const NamedField> fields{};
 
-    // True if the host is an IP address, localhost or a configured name, or if the connection uses TLS.
-    bool own_name = false;
+    // True if the host is an IP address, localhost or a configured name. With TLS any host is trusted,
+    // because a rebound name fails the browser's check of the certificate.
+    bool host_trusted = false;
 
     // True if the path is /health, /ready or /live.
     bool probe = false;

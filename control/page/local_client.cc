@@ -8,7 +8,8 @@ namespace outrider::page {
 
 namespace {
 
-// Istio's sidecar passes on the connections of other pods from this address, and may add no field.
+// Istio's sidecar passes on the connections of other pods from this address. It does not always add a
+// forwarding field, so only the address reveals it.
 constexpr std::string_view kIstioInbound = "127.0.0.6";
 
 constexpr std::string_view kProxyFields[] = {
@@ -46,7 +47,8 @@ std::string_view local_client_refusal(std::string_view peer_ip, std::string_view
         if (is_named("Host")) own_name = own_name && names_loopback(field.second);
     }
     return own_name ? ""
-                    : "open this page as localhost, 127.0.0.1 or [::1]: any other name could be a web page's";
+                    : "open this page as localhost, 127.0.0.1 or [::1]: other names are refused, to prevent "
+                      "DNS rebinding";
 }
 
 }  // namespace outrider::page

@@ -119,8 +119,8 @@ enum class Refusal : std::uint8_t {
     kAlreadyMember,
     // The node is not a member, or the target of a transfer is not a voter.
     kNotMember,
-    // The removal would leave too few voters.
-    kLastVoter,
+    // The removal would leave no voter. A node also gives this reason if no connected majority would remain.
+    kTooFewVoters,
     // The configuration already has kMembersMax members.
     kTooManyMembers,
 };

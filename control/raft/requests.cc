@@ -53,7 +53,7 @@ Refusal Core::refusal(const ChangeMembership& change) const {
     if (member == nullptr) return Refusal::kNotMember;
     if (change.kind == Kind::kUpdate) return Refusal::kNone;
     if (change.kind == Kind::kRemove) {
-        return member->voter && configuration().voters() == 1 ? Refusal::kLastVoter : Refusal::kNone;
+        return member->voter && configuration().voters() == 1 ? Refusal::kTooFewVoters : Refusal::kNone;
     }
     if (member->voter) return Refusal::kAlreadyMember;
     return caught_up(change.node) ? Refusal::kNone : Refusal::kNotCaughtUp;

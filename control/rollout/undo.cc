@@ -41,13 +41,13 @@ void Undo::decide() {
     record_to_read_.reset();
 
     if (commit_sent_ && !commit_has_failed()) return;
-    if (!wish_.to && !no_rollout_to_end()) return;
+    if (!request_.to && !no_rollout_to_end()) return;
 
     // The target is chosen only once. Otherwise this undo would revert a concurrent undo that commits first.
     if (!previous_) previous_ = view_.current->previous;
     const std::optional<std::uint64_t> from = last_in_use();
     if (!from) return;
-    if (!wish_.to && !choose_previous(*from)) return;
+    if (!request_.to && !choose_previous(*from)) return;
     if (!signing_key_is_accepted(*from) || !take_text()) return;
 
     const std::optional<std::vector<Loss>> lost = losses(*from);
@@ -96,7 +96,7 @@ bool Undo::no_rollout_to_end() {
     // A dry run or a leftover key is no rollout. The undo's commit removes it.
     const bool real =
         next->id.number != 0 && !next->id.dry_run() && (next.lease.value != 0 || !next->canaries.empty());
-    if (next && (real || wish_.abort) && ended_.value_or(next->id) == next->id) {
+    if (next && (real || request_.abort) && ended_.value_or(next->id) == next->id) {
         ended_ = next->id;
         write_ = store::TxnRequest{.compare = {unchanged(plan_.keys.next(), next.modified)},
                                    .success = {drop(plan_.keys.next())},
@@ -106,7 +106,7 @@ bool Undo::no_rollout_to_end() {
     }
 
     if (!ended_) {
-        if (!wish_.abort) return true;
+        if (!request_.abort) return true;
         return refuse(
             "nothing to abort: no rollout is in progress; `rollout undo` takes back a version in use");
     }
@@ -114,7 +114,7 @@ bool Undo::no_rollout_to_end() {
     const Record* const ended = record_of(ended_->number);
     if (ended == nullptr) return false;
     if (ended->result == kInUse && sha256_of(ended->text) == ended_->sha256) {
-        if (!wish_.abort) return true;
+        if (!request_.abort) return true;
         return refuse(
             fmt::format("too late: version {} is in use; `rollout undo` takes it back", ended_->number));
     }
@@ -162,9 +162,9 @@ bool Undo::choose_previous(std::uint64_t from) {
         return refuse(
             fmt::format("version {} is undone already, so nothing has changed. To take back the current "
                         "version {} as well, run: outrider ctl rollout undo --to {}{}",
-                        it->first, from, view_.current->previous, wish_.options));
+                        it->first, from, view_.current->previous, request_.options));
     }
-    wish_.to = previous_;
+    request_.to = previous_;
     return true;
 }
 
@@ -197,7 +197,7 @@ bool Undo::signing_key_is_accepted(std::uint64_t from) {
 }
 
 bool Undo::take_text() {
-    const std::uint64_t number = wish_.to.value_or(0);
+    const std::uint64_t number = request_.to.value_or(0);
     if (number != 0 && !view_.versions.contains(number))
         return refuse(fmt::format("the quorum has no version {}; see `rollout history`", number));
     if (!view_.current && view_.versions.empty() && view_.sidecars.empty()) {
@@ -213,7 +213,7 @@ bool Undo::take_text() {
             number));
     }
     if (number != 0 && !public_key_.empty() &&
-        !is_signed({public_key_, wish_.signed_by}, plan_.keys, commit_of(number, *target))) {
+        !is_signed({public_key_, request_.signed_by}, plan_.keys, commit_of(number, *target))) {
         return refuse(fmt::format(
             "this key has not signed the stored text of version {0}. Name an earlier public key with "
             "--signed-by, or review `rollout history {0}` and use `rollout apply`",
@@ -232,7 +232,7 @@ std::optional<std::vector<Undo::Loss>> Undo::losses(std::uint64_t from) {
     const Record* const before = record_of(from);
     if (before == nullptr) return std::nullopt;
     if (before->text.empty() && !plan_.text.empty()) return ask_sidecars();
-    if (!plan_.text.empty()) return wish_.compare(before->text, plan_.text);
+    if (!plan_.text.empty()) return request_.compare(before->text, plan_.text);
     return losses_to_own_files(from, before->text);
 }
 
@@ -328,14 +328,14 @@ bool Undo::allowed(const std::vector<Loss>& lost) {
     all.insert(plan_.allow.begin(), plan_.allow.end());
     return refuse(fmt::format(
         "going back to {} weakens {}. To accept that, run: outrider ctl rollout undo --allow {} --to {}{}",
-        plan_.file, fmt::join(missing, " and "), fmt::join(all, " --allow "), wish_.to.value_or(0),
-        wish_.options));
+        plan_.file, fmt::join(missing, " and "), fmt::join(all, " --allow "), request_.to.value_or(0),
+        request_.options));
 }
 
 void Undo::commit() {
     const Keys& keys = plan_.keys;
     if (commit_.success.empty())
-        say("undo", (wish_.to == 0u ? "back to " : "back to the text of ") + plan_.file);
+        say("undo", (request_.to == 0u ? "back to " : "back to the text of ") + plan_.file);
 
     next_.id = {free_number(), sha256_of(plan_.text)};
     current_before_ = view_.current.modified;

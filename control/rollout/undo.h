@@ -27,7 +27,7 @@ class Undo final : public Command {
     };
 
     // Holds the operator's arguments beyond those in Plan.
-    struct Wish {
+    struct Request {
         // True for `rollout abort`, which only ends the rollout in progress.
         bool abort = false;
 
@@ -45,8 +45,8 @@ class Undo final : public Command {
     };
 
     // The caller keeps `lease` alive until there is an outcome.
-    Undo(Plan plan, Wish wish, store::LeaseId lease, std::uint64_t seed, Instant now)
-        : Command(std::move(plan), lease, seed, now), wish_(std::move(wish)) {}
+    Undo(Plan plan, Request request, store::LeaseId lease, std::uint64_t seed, Instant now)
+        : Command(std::move(plan), lease, seed, now), request_(std::move(request)) {}
 
   private:
     void add_reads(std::vector<store::Op>& reads) override;
@@ -67,7 +67,7 @@ class Undo final : public Command {
     void commit();
     bool refuse(std::string text);
 
-    Wish wish_;
+    Request request_;
 
     // The number of the record that the next read fetches. Texts may be large, so a read fetches only one.
     std::optional<std::uint64_t> record_to_read_;

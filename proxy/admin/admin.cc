@@ -109,8 +109,8 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
         if (!has_own_host()) {
             send(admin_problem(
                 403,
-                "the Host field must be an IP address, localhost, or the node's name or address: any "
-                "other name could be a web page's"));
+                "the Host field must be an IP address, localhost, or the node's name or address: "
+                "other names are refused, to prevent DNS rebinding"));
             return;
         }
 

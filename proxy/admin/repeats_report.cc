@@ -166,7 +166,7 @@ std::string choose_store(config::RouteSettings& route, const config::Settings& s
 
 bool content_mode_helps(const config::RouteSettings& route, const PathRepeats& row) {
     const auto& keys = route.idempotency;
-    if (keys && (keys->content() || !keys->key_has_syntax() || !contains(keys->methods, "POST")))
+    if (keys && (keys->content() || !keys->key_is_standard_header() || !contains(keys->methods, "POST")))
         return false;
     return row.passed(PassReason::kNone) != 0 && is_plain_post(row) && !(keys && keys->require);
 }

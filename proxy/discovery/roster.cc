@@ -10,14 +10,14 @@ void InstanceRoster::update(Instant now, const Instances& listed, const std::set
     });
     for (const auto& [address, ready] : listed) {
         if (ready) {
-            endpoints_[address] = false;
+            endpoints_[address] = State::kListed;
         } else {
             endpoints_.erase(address);
         }
     }
 
     std::vector<std::string> lost;
-    for (const auto& [address, was_retained] : endpoints_) {
+    for (const auto& [address, state] : endpoints_) {
         if (!listed.contains(address)) lost.push_back(address);
     }
     // Failing endpoints are removed first, so that the working ones stay.
@@ -25,27 +25,31 @@ void InstanceRoster::update(Instant now, const Instances& listed, const std::set
 
     // The last minute's removals count too, so that several small losses cannot add up to more than half.
     const std::size_t half = (endpoints_.size() + removed_.size()) / 2;
-    const bool replaced = 2 * lost.size() <= endpoints_.size();
+    const std::size_t ready_count = endpoints_.size() - lost.size();
+    const bool enough_ready = ready_count >= lost.size();
     for (const std::string& address : lost) {
-        bool& is_retained = endpoints_[address];
-        const bool allowed = removed_.size() < half && (!is_retained || replaced);
-        is_retained = true;
-        if (!allowed && !failing.contains(address)) continue;
-        endpoints_.erase(address);
-        removed_[address] = now;
+        const bool newly_lost = endpoints_[address] == State::kListed;
+        const bool may_remove = removed_.size() < half && (newly_lost || enough_ready);
+        if (may_remove || failing.contains(address)) {
+            endpoints_.erase(address);
+            removed_[address] = now;
+        } else {
+            endpoints_[address] = State::kRetained;
+        }
     }
 }
 
 std::vector<std::string> InstanceRoster::endpoints() const {
     std::vector<std::string> out;
-    for (const auto& [address, is_retained] : endpoints_)
+    for (const auto& [address, state] : endpoints_)
         out.push_back(address);
     return out;
 }
 
 std::size_t InstanceRoster::retained() const {
-    return static_cast<std::size_t>(
-        std::count_if(endpoints_.begin(), endpoints_.end(), [](const auto& one) { return one.second; }));
+    return static_cast<std::size_t>(std::count_if(endpoints_.begin(), endpoints_.end(), [](const auto& one) {
+        return one.second == State::kRetained;
+    }));
 }
 
 }  // namespace outrider::proxy

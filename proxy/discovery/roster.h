@@ -14,6 +14,7 @@
 // This code is pure: it reads no clock and touches no socket.
 #pragma once
 
+#include <cstdint>
 #include <map>
 #include <set>
 #include <string>
@@ -39,8 +40,10 @@ class InstanceRoster {
     std::size_t retained() const;
 
   private:
-    // Maps each endpoint in use to whether it is lost but retained.
-    std::map<std::string, bool> endpoints_;
+    enum class State : std::uint8_t { kListed, kRetained };
+
+    // Holds the endpoints in use, by address.
+    std::map<std::string, State> endpoints_;
 
     // Maps the lost endpoints that were removed in the last minute to the time of their removal.
     std::map<std::string, Instant> removed_;

@@ -277,7 +277,7 @@ constexpr Problem kProblems[] = {
         "The body is too large to read the required idempotency key from it.",
         hint("the body is too large for a key", "route.idempotency.max_request", kRaiseSize),
         "urn:outrider:idempotency:too-large"),
-    row(kKeyBodiesHeld, 503, "connection_limit_reached", Flag::kOverload, kRetry,
+    row(kBodyBudgetFull, 503, "connection_limit_reached", Flag::kOverload, kRetry,
         "Too many bytes of requests with idempotency keys are held already.",
         hint("too many bytes of requests with keys were held", "route.idempotency.max_request",
              "Give the sidecar more memory, or accept only smaller bodies."),

@@ -80,7 +80,7 @@ enum class Failure : std::uint8_t {
     kKeyUnknownAborted,  // the upstream's connection broke off
     kKeyUnknownLost,     // the first request's sidecar died
     kKeyBodyTooLarge,
-    kKeyBodiesHeld,  // the memory budget is full
+    kBodyBudgetFull,  // the memory budget is full
     kKeyStoreFull,
     kKeyStoreFailed,  // must stay last
 };

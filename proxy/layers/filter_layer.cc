@@ -44,16 +44,18 @@ bool passes_key_on(const filters::Context& context) {
             return !field.dropped && iequals(head.name(field), name) && !head.value(field).empty();
         });
     };
-    const auto& keys = context.keys();
+    const auto& settings = context.idempotency_settings();
     if (context.key != nullptr) {
-        return std::all_of(keys->key.begin(), keys->key.end(), [&](const config::Selector& part) {
+        const auto& key_parts = settings->key;
+        return std::all_of(key_parts.begin(), key_parts.end(), [&](const config::Selector& part) {
             return part.kind != config::Selector::Kind::kHeader || passes(part.name);
         });
     }
 
     const std::string_view method = head.method_text();
     if (method != "POST" && method != "PATCH" && method != "PUT" && method != "DELETE") return false;
-    return keys ? keys->key_has_syntax() && passes(keys->key[0].name) : passes("Idempotency-Key");
+    if (!settings) return passes("Idempotency-Key");
+    return settings->key_is_standard_header() && passes(settings->key.front().name);
 }
 
 }  // namespace
@@ -104,14 +106,15 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
     }
 
   private:
-    Bytes size_max() const { return request_->context.keys()->max_request; }
+    const config::IdempotencySettings& settings() const { return *request_->context.idempotency_settings(); }
+    Bytes size_max() const { return settings().max_request; }
 
     void on_whole_body() override {
         stop_waiting();
         const std::string_view text = request_->body.text();
 
         // The parser frees its memory within this event, so the budget only needs room for it now.
-        const std::size_t parser_bytes = request_->context.keys()->content() ? 0 : memory_to_read(text);
+        const std::size_t parser_bytes = settings().content() ? 0 : memory_to_read(text);
         if (!request_->reserve_bytes(parser_bytes)) {
             on_body_refused(/*too_large=*/false);
             return;
@@ -125,26 +128,27 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         stop_waiting();
 
         // In content mode the client has not asked for protection, so the request goes on without a key.
-        if (request_->context.keys()->content()) {
+        if (settings().content()) {
             request_->context.key_outcome = filters::KeyOutcome::kUnprotected;
             start_inner(layer_);
             return;
         }
 
-        if (too_large && !request_->context.keys()->require) {
+        if (too_large && !settings().require) {
             request_->context.key_outcome = filters::KeyOutcome::kKeyless;
             request_->context.why_keyless = "the body is larger than max_request";
             start_inner(layer_);
             return;
         }
 
-        request_->context.key_outcome =
-            too_large ? filters::KeyOutcome::kTooLarge : filters::KeyOutcome::kStoreError;
         if (!too_large) {
-            sink().on_failed({Failure::kKeyBodiesHeld});
+            // No store was asked, but the metric counts a full memory budget like a full store.
+            request_->context.key_outcome = filters::KeyOutcome::kStoreError;
+            sink().on_failed({Failure::kBodyBudgetFull});
             return;
         }
 
+        request_->context.key_outcome = filters::KeyOutcome::kTooLarge;
         sink().on_failed({Failure::kKeyBodyTooLarge,
                           "The body is larger than " + outrider::to_string(size_max()) +
                               ", this route's limit for a body that may hold an idempotency key."});

@@ -36,14 +36,15 @@ std::optional<std::string_view> sent_content_type(const http::RequestHead& head)
 
 std::size_t whole_body_max(const filters::Context& context) {
     return idempotency::whole_body_max(sent_content_type(*context.request).value_or(""),
-                                       context.keys()->max_request.value);
+                                       context.idempotency_settings()->max_request.value);
 }
 
 // Returns the digest that reveals a key's reuse for another request. `body` is the whole body, or the start
 // of an upload. A `spelling` that is not empty replaces the path.
 idempotency::Digest fingerprint_of(const filters::Context& context, std::string_view spelling,
                                    std::string_view range_key, std::string_view body) {
-    if (context.keys()->webhook() || context.key->from_content) return idempotency::delivery_fingerprint();
+    if (context.idempotency_settings()->webhook() || context.key->from_content)
+        return idempotency::delivery_fingerprint();
     const http::RequestHead& head = *context.request;
     const std::optional<std::string_view> content_type = sent_content_type(head);
     std::string_view target = head.path_and_query();
@@ -55,7 +56,7 @@ idempotency::Digest fingerprint_of(const filters::Context& context, std::string_
         return idempotency::request_fingerprint(head.method_text(), target, content_type, body);
     const std::uint64_t length = head.framing == http::Framing::kLength ? head.content_length : 0;
     return idempotency::upload_fingerprint(head.method_text(), target, content_type,
-                                           {body, length, context.keys()->max_request.value});
+                                           {body, length, context.idempotency_settings()->max_request.value});
 }
 
 std::string_view claim_text(const idempotency::ClaimResult& result) {
@@ -166,7 +167,7 @@ void IdempotentRequest::on_body_refused(bool too_large) {
         claim();
         return;
     }
-    refuse(KeyOutcome::kStoreError, Failure::kKeyBodiesHeld);
+    refuse(KeyOutcome::kStoreError, Failure::kBodyBudgetFull);
 }
 
 void IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) {

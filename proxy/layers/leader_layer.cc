@@ -116,7 +116,7 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
     if (route.batch) return {};
 
     // A store of idempotency keys would record a stale response before this layer could reject it.
-    if (const auto& keys = request.context.keys()) {
+    if (const auto& keys = request.context.idempotency_settings()) {
         const auto is_read = [](const std::string& method) { return method == "GET" || method == "HEAD"; };
         if (std::any_of(keys->methods.begin(), keys->methods.end(), is_read)) return {};
     }
@@ -129,7 +129,7 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
 // True if the leader may claim an idempotency key for this request, in the store that the group shares. Only
 // the leader reads a key from the body.
 bool has_key(const Request& request) {
-    const auto& keys = request.context.keys();
+    const auto& keys = request.context.idempotency_settings();
     if (keys && keys->content() && request.head().method_text() == "POST") return true;
     const auto may_be_present = [&](const config::Selector& part) {
         if (part.kind == config::Selector::Kind::kHeader) return request.head().find(part.name) != nullptr;
@@ -146,9 +146,9 @@ std::size_t collected_body_max(const Request& request) {
     const config::RouteSettings& route = *request.route->settings;
     std::size_t bytes = RequestBody::kBeforeGoAhead;
     if (request.forwards_key) {
-        bytes =
-            std::max(bytes, idempotency::whole_body_max(request.head().value_of(http::FieldId::kContentType),
-                                                        request.context.keys()->max_request.value));
+        bytes = std::max(
+            bytes, idempotency::whole_body_max(request.head().value_of(http::FieldId::kContentType),
+                                               request.context.idempotency_settings()->max_request.value));
     }
     if (route.batch) bytes = std::max<std::size_t>(bytes, route.batch->max_bytes.value);
     return bytes;

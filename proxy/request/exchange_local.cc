@@ -18,7 +18,9 @@ constexpr Duration kReadinessLag = std::chrono::milliseconds(250);
 // True if the field carries a key, and a page of another origin can send the field only after a preflight.
 bool is_preflighted_key(const filters::Context& context, std::string_view name) {
     if (iequals(name, "Idempotency-Key")) return true;
-    if (context.route == nullptr || !context.keys() || !context.keys()->key_in_field(name)) return false;
+    if (context.route == nullptr || !context.idempotency_settings() ||
+        !context.idempotency_settings()->key_in_field(name))
+        return false;
     constexpr std::string_view kWithoutPreflight[] = {"accept",       "accept-language", "content-language",
                                                       "content-type", "cookie",          "origin",
                                                       "range",        "referer",         "user-agent"};
@@ -105,7 +107,7 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
         context().key != nullptr && context().key->from_content && problem.status == 409 &&
         request_->head().value_of(http::FieldId::kAccept).find("text/html") != std::string_view::npos;
     if (!problem.type.empty() && !as_page) {  // link the idempotency policy
-        const std::string& url = context().keys()->policy_url;
+        const std::string& url = context().idempotency_settings()->policy_url;
         document.policy = url.empty() ? std::string_view("urn:outrider:docs:idempotency") : url;
         link = "<" + std::string(document.policy) + ">; rel=\"describedby\"; type=\"text/html\"";
         fields.add("Link", link);

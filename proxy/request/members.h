@@ -13,10 +13,18 @@ namespace outrider::proxy {
 
 // A sidecar that refuses a member's request responds with 421, and gives one of these
 // reasons in Outrider-Member.
-inline constexpr std::string_view kMemberRefused = "refused";          // the password is wrong
-inline constexpr std::string_view kMemberAside = "aside";              // admits no requests
-inline constexpr std::string_view kMemberHandsOver = "handing-over";   // a planned hand-over
-inline constexpr std::string_view kMemberInterrupted = "interrupted";  // aborted a safe request
+
+// The sender's password is wrong.
+inline constexpr std::string_view kMemberRefused = "refused";
+
+// The receiver does not serve as the leader now, or does not know the group's secret yet.
+inline constexpr std::string_view kMemberAside = "aside";
+
+// The receiver is in a planned hand-over of its leadership.
+inline constexpr std::string_view kMemberHandsOver = "handing-over";
+
+// The receiver has aborted a safe request, which may go to the next leader.
+inline constexpr std::string_view kMemberInterrupted = "interrupted";
 
 // Returns true if the request may go to the next leader although a former leader has worked on it. A request
 // with an idempotency key may not, because its key would be in flight or unknown.
@@ -32,9 +40,11 @@ bool is_from_member(const ListenerEntry& listener, const http::RequestHead& head
 // points into `head`, and is empty without that field.
 std::string_view forwarded_client(const http::RequestHead& head);
 
-// Serves another member's poll of /leader/GROUP, which asks for the leader's latest position. Adds the
-// response fields to the request's context, and returns 200 if this sidecar leads, or else 503. Returns no
-// value if the request is not such a poll.
+// Serves another member's poll of /leader/GROUP, which asks for the leader's latest position. A position
+// says how far the application has come in its sequence of writes (leadership::Position).
+//
+// Adds the response fields to the request's context, and returns 200 if this sidecar leads, or else 503.
+// Returns no value if the request is not such a poll.
 std::optional<int> serve_member_poll(Request& request);
 
 // Returns the failure for a request whose Outrider-Member matches no group, and adds the reason to the

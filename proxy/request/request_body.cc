@@ -25,7 +25,7 @@ void RequestBody::end(std::span<const http::Field> trailers, Arena& arena,
     state_.complete = true;
     for (const http::Field& field : trailers) {
         // Some servers merge trailers into the head, where one could replace a field that the route sets.
-        if (route != nullptr && filters::rules_control(route->request_headers, field.name)) continue;
+        if (route != nullptr && filters::sets_or_removes(route->request_headers, field.name)) continue;
         trailers_.push_back({arena.copy(field.name), arena.copy(field.value)});
     }
     if (state_.reader != nullptr) state_.reader->on_request_end();

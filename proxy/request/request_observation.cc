@@ -31,7 +31,7 @@ struct ObservedSender {
 // route says how to recognize a person, all cookies and credentials together identify the sender.
 ObservedSender observe_sender(const filters::Context& context, std::uint64_t seed,
                               std::vector<ObservedField>& fields) {
-    const auto& keys = context.keys();
+    const auto& keys = context.idempotency_settings();
     const bool route_names_people = keys && (keys->content() || !keys->cookies.empty() ||
                                              std::ranges::any_of(keys->scope, config::is_personal));
     const std::optional<std::string> person =
@@ -78,7 +78,8 @@ PassReason pass_reason(const Request& request) {
     if (context.key != nullptr && context.key->cookie_changed) return PassReason::kCookieChanged;
     if (context.key != nullptr)
         return context.flags.has(filters::Flag::kStoreError) ? PassReason::kStoreFailed : PassReason::kNone;
-    const Bytes body_max = context.keys() ? context.keys()->max_request : defaults.max_request;
+    const Bytes body_max =
+        context.idempotency_settings() ? context.idempotency_settings()->max_request : defaults.max_request;
     return request.client->bytes_in > body_max.value ? PassReason::kTooLarge : PassReason::kNone;
 }
 
@@ -94,18 +95,19 @@ bool Request::end_observation() {
     // The leader observes a forwarded request, because only its application gets that request.
     if (branch == Branch::kForward) return false;
     const int status = grpc_result ? grpc_result->status : client->head_status;
-    ObservedRequest seen{.route = route->settings->name,
-                         .method = head().method_text(),
-                         .path = head().path(),
-                         .grpc = context.grpc,
-                         .content_mode = context.keys() && context.keys()->content(),
-                         .stopped = filters::is_stopped_repeat(context.key_outcome),
-                         .body_ends = body_hash.ends(),
-                         .succeeded = status >= 200 && status < 400,
-                         .failed = status >= 400 && !ending.error,
-                         .began = began,
-                         .ended = loop().now()};
-    if (seen.content_mode) seen.window = context.keys()->window;
+    ObservedRequest seen{
+        .route = route->settings->name,
+        .method = head().method_text(),
+        .path = head().path(),
+        .grpc = context.grpc,
+        .content_mode = context.idempotency_settings() && context.idempotency_settings()->content(),
+        .stopped = filters::is_stopped_repeat(context.key_outcome),
+        .body_ends = body_hash.ends(),
+        .succeeded = status >= 200 && status < 400,
+        .failed = status >= 400 && !ending.error,
+        .began = began,
+        .ended = loop().now()};
+    if (seen.content_mode) seen.window = context.idempotency_settings()->window;
     const bool known_key = context.key != nullptr && !context.key->from_content;
     const std::string_view key = known_key ? context.key->shared.raw() : head().value_of("Idempotency-Key");
 

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <optional>
 
 #include "base/contains.h"
 #include "config/rules/tls_modes.h"
@@ -18,8 +19,15 @@ bool uses(const config::RouteSettings& route, const config::ClusterSettings& clu
 // attempts. Duration::max() means no limit.
 Duration silence_max(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
     if (cluster.read_timeout == Duration(0)) return Duration::max();
+    // A timeout of 0 sets no limit on the wait, so the default stands in. A shorter timeout needs no help
+    // from this limit, because it ends the request by itself.
     const Duration wait = std::max(route.timeout, config::RouteSettings{}.timeout);
     return wait + cluster.read_timeout * route.retry.value_or(config::RetrySettings{}).attempts;
+}
+
+// A limit of 0 means no limit.
+std::uint32_t looser_limit(std::uint32_t a, std::uint32_t b) {
+    return a == 0 || b == 0 ? 0 : std::max(a, b);
 }
 
 config::ClusterSettings cluster_for(const config::LeadershipSettings& group,
@@ -27,26 +35,26 @@ config::ClusterSettings cluster_for(const config::LeadershipSettings& group,
     config::ClusterSettings out;
     out.name = leader_cluster(group.name);
     out.limits.hold = config::hold_of(group);
-    // Clients may share these connections, because the leader's sidecar keeps their
-    // requests apart (Call::stream_options).
+    // On a shared connection, an application's surplus response could reach the wrong client. These
+    // connections end at the leader's sidecar, which does not treat them as one client's when it reuses its
+    // own connections to the application (Call::stream_options). So clients may share them.
     out.reuse = config::Reuse::kAlways;
 
-    std::vector<std::uint32_t> bounds;
+    std::optional<std::uint32_t> max_pending;
     Duration silence{};
     for (const config::RouteSettings& route : settings.routes) {
         if (route.leader_guard != group.name) continue;
         if (config::listener_tls(settings, route) != tls::Mode::kOff) out.tls = config::member_tls(settings);
         for (const config::ClusterSettings& cluster : settings.clusters) {
             if (!uses(route, cluster)) continue;
-            bounds.push_back(cluster.limits.max_pending);
+            const std::uint32_t limit = cluster.limits.max_pending;
+            max_pending = max_pending ? looser_limit(*max_pending, limit) : limit;
             silence = std::max(silence, silence_max(route, cluster));
         }
     }
 
     out.read_timeout = silence == Duration::max() ? Duration(0) : silence;
-    std::sort(bounds.begin(), bounds.end());
-    // A bound of 0 means no limit.
-    if (!bounds.empty()) out.limits.max_pending = bounds.front() == 0 ? 0 : bounds.back();
+    if (max_pending) out.limits.max_pending = *max_pending;
     return out;
 }
 

@@ -211,7 +211,7 @@ void Process::on_frame(std::uint32_t from, node::proto::Frame& frame) {
 }
 
 void Process::on_peer_lost(std::uint32_t peer) {
-    turn([&] { peers_->handler->on_peer_lost({peer}, /*replaced=*/false); });
+    turn([&] { peers_->handler->on_peer_lost({peer}, /*reconnected=*/false); });
 }
 
 void Process::on_connect_result(std::uint32_t peer, bool reached) {

@@ -139,7 +139,7 @@ class Service {
     struct Operator : Client {
         std::unique_ptr<Command> core;
         Plan plan;
-        std::optional<Undo::Wish> wish;
+        std::optional<Undo::Request> undo_request;
         bool too_late = false;  // began after an undone trial
         bool voted = false;
         bool committed = false;
@@ -215,7 +215,7 @@ class Service {
         note(by, commit ? "commits " + encode(view.current.value) : "next is " + encode(view.next.value));
         const auto writer = std::find_if(operators_.begin(), operators_.end(),
                                          [&](const Operator& one) { return one.name == by; });
-        const bool undo = writer != operators_.end() && writer->wish;
+        const bool undo = writer != operators_.end() && writer->undo_request;
         if (commit && undo) check_undo(*writer, view.versions[id.number]->text);
         expect(!id.dry_run() || (!commit && view.next->canaries.empty()), "a dry run is served");
         for (Sidecar& sidecar : sidecars_) {
@@ -482,7 +482,7 @@ class Service {
 
     Sidecar& some_sidecar() { return sidecars_[random_.below(sidecars_.size())]; }
 
-    Operator& operate(std::optional<Undo::Wish> wish = {}) {
+    Operator& operate(std::optional<Undo::Request> undo_request = {}) {
         Operator& one = operators_.emplace_back();
         one.name = fmt::format("ctl{}", ++summary_.operations);
         one.up = true;
@@ -498,19 +498,19 @@ class Service {
         plan.text = kinds[injects_faults_ ? random_.below(std::size(kinds)) : 0] + " by " + one.name;
         if (injects_faults_ && one_in(3)) plan.text += " with callers";
         if (one_in(2)) plan.allow = {"callers"};
-        plan.dry_run = injects_faults_ && !wish && one_in(8);
+        plan.dry_run = injects_faults_ && !undo_request && one_in(8);
         plan.trial = one_in(2);
         plan.canary_share = random_.unit();
         plan.watch = between(0s, 8s);
-        note(one.name, wish ? "undoes or aborts" : "applies " + plan.text);
-        if (wish) {
-            wish->compare = lost_callers;
-            one.too_late = trial_undone_ && !wish->to;
-            one.core = std::make_unique<Undo>(plan, *wish, one.lease, random_.next(), now_);
+        note(one.name, undo_request ? "undoes or aborts" : "applies " + plan.text);
+        if (undo_request) {
+            undo_request->compare = lost_callers;
+            one.too_late = trial_undone_ && !undo_request->to;
+            one.core = std::make_unique<Undo>(plan, *undo_request, one.lease, random_.next(), now_);
         } else {
             one.core = std::make_unique<Coordinator>(plan, one.lease, random_.next(), now_);
         }
-        one.wish = std::move(wish);
+        one.undo_request = std::move(undo_request);
         give_input(one, 0s, [] {});
         latecomer_ = &picky;
         return one;
@@ -547,7 +547,7 @@ class Service {
                                    one.core->outcome() == Command::Outcome::kPartial;
         // Two undos that race share one commit.
         if (claims_commit && !one.plan.dry_run)
-            expect(one.wish ? committed_.contains(id) : one.committed, one.name + " claims a commit");
+            expect(one.undo_request ? committed_.contains(id) : one.committed, one.name + " claims a commit");
         if (one.core->outcome() == Command::Outcome::kFailed)
             expect(!one.committed, one.name + " denies its commit");
         if (one.plan.dry_run)
@@ -561,7 +561,7 @@ class Service {
     }
 
     void check_undo(const Operator& one, const std::string& text) {
-        expect(!one.wish->abort, "an abort commits");
+        expect(!one.undo_request->abort, "an abort commits");
         expect(listed(texts_in_use_, text), "an undo restores a text that was never in use");
         if (restored_at_ != Instant{}) return;
         expect(!one.committed, "an undo commits twice");
@@ -576,7 +576,7 @@ class Service {
             run_for(1s);
         sidecars_.front().stop(now_);
         forge_report();
-        const Operator& undo = operate(Undo::Wish{});
+        const Operator& undo = operate(Undo::Request{});
         for (int i = 0; i < 1000 && !undo.committed; ++i) {
             apply(store::PutRequest{keys_.registry() + "new", std::to_string(i), undo.lease});
             run_for(1ms);
@@ -650,9 +650,9 @@ class Service {
             operate();
             return;
         }
-        Undo::Wish wish{.abort = fault == Fault::kApplyOrAbort};
-        if (fault == Fault::kApplyOrUndoTo) wish.to = some_version;
-        operate(std::move(wish));
+        Undo::Request undo_request{.abort = fault == Fault::kApplyOrAbort};
+        if (fault == Fault::kApplyOrUndoTo) undo_request.to = some_version;
+        operate(std::move(undo_request));
     }
 
     void inject_fault(Operator& one, Fault fault) {

@@ -48,7 +48,7 @@ api::Problem problem_of(raft::Refusal refusal, api::Call call) {
             return call == api::Call::kMemberPromote ? kNotLearner : kUrlExists;
         case raft::Refusal::kNotCaughtUp:
             return api::kLearnerNotReady;
-        case raft::Refusal::kLastVoter:
+        case raft::Refusal::kTooFewVoters:
             return kTooFewStarted;
         case raft::Refusal::kTooManyMembers:
             return kTooManyMembers;

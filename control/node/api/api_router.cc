@@ -99,7 +99,7 @@ bool is_for_foreign_page(const config::ControlSettings& settings, const http::Se
     return page::is_for_foreign_page(
         {.authority = head.authority(),
          .fields = fields,
-         .own_name = client.transport().secured() || is_own_name(settings, head.authority()),
+         .host_trusted = client.transport().secured() || is_own_name(settings, head.authority()),
          .probe = wanted == health_page || wanted == ready_page || wanted == live_page});
 }
 

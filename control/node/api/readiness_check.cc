@@ -16,7 +16,7 @@ void ReadinessCheck::on_timeout(Instant) {
         loop_.schedule(*this, interval_);
         return;
     }
-    node_.ask_who_is_heard();
+    node_.request_contacts();
     node_.read(*this);
 }
 

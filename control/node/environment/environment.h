@@ -69,9 +69,9 @@ class PeersHandler {
     // Reports that frames can now be sent to the peer.
     virtual void on_peer_connected(raft::NodeId peer) = 0;
 
-    // Reports that the connection has ended, and that frames may be lost. With `replaced`, a newer connection
-    // takes over and on_peer_connected() follows.
-    virtual void on_peer_lost(raft::NodeId peer, bool replaced) = 0;
+    // Reports that the connection has ended, and that frames may be lost. With `reconnected`, a newer
+    // connection takes over and on_peer_connected() follows.
+    virtual void on_peer_lost(raft::NodeId peer, bool reconnected) = 0;
 
     // These drive the bootstrap (bootstrap.h): the peer has accepted this node's handshake,
     // or was unreachable.

@@ -213,7 +213,7 @@ void Peers::on_link_ended(Link& link, const std::string& why) {
         if (!closing_) log_info("peer {} disconnected: {}", known->name, why);
         dial_later(*known, /*at_once=*/false);
         const raft::NodeId id = known->id;
-        handler_->on_peer_lost(id, /*replaced=*/false);
+        handler_->on_peer_lost(id, /*reconnected=*/false);
         // Forgets a peer that is not a member once its connection has ended.
         known = find(id);
         if (known != nullptr && !known->is_member && known->link == nullptr && !known->resolving)

@@ -241,7 +241,7 @@ void Peers::open_link(Link& link, const proto::Hello& peer_hello) {
     if (known.link != nullptr) {
         Link* const old = std::exchange(known.link, nullptr);
         old->end("replaced by a newer connection");
-        handler_->on_peer_lost(id, /*replaced=*/true);
+        handler_->on_peer_lost(id, /*reconnected=*/true);
     }
 
     known.link = &link;

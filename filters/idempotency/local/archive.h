@@ -230,8 +230,14 @@ class Archive {
 
     Result<std::shared_ptr<const StoredResponse>> read_response(const ArchivedKey& key);
 
-    // Logs a pack's damage once, and leaves a marker file, so that the alert outlasts a restart.
+    // Counts an error, and reports only the first damage of each pack.
     void note_damage(std::uint64_t pack_id, std::string_view suffix, const Error& error);
+
+    // Counts and reports a pack's loss of keys once, even if lesser damage was reported before.
+    void note_lost_keys(std::uint64_t pack_id);
+
+    // Logs the damage, and leaves a marker file, so that the alert outlasts a restart.
+    void report_damage(std::uint64_t pack_id, std::string_view suffix, const Error& error);
 
     wal::FileSystem& files_;
     const Options options_;

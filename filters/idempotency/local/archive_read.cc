@@ -47,10 +47,13 @@ std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const Ide
         if (is_damage(error))
             return OutcomeUnknown{.why = UnknownReason::kRestart, .until = arrival.now + policy.window};
         report(error, arrival.now);
+        // Before the load nothing is known about this key, so on_store_error decides.
         if (!loaded_) return StoreFailed{};
+
         read_problem_ = error.message;
         read_failed_at_ = arrival.now;
-        // This reason makes the client retry, and the disk may work again by then.
+        // A pack probably has this key, and StoreFailed could let on_store_error execute the request again.
+        // Nothing is in flight, but that response makes the client retry, and the disk may work by then.
         return Conflict{.why = ConflictReason::kInFlight};
     };
 
@@ -95,6 +98,8 @@ Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now
             // The index holds only hashes, which may collide.
             const Digest& stored = section == kByKey ? key->id : key->state.operation;
             if (stored != digest) continue;
+            // A failure can leave several entries for one key. Callers use the first entry, so one that can
+            // be replayed goes to the front.
             const auto place = key->response ? found.begin() : found.end();
             found.insert(place, std::move(*key));
         }
@@ -170,18 +175,17 @@ Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id, const Error& cau
         return index;
     }
 
-    // A rebuilt index lacks the damaged keys. The stored one has them, and may be readable next time.
-    if (!intact && !is_damage(cause)) return cause;
-    // A size of 0 means that the stored summary was unreadable. Even an incomplete one is better than none.
-    if (intact || pack.summary.keys_bytes == 0) pack.summary = index->summary;
-    if (!intact && !pack.loss_reported) {
-        pack.loss_reported = true;
-        // note_damage() logs once for each pack. A loss of keys must be logged even after lesser damage.
-        pack.damage_reported = false;
-        note_damage(pack_id, PackFiles::kKeys,
-                    Error{files.path(PackFiles::kKeys) +
-                          " and its index are damaged, so a retry may be executed again"});
+    if (intact) {
+        pack.summary = index->summary;
+        return index;
     }
+
+    // The rebuilt index lacks the damaged keys. The stored one has them, and may be readable next time.
+    if (!is_damage(cause)) return cause;
+
+    // A size of 0 means that the stored summary was unreadable. Even an incomplete one is better than none.
+    if (pack.summary.keys_bytes == 0) pack.summary = index->summary;
+    note_lost_keys(pack_id);
     return index;
 }
 
@@ -218,10 +222,22 @@ Result<std::shared_ptr<const StoredResponse>> Archive::read_response(const Archi
 
 void Archive::note_damage(std::uint64_t pack_id, std::string_view suffix, const Error& error) {
     if (options_.errors != nullptr) options_.errors->add();
-    Pack& pack = packs_.at(pack_id);
-    if (pack.damage_reported) return;
-    pack.damage_reported = true;
+    if (!packs_.at(pack_id).damage_reported) report_damage(pack_id, suffix, error);
+}
 
+void Archive::note_lost_keys(std::uint64_t pack_id) {
+    Pack& pack = packs_.at(pack_id);
+    if (pack.loss_reported) return;
+    pack.loss_reported = true;
+
+    if (options_.errors != nullptr) options_.errors->add();
+    const std::string path = files_of(pack_id).path(PackFiles::kKeys);
+    report_damage(pack_id, PackFiles::kKeys,
+                  Error{path + " and its index are damaged, so a retry may be executed again"});
+}
+
+void Archive::report_damage(std::uint64_t pack_id, std::string_view suffix, const Error& error) {
+    packs_.at(pack_id).damage_reported = true;
     log_error("store {}: {}. All other keys stay in use; check the disk", options_.store, error);
     const std::string marker = files_of(pack_id).name(suffix) + std::string(wal::kDamagedSuffix);
     static_cast<void>(wal::write_file(files_, options_.directory, marker, {}));

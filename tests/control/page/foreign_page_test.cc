@@ -18,9 +18,9 @@ bool refused(const std::vector<NamedField>& fields, RequestOrigin visit = {}) {
 
 TEST(ForeignPage, CrossOriginRequestsAreRefused) {
     for (const char* origin : {"http://b.example:2379", "http://a.example:80", "null", ""})
-        EXPECT_TRUE(refused({kSameOrigin, {"Origin", origin}}, {.own_name = true})) << origin;
-    EXPECT_TRUE(refused({{"Sec-Fetch-Site", "cross-site"}}, {.own_name = true}));
-    EXPECT_FALSE(refused({kSameOrigin, kBrowser}, {.own_name = true}));
+        EXPECT_TRUE(refused({kSameOrigin, {"Origin", origin}}, {.host_trusted = true})) << origin;
+    EXPECT_TRUE(refused({{"Sec-Fetch-Site", "cross-site"}}, {.host_trusted = true}));
+    EXPECT_FALSE(refused({kSameOrigin, kBrowser}, {.host_trusted = true}));
 }
 
 TEST(ForeignPage, DnsRebindingIsRefused) {

@@ -33,7 +33,7 @@ const char* to_string(Refusal refusal) {
             return "the node is a member already";
         case Refusal::kNotMember:
             return "there is no such member";
-        case Refusal::kLastVoter:
+        case Refusal::kTooFewVoters:
             return "the last voter cannot be removed";
         case Refusal::kTooManyMembers:
             return "there are too many members";

@@ -70,14 +70,14 @@ class UndoTest : public testing::Test {
     }
 
     // Returns the command's lines. `meanwhile` runs after each transaction.
-    std::string run(Undo::Wish wish = {}, const std::function<void()>& meanwhile = [] {}) {
-        wish.options = " --service ledger";
-        wish.compare = [](const std::string& before, const std::string& after) {
+    std::string run(Undo::Request request = {}, const std::function<void()>& meanwhile = [] {}) {
+        request.options = " --service ledger";
+        request.compare = [](const std::string& before, const std::string& after) {
             const bool lost = before.ends_with("keys") && !after.ends_with("keys");
             return lost ? std::vector<Undo::Loss>{{"keys", "a route loses its keys"}}
                         : std::vector<Undo::Loss>{};
         };
-        Undo undo(plan_, std::move(wish), kCommand, 1, now_ = Instant{});
+        Undo undo(plan_, std::move(request), kCommand, 1, now_ = Instant{});
         while (!undo.outcome() && now_ < Instant{1min}) {
             now_ = std::max(now_, undo.wake_at()) + 1ms;
             undo.on_response(now_, transact(undo.poll(now_).value()));
