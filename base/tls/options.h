@@ -60,6 +60,10 @@ struct Files {
     friend bool operator==(const Files&, const Files&) = default;
 };
 
+// A port for TLS responds with this text to a request in plain text. The quorum's client recognizes the text
+// in a response body, so it is part of the protocol.
+inline constexpr const char* kPlainTextRefusal = "this port speaks TLS, and the client sent plain text";
+
 // Says why TLS ended a connection.
 enum class FailureKind : std::uint8_t {
     kNone,

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/log.h"
+#include "base/tls/options.h"
 
 namespace outrider::uv {
 
@@ -114,7 +115,7 @@ void TcpStream::Secure::on_plain_client(std::string_view data) {
         stream_->on_read(data);
         return;
     }
-    failure_ = {tls::FailureKind::kPlainText, "this port speaks TLS, and the client sent plain text"};
+    failure_ = {tls::FailureKind::kPlainText, tls::kPlainTextRefusal};
     stream_->on_error(UV_EPROTO);
 }
 

@@ -187,11 +187,9 @@ class StatusRun {
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
             if (results_[i].reply.ok()) continue;
             ++failed;
-            // A failed attempt's reason names the endpoint; a refusal's does not.
-            const std::string& reason = results_[i].reply.reason;
-            const std::string named = endpoints_[i] + ": ";
-            std::fprintf(stderr, "outrider ctl: %s%s\n", reason.starts_with(named) ? "" : named.c_str(),
-                         reason.c_str());
+            const auto& reply = results_[i].reply;
+            const std::string prefix = reply.reason_names_endpoint ? "" : endpoints_[i] + ": ";
+            std::fprintf(stderr, "outrider ctl: %s%s\n", prefix.c_str(), reply.reason.c_str());
         }
         run_.finish(failed == 0 ? 0 : 1);
     }

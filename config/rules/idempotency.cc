@@ -136,7 +136,7 @@ void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
         refuse("methods", "this mode covers only POST, and the list lacks POST");
     if (!table.has("cookies") && !table.has_error("scope"))
         check_scope_identifies_person(table, settings.scope);
-    if (contains(settings.cookies, "SESSION_COOKIE"))
+    if (contains(settings.cookies, kCookiePlaceholder))
         table.warning("cookies", "SESSION_COOKIE is a placeholder; name the application's session cookie");
 
     if (!table.has("window")) settings.window = 10s;

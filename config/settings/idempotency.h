@@ -39,6 +39,9 @@ inline constexpr Choice<OnUnknown> kOnUnknowns[] = {
 // A key that a client sends is remembered for this long by default.
 inline constexpr Duration kKeyWindow = 24h;
 
+// Suggested routes have this name in `cookies`, and the user must replace it.
+inline constexpr const char* kCookiePlaceholder = "SESSION_COOKIE";
+
 struct IdempotencySettings {
     std::vector<Selector> key{{Selector::Kind::kHeader, "Idempotency-Key"}};
 

@@ -272,6 +272,7 @@ void Client::on_session_opened(RawReply raw) {
         raw.code = static_cast<int>(api::Code::kUnimplemented);
         raw.reason = "the cluster has no client sessions, and without one a write may take effect twice: " +
                      raw.reason;
+        raw.reason_names_endpoint = false;
     }
     // A write that is still in flight in a closed session has its own outcome.
     for (const CallId id : std::set<CallId>(writes_)) {

@@ -75,6 +75,10 @@ struct Reply {
 
     // True for a kRefused whose cause is a missing or wrong secret, which no retry mends.
     bool secret_refused = false;
+
+    // True if `reason` begins with the address of the endpoint whose attempt failed.
+    bool reason_names_endpoint = false;
+
     bool ok() const { return outcome == Outcome::kOk; }
 };
 
@@ -209,6 +213,7 @@ class Client final : private PipelineOwner {
         std::string endpoint;
         std::string body;
         bool secret_refused = false;
+        bool reason_names_endpoint = false;
     };
 
     using RawDone = std::function<void(RawReply)>;
@@ -287,6 +292,7 @@ Reply<typename Rpc<Request>::Response> Client::reply_from(RawReply raw) {
     reply.code = raw.code;
     reply.secret_refused = raw.secret_refused;
     reply.reason = std::move(raw.reason);
+    reply.reason_names_endpoint = raw.reason_names_endpoint;
     reply.endpoint = std::move(raw.endpoint);
     if (!reply.ok()) return reply;
 

@@ -150,6 +150,7 @@ void Client::PendingCall::note_reason(const AttemptEnd& end, const std::string& 
     best_rank_ = rank;
     best_reason_is_secret_ = end.secret_refused;
     best_reason_ = client_.endpoints_[endpoint_].text + ": " + reason;
+    best_reason_names_endpoint_ = true;
 }
 
 // Returns true if all endpoints were tried, and another attempt is pointless. Either the secret was refused,
@@ -164,6 +165,7 @@ void Client::PendingCall::end_failed() {
     RawReply reply;
     reply.outcome = maybe_applied_ ? Outcome::kUnknown : Outcome::kUnavailable;
     reply.reason = best_reason_.empty() ? "no endpoint was reachable in time" : best_reason_;
+    reply.reason_names_endpoint = best_reason_names_endpoint_;
     if (!maybe_applied_ && refusal_latency_) {
         reply.endpoint = client_.endpoints_[refused_by_].text;
         reply.code = refusal_code_;
@@ -254,6 +256,7 @@ void Client::PendingCall::on_deadline() {
         cancel_request();
     } else if (connecting_ && !maybe_applied_ && best_reason_.empty()) {
         best_reason_ = client_.endpoints_[endpoint_].text + ": cannot be reached in time";
+        best_reason_names_endpoint_ = true;
     } else if (awaiting_session_ && best_reason_.empty()) {
         best_reason_ = "no session was opened or free in time";
     }

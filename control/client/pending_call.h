@@ -121,6 +121,7 @@ class Client::PendingCall final : public http::ClientHandler {
 
     // These keep the most informative failure of all attempts.
     std::string best_reason_;
+    bool best_reason_names_endpoint_ = false;
     bool best_reason_is_secret_ = false;
     ReasonRank best_rank_ = ReasonRank::kUnreached;
 

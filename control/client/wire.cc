@@ -3,6 +3,7 @@
 #include <google/protobuf/util/json_util.h>
 
 #include "base/sha256.h"
+#include "base/tls/options.h"
 #include "control/api/errors.h"
 #include "control/api/requests.h"
 
@@ -41,7 +42,7 @@ v3::Refusal refusal_from(int http_status, std::string_view body) {
     refusal.set_message("the endpoint responded with HTTP status " + std::to_string(http_status));
     // A TLS listener of outrider sends this body to a client that speaks plain text. The match only adds a
     // hint to the message.
-    if (body.starts_with("this port speaks TLS"))
+    if (body.starts_with(tls::kPlainTextRefusal))
         refusal.mutable_message()->append(": the endpoint expects TLS");
     return refusal;
 }

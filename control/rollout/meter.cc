@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <set>
 
+#include "control/rollout/alert_ids.h"
 #include "control/rollout/sample.h"
 
 namespace outrider::rollout {
@@ -17,7 +18,9 @@ constexpr Duration kAlertMemory = 10min;
 // The judge weighs the requests behind "traffic" alerts itself. The other alerts here are about files,
 // operators and clients, and say nothing against a version.
 bool concerns_the_judge(std::string_view id) {
-    constexpr std::array kIgnored{"traffic ", "file", "own file", "overridden", "paused ", "forwarding "};
+    if (alert_ids::is_about_traffic(id)) return false;
+    constexpr std::array kIgnored{alert_ids::kFile, alert_ids::kOwnFile, alert_ids::kOverridden,
+                                  alert_ids::kPaused, alert_ids::kForwarding};
     return std::ranges::none_of(kIgnored, [&](const char* prefix) { return id.starts_with(prefix); });
 }
 

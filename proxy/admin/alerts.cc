@@ -4,6 +4,7 @@
 
 #include "base/bytes.h"
 #include "base/contains.h"
+#include "control/rollout/alert_ids.h"
 #include "control/rollout/own_files.h"
 #include "proxy/admin/group_alerts.h"
 #include "proxy/admin/store_alerts.h"
@@ -111,7 +112,7 @@ void check_waiting(std::vector<Alert>& out, const ClusterEntry& cluster, const P
 
     if (pause != nullptr && contains(pause->clusters, name)) {
         out.push_back(
-            {.id = "paused " + name,
+            {.id = rollout::alert_ids::kPaused + name,
              .failing = false,
              .what = "Cluster " + name + " is paused and holds " +
                      count_of(static_cast<std::uint64_t>(waiting), "request"),
@@ -137,7 +138,7 @@ void check_listener(std::vector<Alert>& out, const ListenerEntry& listener, Wall
     const std::optional<std::string> peer = listener.dropped_forwarding->recent_detail(now);
     if (!peer) return;
     const std::string& name = listener.settings->name;
-    out.push_back({.id = "forwarding " + name,
+    out.push_back({.id = rollout::alert_ids::kForwarding + name,
                    .failing = false,
                    .what = "Listener " + name + " drops X-Forwarded-For and X-Forwarded-Proto from " + *peer,
                    .action = std::string(kDroppedForwarding.advice)});
@@ -195,7 +196,7 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
 
 void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     if (!rollouts.failure().empty()) {
-        out.push_back({.id = "quorum",
+        out.push_back({.id = rollout::alert_ids::kQuorum,
                        .failing = false,
                        .what = "This sidecar has lost the quorum; its version and its endpoints stay",
                        .action = "Run `outrider ctl status`, and look at the network to control.endpoints.",
@@ -214,7 +215,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
                  "memory limit; SIGKILL counts as a crash. If other sidecars crash too, undo the version."});
     } else if (rollout::Lines why = participant.refusal(); !why.empty()) {
         out.push_back(
-            {.id = "version",
+            {.id = rollout::alert_ids::kVersion,
              .failing = participant.suspended(),
              .what = "This sidecar does not serve the current " + version,
              .action =
@@ -245,7 +246,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
                        .details = {participant.disk_error()}});
     }
     if (participant.file_overridden()) {
-        out.push_back({.id = "overridden",
+        out.push_back({.id = rollout::alert_ids::kOverridden,
                        .failing = false,
                        .what = "The file's changed routes and clusters have no effect, because " + version +
                                " overrides them",
@@ -256,7 +257,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     if (const std::string how = rollout::describe(rollouts.participant().own_file());
         !how.empty() && !rollouts.participant().canary()) {
         out.push_back(
-            {.id = "own file",
+            {.id = rollout::alert_ids::kOwnFile,
              .failing = false,
              .what = "The own file is " + how + " than the version that this sidecar serves",
              .action = "Compare them with `outrider ctl rollout diff FILE`. Then apply the file, or put the "
@@ -292,7 +293,7 @@ void check_file(std::vector<Alert>& out, const Server& server) {
              .details = std::move(why),
              .since = rejection->since});
     } else if (const std::string difference = server.file_difference(); !difference.empty()) {
-        out.push_back({.id = "file",
+        out.push_back({.id = rollout::alert_ids::kFile,
                        .failing = false,
                        .what = "The file " + server.config_path() + " " + difference,
                        .action = std::string("Run `") +
@@ -351,7 +352,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
                                const std::vector<StoreReport>& stores, WallTime now) {
     std::vector<Alert> out;
     if (const std::string reason = server.not_ready_reason(); !reason.empty()) {
-        out.push_back({.id = "ready",
+        out.push_back({.id = rollout::alert_ids::kReady,
                        .failing = false,
                        .what = "This sidecar is not ready: " + reason,
                        .action = "Load balancers send it nothing new until /ready returns 200."});
@@ -389,7 +390,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
     }
     if (server.quorum() != nullptr && !server.quorum()->secret_refusal().empty()) {
         out.push_back(
-            {.id = "quorum secret",
+            {.id = rollout::alert_ids::kQuorumSecret,
              .failing = false,
              .what = "The quorum refuses this sidecar, whose secret is missing or wrong",
              .action = "Set control.secret to the secret of the quorum's nodes, and restart the sidecar.",

@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "base/printable.h"
+#include "control/rollout/alert_ids.h"
 
 namespace outrider::proxy {
 
@@ -58,7 +59,7 @@ void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3
 std::optional<Alert> QuorumProbe::alert(Instant now) const {
     if (findings_.empty() || now - *probed_at_ > kFindingsKeptFor) return {};
     return Alert{
-        .id = "quorum nodes",
+        .id = rollout::alert_ids::kQuorumNodes,
         .failing = false,
         .what = "A node of the quorum is down or cut off",
         .action =

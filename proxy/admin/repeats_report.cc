@@ -180,7 +180,7 @@ std::string use_content_mode(config::RouteSettings& route) {
     std::string advice =
         fmt::format(" Do that only if two equal POST requests to {} always mean one.", route.match.path);
     if (!keys.cookies.empty() || std::ranges::any_of(keys.scope, config::is_personal)) return advice;
-    keys.cookies = {"SESSION_COOKIE"};
+    keys.cookies = {config::kCookiePlaceholder};
     return advice.append(
         " Replace SESSION_COOKIE with the cookie that identifies one person. Or remove that line, and name "
         "such a field: scope = [\"header:Authorization\"].");
@@ -235,7 +235,8 @@ Remedy lines_for(const config::Settings& settings, const config::RouteSettings& 
     if (route.idempotency->key_namespace.empty() && std::ranges::any_of(settings.routes, is_foreign))
         lines.insert(lines.find("\nstore = "), "\nnamespace = \"\"");
     if (lines.find("***") != std::string::npos) advice += " Replace each *** with the present route's value.";
-    if (const std::size_t at = lines.find("\ncookies = [\"SESSION_COOKIE\"]"); at != std::string::npos) {
+    const std::string placeholder_line = fmt::format("\ncookies = [\"{}\"]", config::kCookiePlaceholder);
+    if (const std::size_t at = lines.find(placeholder_line); at != std::string::npos) {
         lines.insert(at, row.cookies.empty()
                              ? "\n# The repeats had no cookies."
                              : fmt::format("\n# The repeats had these cookies: {}", cookie_names(row)));

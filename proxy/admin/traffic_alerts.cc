@@ -7,6 +7,7 @@
 #include <fmt/format.h>
 
 #include "base/bytes.h"
+#include "control/rollout/alert_ids.h"
 
 namespace outrider::proxy {
 
@@ -72,7 +73,7 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
     const Causes causes = causes_of(counts, failed);
     const bool unmatched = causes.size() == 1 && causes.front().first.error == Failure::kNoRoute;
     out.push_back(
-        {.id = "traffic failures " + route.name,
+        {.id = rollout::alert_ids::kTrafficFailures + route.name,
          .failing = true,
          .what = fmt::format("{}: {} of {} {} in the last minute", subject_of(route), failures,
                              count_of(requests, "request"), unmatched ? "matched no route" : "failed"),
@@ -92,7 +93,7 @@ void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::ui
     const std::uint64_t unserved = sum_of(causes);
     if (unserved < kSymptomsMin || unserved * 2 < requests) return;
     out.push_back(
-        {.id = "traffic unserved " + route.name,
+        {.id = rollout::alert_ids::kTrafficUnserved + route.name,
          .failing = false,
          .what = fmt::format("{}: {} of {} were refused or abandoned in the last minute", subject_of(route),
                              unserved, count_of(requests, "request")),
@@ -109,7 +110,7 @@ void check_batches(std::vector<Alert>& out, const RouteMinute& route) {
         route.counts.outcomes, [](const Ending& ending) { return ending.error == Failure::kBatchResponse; });
     if (causes.empty()) return;
     out.push_back(
-        {.id = "traffic batch " + route.name,
+        {.id = rollout::alert_ids::kTrafficBatch + route.name,
          .failing = true,
          .what = fmt::format(
              "{}: {} got 502 in the last minute, because the response to a batch could not be split",
@@ -125,13 +126,13 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
     const std::uint64_t requests = counts.outcomes.requests();
     if (counts.retries_refused != 0) {
         out.push_back(
-            {.id = "traffic budget " + route.name,
+            {.id = rollout::alert_ids::kTrafficBudget + route.name,
              .failing = true,
              .what = subject + ": the retry budget is spent",
              .action = "Fix the failing endpoints. Raising route.retry.budget would add to their load."});
     } else if (counts.retries >= kSymptomsMin && counts.retries * 100 >= requests * kRetriedPercent) {
         out.push_back(
-            {.id = "traffic retries " + route.name,
+            {.id = rollout::alert_ids::kTrafficRetries + route.name,
              .failing = false,
              .what = fmt::format("{}: {} retries for {} in the last minute", subject, counts.retries,
                                  count_of(requests, "request")),
@@ -162,7 +163,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
 void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
     const TrafficCounts& counts = route.counts;
     if (counts.shed != 0) {
-        out.push_back({.id = "traffic shed",
+        out.push_back({.id = rollout::alert_ids::kTrafficShed,
                        .failing = true,
                        .what = "This sidecar closed " + count_of(counts.shed, "connection") +
                                " unserved in the last minute",
@@ -173,7 +174,7 @@ void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
     // Scanners fail a few handshakes.
     if (counts.handshakes_failed < kRefusalsMin || counts.handshakes_failed * 2 < counts.handshakes) return;
     out.push_back(
-        {.id = "traffic handshakes " + route.listener,
+        {.id = rollout::alert_ids::kTrafficHandshakes + route.listener,
          .failing = true,
          .what = fmt::format("{}: {} of {} TLS handshakes failed in the last minute", subject_of(route),
                              counts.handshakes_failed, counts.handshakes),
@@ -200,7 +201,7 @@ std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
 
     if (overdue < kSymptomsMin) return std::nullopt;
     const std::string others = paths.size() > 1 ? " and " + count_of(paths.size() - 1, "other path") : "";
-    return Alert{.id = "traffic overdue",
+    return Alert{.id = rollout::alert_ids::kTrafficOverdue,
                  .failing = false,
                  .what = fmt::format("{} {}{}: {} requests had no response in time in the last minute",
                                      paths.front().method, paths.front().path, others, overdue),
@@ -231,7 +232,7 @@ std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
 
     if (out.size() <= kTrafficAlertsMax) return out;
     const auto rest = out.begin() + kTrafficAlertsMax - 1;
-    Alert more{.id = "traffic more",
+    Alert more{.id = rollout::alert_ids::kTrafficMore,
                .failing = std::any_of(rest, out.end(), [](const Alert& alert) { return alert.failing; }),
                .what = fmt::format("{} more alerts about routes", out.end() - rest),
                .action = "Look at the table of routes. So many alerts usually have one cause."};

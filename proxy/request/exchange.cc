@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/log_throttle.h"
 #include "base/path_pattern.h"
+#include "base/tls/options.h"
 #include "filters/limits/deadline.h"
 #include "proxy/request/members.h"
 #include "proxy/request/traffic.h"
@@ -149,7 +150,7 @@ std::optional<Failed> Exchange::check_transport() {
 
     client_->close_after();
     return Failed{Failure::kTlsRequired, session == nullptr
-                                             ? "this port speaks TLS, and the client sent plain text"
+                                             ? tls::kPlainTextRefusal
                                              : "this port requires a client certificate; connect again"};
 }
 

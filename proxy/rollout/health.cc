@@ -6,6 +6,7 @@
 #include <fmt/format.h>
 
 #include "base/contains.h"
+#include "control/rollout/alert_ids.h"
 
 namespace outrider::proxy {
 namespace {
@@ -41,7 +42,8 @@ rollout::Health health_of(const std::vector<Readiness::Dependency>& application,
     for (const Alert& alert : alerts) {
         // Alerts about the quorum stay out. A quorum that receives the report is reachable again, and its
         // other problems are not the sidecar's.
-        if (!alert.id.starts_with("quorum")) out.alerts.push_back({alert.id, alert.failing, alert.what});
+        if (!rollout::alert_ids::is_about_quorum(alert.id))
+            out.alerts.push_back({alert.id, alert.failing, alert.what});
     }
     return out;
 }

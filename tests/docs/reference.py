@@ -100,6 +100,7 @@ def mismatches(root):
     """Maps each hand-written page to the names that only the page has, or only the sources."""
     alerts = in_sources(root, r'(?:out\.push_back\(\s*\{|\bAlert(?: \w+)?\{)\s*(?:\.id = )?"([a-z ]+?) ?"',
                         "proxy/admin/*alerts.cc", "proxy/admin/quorum_probe.cc")
+    alerts |= in_sources(root, r'\bk\w+ = "([a-z ]+?) ?"', "control/rollout/alert_ids.h")
     fields = in_sources(root, r'line\.key\(" ?(\w+)="', "proxy/telemetry/access_log.cc")
     flags = in_sources(root, r'"([A-Z]{2,3})"', "filters/flags.h")
     code = [f"{folder}/**/*.cc" for folder in ("base", "filters", "proxy", "control")]
