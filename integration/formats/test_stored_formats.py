@@ -2,10 +2,18 @@
 
 Each release has an archive beside this file, which never changes afterwards. This command writes a new one:
 
-  PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 0.3
+  PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 0.4
+
+An archive has these parts:
+
+  log, redis, postgres   each store's keys; since 0.4 also an encrypted response and content mode's records
+  quorum, quorum-backup  a node's folder and its backup; quorum-address is that node's address
+  packs                  since 0.4: a log store that has moved its oldest keys from the log into packs
+  rollout                since 0.4: a signed version, as the quorum's keys and as a sidecar's node.state
 
 Keys expire, so the writer and the tests move the virtual clock to the same day.
 """
+import json
 import pathlib
 import re
 import shutil
@@ -18,22 +26,45 @@ import pytest
 
 from harness import clock, free_port, postgres
 from harness.clock import DEADLINE
-from harness.keyed import StoreKind, keyed_body, listed, post, problem_of, sidecar_with
+from harness.coordination import OutriderCluster, plain, under
+from harness.keyed import (StoreKind, keyed_body, keyed_route, keys_command, listed, post, problem_of,
+                           sidecar_with, state_of)
 from harness.quorum import ControlNode, Quorum, ctl_at, text
 from harness.resilience import closes, endpoints, heads, status
+from harness.service import Service, SigningKey, says
 from harness.sidecar import Sidecar, wait_until
 
 HERE = pathlib.Path(__file__).parent
-RELEASES = ["0.3"]
+RELEASES = ["0.3", "0.4"]
+SINCE_0_4 = RELEASES[1:]
 STORES = ("log", "redis", "postgres")
 WRITTEN_AT = 4102444800  # 1 January 2100
-RECEIPT = b"receipt \x00\xff" * 100
+RECEIPT = b"receipt \x00\xff" * 100  # long enough to be compressed
+ENCRYPTION_KEYS = ["the key of the stored responses, for tests only"]
 LEASE = "7"
 KEYS = {"in the snapshot": "109", "leased": "x", "in the log": "y"}
 
 
 def pay(sidecar, key, user="ann", **request):
     return post(sidecar, key, fields=[("Authorization", f"Bearer {user}")], **request)
+
+
+def order(sidecar, user, body=b"item=1"):
+    """Sends a request without a key to the route in content mode."""
+    return post(sidecar, target="/order", body=body, fields=[("Cookie", f"session={user}")])
+
+
+def shop_body(port):
+    content_mode = {"mode": "content", "cookies": ["session"], "window": "1d"}
+    return keyed_route("orders", content_mode, match={"path": "/order"}) + keyed_body(port)
+
+
+def sidecar_that_trusts(service, public_key):
+    """Returns a sidecar that takes only signed versions. It has not started yet."""
+    sidecar = service.new("ledger-0")
+    sidecar.control += f'rollout_keys = ["{public_key}"]\n'
+    service.sidecars = [sidecar]
+    return sidecar
 
 
 # ---- the tests
@@ -62,6 +93,10 @@ def load(store, dump):
         shutil.copytree(dump, store.directory, dirs_exist_ok=True)
 
 
+def assert_is_receipt(response):
+    assert (response.status, response.one("location"), response.body) == (201, b"/payments/1", RECEIPT)
+
+
 @pytest.mark.parametrize("stored", ["0.3"], indirect=True)
 def test_a_redis_with_live_keys_of_0_3_is_refused_until_they_are_given_up(stored):
     with StoreKind("redis") as store, endpoints(status(200)) as (app,):
@@ -83,13 +118,49 @@ def test_stored_keys_still_protect_their_requests(stored, kind):
     with StoreKind(kind) as store, endpoints(status(200)) as (app,):
         load(store, stored / kind)
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
-            replay = pay(sidecar, "done")
-            assert (replay.status, replay.one("location"), replay.body) == (201, b"/payments/1", RECEIPT)
+            assert_is_receipt(pay(sidecar, "done"))
             assert pay(sidecar, "done", body=b"amount=2").status == 422
             problem_of(pay(sidecar, "done", user="bob"), 409, "other-credentials")
             problem_of(pay(sidecar, "cut"), 409, "unknown")
             assert [entry["key"] for entry in listed(sidecar, "--state", "unknown")] == ["cut"]
             assert (pay(sidecar, "new").status, heads(app)) == (200, 1)
+
+
+@pytest.mark.parametrize("kind", STORES)
+@pytest.mark.parametrize("stored", SINCE_0_4, indirect=True)
+def test_encrypted_responses_and_those_of_content_mode_are_still_replayed(stored, kind):
+    with StoreKind(kind, encryption_keys=ENCRYPTION_KEYS) as store, endpoints(status(200)) as (app,):
+        load(store, stored / kind)
+        with sidecar_with(store, shop_body(app.port)) as sidecar:
+            assert_is_receipt(pay(sidecar, "encrypted"))
+            assert_is_receipt(order(sidecar, "ann"))
+            assert (order(sidecar, "bob").status, heads(app)) == (200, 1), "Bob has sent another write since"
+
+
+@pytest.mark.parametrize("stored", SINCE_0_4, indirect=True)
+def test_keys_in_packs_still_protect_their_requests(stored):
+    with StoreKind("log") as store, endpoints(status(200)) as (app,):
+        load(store, stored / "packs")
+        with sidecar_with(store, keyed_body(app.port)) as sidecar:
+            assert_is_receipt(pay(sidecar, "packed"))
+            problem_of(pay(sidecar, "packed", user="bob"), 409, "other-credentials")
+            assert state_of(sidecar, "packed") == "done"
+            assert (pay(sidecar, "forgotten").status, heads(app)) == (200, 1)
+
+
+@pytest.mark.parametrize("source", ["quorum", "state"])
+@pytest.mark.parametrize("stored", SINCE_0_4, indirect=True)
+def test_a_sidecar_serves_a_stored_version(stored, source):
+    with Service(OutriderCluster(1)) as service:
+        sidecar = sidecar_that_trusts(service, (stored / "rollout/public-key").read_text())
+        if source == "quorum":
+            for key, value in json.loads((stored / "rollout/keys").read_text()).items():
+                service.quorum.put(key, value)
+        else:
+            shutil.copytree(stored / "rollout/state", sidecar.state)
+            sidecar.cut()
+        sidecar.start()
+        service.all_say("rolled out")
 
 
 @pytest.mark.parametrize("source", ["data", "backup"])
@@ -126,13 +197,39 @@ def save(store, dump):
         shutil.copytree(store.directory, dump)
 
 
+sends_receipt = status(201, RECEIPT, [(b"Location", b"/payments/1")])
+
+
 def write_keys(kind, folder):
-    scripts = iter([status(201, RECEIPT, [(b"Location", b"/payments/1")]), closes])
-    with StoreKind(kind) as store, endpoints(lambda exchange: next(scripts)(exchange)) as (app,):
+    with StoreKind(kind) as store, endpoints(closes, sends_receipt) as (broken_app, app):
+        with sidecar_with(store, keyed_body(broken_app.port)) as sidecar:
+            assert pay(sidecar, "cut").status == 502
+            sidecar.stop()
+        with sidecar_with(store, shop_body(app.port)) as sidecar:
+            assert_is_receipt(pay(sidecar, "done"))
+            assert_is_receipt(order(sidecar, "ann"))
+            assert_is_receipt(order(sidecar, "bob"))
+            assert_is_receipt(order(sidecar, "bob", body=b"item=2"))
+            sidecar.stop()
+        store.keys["encryption_keys"] = ENCRYPTION_KEYS
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
-            assert (pay(sidecar, "done").status, pay(sidecar, "cut").status) == (201, 502)
+            assert_is_receipt(pay(sidecar, "encrypted"))
             sidecar.stop()
         save(store, folder / kind)
+
+
+def write_packs(folder):
+    """A small store has small packs. Further keys push the first two out of the log."""
+    with StoreKind("log", max_memory="1MiB") as store, endpoints(sends_receipt) as (app,):
+        with sidecar_with(store, keyed_body(app.port)) as sidecar:
+            for key in "packed", "forgotten", *(f"further-{number}" for number in range(150)):
+                assert_is_receipt(pay(sidecar, key))
+            resolved = keys_command(sidecar, "resolve", "forgotten", "--not-executed", "--force")
+            assert resolved.returncode == 0, resolved
+            sidecar.stop()
+        assert [path.suffix for path in store.directory.iterdir()
+                if b"packed" in path.read_bytes()] == [".keys"], "only a pack has the key"
+        save(store, folder / "packs")
 
 
 def write_quorum(folder):
@@ -158,14 +255,37 @@ def write_quorum(folder):
     quorum.stop()
 
 
+def write_rollout(folder):
+    folder.mkdir()
+    with Service(OutriderCluster(1)) as service:
+        signing_key = SigningKey(service.directory / "rollout.key")
+        sidecar = sidecar_that_trusts(service, signing_key.public).start()
+        service.registered()
+        service.apply(says("rolled out"), "--now", "--by", "ann", *signing_key.option).ends(0)
+        sidecar.end()
+        entries = service.quorum.ok("/v3/kv/range", under("outrider/"))["kvs"]
+        lasting = {plain(entry["key"]): plain(entry["value"]) for entry in entries if "lease" not in entry}
+        (folder / "keys").write_text(json.dumps(lasting, indent=2))
+        (folder / "public-key").write_text(signing_key.public)
+        shutil.copytree(sidecar.state, folder / "state")
+
+
+def without_owner(member):
+    member.uid = member.gid = 0
+    member.uname = member.gname = ""
+    return member
+
+
 def write(release):
     with tempfile.TemporaryDirectory() as folder, clock.virtual():
         clock.advance(WRITTEN_AT - clock.wall())
         for kind in STORES:
             write_keys(kind, pathlib.Path(folder))
+        write_packs(pathlib.Path(folder))
         write_quorum(pathlib.Path(folder))
+        write_rollout(pathlib.Path(folder, "rollout"))
         with tarfile.open(HERE / f"{release}.tar.gz", "x:gz") as archive:
-            archive.add(folder, ".")
+            archive.add(folder, ".", filter=without_owner)
 
 
 if __name__ == "__main__":
