@@ -12,6 +12,7 @@ pages.py checks the links. Rules:
   error       a Proxy-Status error is one of proxy/failure/problem.cc
 """
 
+import functools
 import os
 import re
 import subprocess
@@ -122,13 +123,12 @@ def sources(root: str) -> List[str]:
 
 
 def check_names(root: str, path: str) -> Iterator[Violation]:
-    texts = sources(root)
+    words_of_files = [set(re.findall(r"\w+", text)) for text in sources(root)]
     prose, _ = split(read(root, path))
     for match in CODE.finditer(prose):
         for member in MEMBER.finditer(match.group(1)):
             names = [n for n in member.group(1).split("::") if n] + [member.group(2)]
-            wanted = [re.compile(rf"\b{name}\b") for name in names[-2:]]
-            if not any(all(w.search(text) for w in wanted) for text in texts):
+            if not any(words.issuperset(names[-2:]) for words in words_of_files):
                 yield Violation(path, at(prose, match.start()), "name",
                                 f"{member.group()} is not in the sources")
 
@@ -216,6 +216,7 @@ def commands_of(text: str) -> Iterator[Tuple[int, List[str]]]:
 
 
 def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
+    @functools.cache
     def help_of(*words: str) -> str:
         return subprocess.run([outrider, *words, "--help"], capture_output=True, text=True, check=False,
                               timeout=30).stdout
@@ -225,7 +226,6 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
         return set(re.findall(r"^  ([a-z]+) ", text[at_commands:], re.M)) if at_commands >= 0 else set()
 
     known = commands_in(help_of())
-    helps: Dict[Tuple[str, ...], str] = {}
     paths = documents(root) + [p for p in tree(root) if p.startswith("deploy/")]
     for path in paths:
         for line, words in commands_of(read(root, path)):
@@ -237,13 +237,13 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
                 continue
             # `ctl kv get`: an option may be that of the command or of those it belongs to.
             command: Tuple[str, ...] = (words[0],)
-            text = helps.setdefault(command, help_of(*command))
+            text = help_of(*command)
             for word in words[1:]:
                 if word in ("--", "|"):  # another program's arguments follow
                     break
-                if word in commands_in(helps[command]):
+                if word in commands_in(help_of(*command)):
                     command += (word,)
-                    text += helps.setdefault(command, help_of(*command))
+                    text += help_of(*command)
                     continue
                 option = re.match(r"--?[a-z][a-z-]*", word)
                 if option and not re.search(rf"(?<![\w-]){option.group()}\b", text):
