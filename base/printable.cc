@@ -47,6 +47,10 @@ void append_printable(std::string& out, const Character& character) {
 }  // namespace
 
 std::string printable_text(std::string_view bytes, std::size_t bytes_max) {
+    const auto is_printable_ascii = [](char byte) { return byte >= ' ' && byte <= '~'; };
+    if (bytes.size() <= bytes_max && std::ranges::all_of(bytes, is_printable_ascii))
+        return std::string(bytes);
+
     std::string out;
     while (!bytes.empty()) {
         const std::size_t before = out.size();

@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "base/bytes.h"
+#include "base/json/document.h"
 #include "base/log.h"
 #include "base/process_limits.h"
 #include "base/uv/identity_files.h"
@@ -265,7 +266,7 @@ int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wa
         // The sidecar has ended if nothing responds, or if its successor does, on an inherited socket.
         const auto state = admin_call(*address, "GET", "/server_info", timeout);
         if (!state) return 0;
-        const auto info = nlohmann::json::parse(state->body, nullptr, /*allow_exceptions=*/false);
+        const auto info = json::parse_document(state->body);
         if (!info.is_object() || !info.value("draining", /*default_value=*/false)) return 0;
         delay_for(kAdminPollInterval);
     }
@@ -286,7 +287,7 @@ int reload(const AdminTarget& target, Duration timeout, bool allow_keys) {
         return failed(unreachable_message(*address, response.error().message) + hint);
     }
 
-    const auto result = nlohmann::json::parse(response->body, nullptr, /*allow_exceptions=*/false);
+    const auto result = json::parse_document(response->body);
     if (!result.contains("messages")) return failed("reload refused: " + response->body);
     for (const nlohmann::json& message : result["messages"]) {
         if (message.is_string()) std::fprintf(stderr, "%s\n", message.get<std::string>().c_str());

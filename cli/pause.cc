@@ -17,6 +17,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "base/json/document.h"
 #include "base/units.h"
 #include "base/uv/loop.h"
 #include "cli/common/admin_client.h"
@@ -88,7 +89,7 @@ class RemotePause {
         const auto response = admin_call(admin_, "POST", path, proxy::Pause::kLease);
         if (!response)
             return Error{unreachable_message(admin_, response.error().message), response.error().code};
-        const auto json = nlohmann::json::parse(response->body, nullptr, /*allow_exceptions=*/false);
+        const auto json = json::parse_document(response->body);
         const std::string status = "the sidecar responded with status " + std::to_string(response->status);
         if (!json.is_object()) return Error{status};
         if (response->status != 200) return Error{json.value("detail", status)};

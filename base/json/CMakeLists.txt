@@ -1,2 +1,2 @@
-outrider_layer(outrider_json outrider_base PkgConfig::SIMDJSON)
+outrider_layer(outrider_json outrider_base PkgConfig::SIMDJSON nlohmann_json::nlohmann_json)
 outrider_optimised(outrider_json)

@@ -3,6 +3,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/json/document.h"
 #include "base/units.h"
 #include "cli/common/admin_client.h"
 #include "cli/common/secret_files.h"
@@ -38,7 +39,7 @@ std::optional<Json> call_sidecar(const SidecarCommand& command, const char* meth
         return std::nullopt;
     }
 
-    const Json body = Json::parse(response->body, nullptr, /*allow_exceptions=*/false);
+    const Json body = json::parse_document(response->body);
     if (body.is_object() && response->status == 200) return body;
     ctl_failed(body.is_object() ? body.value("detail", response->body) : response->body);
     return std::nullopt;

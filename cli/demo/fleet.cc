@@ -3,6 +3,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/ed25519.h"
+#include "base/json/document.h"
 #include "cli/demo/examples.h"
 
 namespace outrider::cli::tour {
@@ -30,7 +31,7 @@ http::FetchRequest customer_request(std::size_t number) {
 bool is_registered(const Sidecar& sidecar) {
     const HttpResponse response = ask(sidecar.admin_port, {.path = "/rollout"});
     return response.status == 200 &&
-           nlohmann::json::parse(response.body).value("registered", /*default_value=*/false);
+           json::parse_document(response.body).value("registered", /*default_value=*/false);
 }
 
 }  // namespace

@@ -4,6 +4,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/json/document.h"
 #include "cli/demo/examples.h"
 #include "cli/demo/fleet.h"
 #include "cli/demo/scenes.h"
@@ -17,7 +18,7 @@ constexpr const char* kNewGreeting = "good evening";
 std::string text_of_step(const Process& command, const std::string& step) {
     std::istringstream lines(command.output());
     for (std::string line; std::getline(lines, line);) {
-        const auto json = nlohmann::json::parse(line, nullptr, /*allow_exceptions=*/false);
+        const auto json = json::parse_document(line);
         if (json.is_object() && json.value("step", "") == step) return json.value("text", "");
     }
     throw SceneFailure{.reason =

@@ -8,6 +8,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "base/json/document.h"
 #include "base/units.h"
 #include "base/uv/acceptor.h"
 
@@ -17,7 +18,7 @@ namespace {
 std::size_t observed_by(const Ledger& ledger, const char* counter) {
     const HttpResponse response = ask(ledger.port, {.path = "/control"});
     check(response.status == 200, ledger.process.name() + " does not respond");
-    return nlohmann::json::parse(response.body).at("observed").at(counter).get<std::size_t>();
+    return json::parse_document(response.body).at("observed").at(counter).get<std::size_t>();
 }
 
 // A bound TCP socket that does not listen refuses connections. With SO_REUSEADDR, a server can still listen

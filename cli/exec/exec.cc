@@ -13,6 +13,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "base/json/document.h"
 #include "base/log.h"
 #include "base/uv/poll.h"
 #include "cli/common/admin_client.h"
@@ -41,7 +42,7 @@ std::uint64_t random_wrapper_id() {
 
 // Explains a response to the wrapper's report that contains no order.
 std::string refusal_text(const std::string& address, const http::FetchResult& result) {
-    const auto json = nlohmann::json::parse(result.body, nullptr, /*allow_exceptions=*/false);
+    const auto json = json::parse_document(result.body);
     const auto detail = json.find("detail");
     if (detail != json.end() && detail->is_string())
         return "the sidecar at " + address + " refuses this wrapper: " + detail->get<std::string>();

@@ -1,2 +1,2 @@
-outrider_layer(outrider_api outrider_http outrider_proto outrider_store PkgConfig::CRYPTO nlohmann_json::nlohmann_json)
+outrider_layer(outrider_api outrider_http outrider_json outrider_proto outrider_store PkgConfig::CRYPTO)
 outrider_optimised(outrider_api)

@@ -13,6 +13,7 @@
 #include <absl/log/globals.h>
 #endif
 
+#include "base/json/document.h"
 #include "control/api/convert.h"
 #include "control/proto/election.pb.h"
 #include "control/proto/rpc.pb.h"
@@ -195,7 +196,7 @@ auto read_json(const std::string& object, google::protobuf::Message& message) {
     auto status = google::protobuf::util::JsonStringToMessage(object, &message);
     if (status.ok() || !is_about_unknown_field(std::string(status.message()))) return status;
 
-    nlohmann::json value = nlohmann::json::parse(object, nullptr, /*allow_exceptions=*/false);
+    nlohmann::json value = json::parse_document(object);
     if (value.is_discarded()) return status;
     erase_unknown_fields(value, *message.GetDescriptor());
     message.Clear();

@@ -1,1 +1,1 @@
-outrider_layer(outrider_kubernetes outrider_base COLD)
+outrider_layer(outrider_kubernetes outrider_json COLD)

@@ -4,6 +4,8 @@
 
 #include <fmt/format.h>
 
+#include "base/json/document.h"
+
 namespace outrider::kubernetes {
 
 namespace {
@@ -46,7 +48,7 @@ std::string Resource::rule() const {
 }
 
 Reply decode_reply(const Resource& resource, int status, std::string_view body) {
-    nlohmann::json json = nlohmann::json::parse(body, nullptr, /*allow_exceptions=*/false);
+    nlohmann::json json = json::parse_document(body);
     if (status / 100 != 2) {
         return {.status = status,
                 .failure = explain_status(resource, status, json),
@@ -70,8 +72,7 @@ std::optional<std::variant<WatchEvent, WatchEnd>> WatchReader::next(std::string_
         if (bytes.empty()) break;
         bytes.remove_prefix(1);
 
-        nlohmann::json event =
-            nlohmann::json::parse(std::exchange(line_, {}), nullptr, /*allow_exceptions=*/false);
+        nlohmann::json event = json::parse_document(std::exchange(line_, {}));
         if (!event.is_object() || !event["type"].is_string() || !event["object"].is_object())
             return WatchEnd{"the API server sent an invalid watch event"};
 

@@ -1,2 +1,2 @@
-outrider_layer(outrider_leadership outrider_base outrider_proto PkgConfig::XXHASH COLD exec/exec_protocol lease_record)
+outrider_layer(outrider_leadership outrider_json outrider_proto PkgConfig::XXHASH COLD exec/exec_protocol lease_record)
 outrider_optimised(outrider_leadership)

@@ -9,6 +9,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/json/accessors.h"
+#include "base/json/document.h"
 
 namespace outrider::leadership {
 namespace {
@@ -150,7 +151,7 @@ std::optional<LeaseRecord> decode_lease(const LeaseJson& object) {
 }
 
 std::string encode_lease(const LeaseRecord& record, const std::string& name) {
-    LeaseJson out = LeaseJson::parse(record.object, nullptr, /*allow_exceptions=*/false);
+    LeaseJson out = json::parse_document(record.object);
     if (!out.is_object()) out = LeaseJson::object();
     out["apiVersion"] = "coordination.k8s.io/v1";
     out["kind"] = "Lease";

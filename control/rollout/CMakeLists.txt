@@ -1,1 +1,1 @@
-outrider_layer(outrider_rollout outrider_base COLD HOT judge route_judge sample)
+outrider_layer(outrider_rollout outrider_json COLD HOT judge route_judge sample)

@@ -9,6 +9,7 @@
 #include "base/bytes.h"
 #include "base/contains.h"
 #include "base/json/accessors.h"
+#include "base/json/document.h"
 #include "base/sha256.h"
 
 namespace outrider::rollout {
@@ -23,11 +24,6 @@ constexpr std::size_t kUtf8CharacterBytesMax = 4;
 
 std::string dump(const Json& value) {
     return value.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace);
-}
-
-// Invalid JSON gives a value without any field.
-Json parse_value(std::string_view text) {
-    return Json::parse(text, nullptr, /*allow_exceptions=*/false);
 }
 
 bool is_utf8_continuation(char byte) {
@@ -277,7 +273,7 @@ std::string encode(const Registration& value) {
 }
 
 void decode(std::string_view text, Registration& out) {
-    const Json in = parse_value(text);
+    const Json in = json::parse_document(text);
     out = {as_text(json::at(in, "process")), as_text(json::at(in, "address")),
            json::flag_of(json::at(in, "ready")).value_or(false)};
 }
@@ -312,7 +308,7 @@ std::string encode(const Report& value) {
 }
 
 void decode(std::string_view text, Report& out) {
-    const Json in = parse_value(text);
+    const Json in = json::parse_document(text);
     out.process = as_text(json::at(in, "process"));
     out.outrider = as_text(json::at(in, "outrider"));
     out.serves = as_number(json::at(in, "serves"));
@@ -353,7 +349,7 @@ std::string encode(const Next& value) {
 }
 
 void decode(std::string_view text, Next& out) {
-    const Json in = parse_value(text);
+    const Json in = json::parse_document(text);
     out.id = as_id(in, "version");
     out.by = as_text(json::at(in, "by"));
     out.file = as_text(json::at(in, "file"));
@@ -371,7 +367,7 @@ std::string encode(const Current& value) {
 }
 
 void decode(std::string_view text, Current& out) {
-    out = as_current(parse_value(text));
+    out = as_current(json::parse_document(text));
 }
 
 std::string encode(const Record& value) {
@@ -381,7 +377,7 @@ std::string encode(const Record& value) {
 }
 
 void decode(std::string_view text, Record& out) {
-    const Json in = parse_value(text);
+    const Json in = json::parse_document(text);
     // The cut leaves room for one more character, so a text above the limit can still be recognised.
     out = {.by = as_text(json::at(in, "by")),
            .at = as_text(json::at(in, "at")),

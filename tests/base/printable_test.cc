@@ -24,6 +24,8 @@ TEST(PrintableText, EscapesInvalidUtf8) {
 }
 
 TEST(PrintableText, CutsBetweenCharacters) {
+    EXPECT_EQ(printable_text("abc", 3), "abc");
+    EXPECT_EQ(printable_text("abcd", 3), "abc...");
     EXPECT_EQ(printable_text("aüü", 5), "aüü");
     EXPECT_EQ(printable_text("aüü", 4), "aü...");
     EXPECT_EQ(printable_text("a\x1b", 4), "a...");

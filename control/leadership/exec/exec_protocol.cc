@@ -6,6 +6,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/json/accessors.h"
+#include "base/json/document.h"
 
 namespace outrider::leadership {
 
@@ -13,7 +14,7 @@ namespace {
 
 nlohmann::json parse_exec_message(std::string_view text) {
     if (text.size() > kExecMessageBytesMax) return nullptr;
-    return nlohmann::json::parse(text, nullptr, /*allow_exceptions=*/false);
+    return json::parse_document(text);
 }
 
 std::optional<std::uint64_t> exec_token(const nlohmann::json& message) {

@@ -1,0 +1,16 @@
+// Parses a JSON text into a document that owns its values. Code that runs for each request uses reader.h.
+//
+// The library's parser is a large template. Behind this function it is compiled once, and fully optimised
+// also for callers that are not.
+#pragma once
+
+#include <string_view>
+
+#include <nlohmann/json.hpp>
+
+namespace outrider::json {
+
+// Never throws for invalid JSON. The result then has no fields, and its is_discarded() returns true.
+nlohmann::json parse_document(std::string_view text);
+
+}  // namespace outrider::json
