@@ -23,12 +23,13 @@ import uuid
 
 from harness.day_postgres import order
 from harness.keyed import KeyedPeer, Place, Redis, Variant, redis_problem
-from harness.keyed_redis import RATIO_MAX, cpu_per_key, send_floor
+from harness.keyed_redis import cpu_per_key, send_floor
 from harness.processes import free_port, run_seconds
 from harness.report import table
 
 CONNECTIONS = 64
 FLOOR_KEYS = 20_000
+RATIO_MAX = 5  # the goal for Redis's CPU for a key, as a multiple of the floor
 REQUEST_BYTES = 100
 SLOTS, MOVED_SLOTS = 16384, 1024
 # Makes a sixteenth of the entries expire within ten seconds.
