@@ -4,6 +4,7 @@
 #include <atomic>
 #include <cerrno>
 #include <fstream>
+#include <limits>
 
 #include <fcntl.h>
 #include <linux/filter.h>
@@ -309,7 +310,17 @@ void Acceptor::refuse_new() {
         {BPF_RET | BPF_K, 0, 0, 0xFFFFFFFFu},     // pass
     };
     const sock_fprog filter{sizeof program / sizeof *program, program};
-    ::setsockopt(fd_, SOL_SOCKET, SO_ATTACH_FILTER, &filter, sizeof filter);
+    if (::setsockopt(fd_, SOL_SOCKET, SO_ATTACH_FILTER, &filter, sizeof filter) == 0) return;
+
+    // Since Linux commit 5d39580f68e6, that filter needs CAP_NET_ADMIN. Since Linux 5.7, any user may bind a
+    // socket to an interface. With an interface that does not exist, no SYN finds the socket. Handshakes in
+    // progress still complete, and their connections are bound to no interface.
+    const int missing_interface = std::numeric_limits<int>::max();
+    if (::setsockopt(fd_, SOL_SOCKET, SO_BINDTOIFINDEX, &missing_interface, sizeof missing_interface) == 0)
+        return;
+    const std::string cause = error_text(-errno);
+    log_warning("cannot stop new connections to {}: {}; a client that connects while it closes may be reset",
+                address().text(), cause);
 }
 
 void Acceptor::close(Acceptor* acceptor) {

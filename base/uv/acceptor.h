@@ -82,7 +82,7 @@ class Acceptor final : private Timer {
     Acceptor(Loop& loop, int fd, OnAccept on_accept, Descriptors from = Descriptors::kShared,
              SocketOrigin origin = SocketOrigin::kOwn);
 
-    // Starts a graceful close: new handshakes are dropped, and those in progress are still accepted. Call
+    // Starts a graceful close: no new handshake begins, and those in progress are still accepted. Call
     // close() a moment later. Closing at once would reset connections in mid-handshake.
     void refuse_new();
 
