@@ -182,6 +182,7 @@ class Comparison {
         for (std::size_t new_index = 0; new_index < new_.routes.size(); ++new_index) {
             const auto found = first.find(match_text(new_.routes[new_index]));
             same_match_.push_back(found == first.end() ? old_.routes.size() : found->second);
+            lower_case_matches_.push_back(in_lower_case(new_.routes[new_index].match));
             all_.push_back(new_index);
             if (new_.routes[new_index].ranges) sharded_.push_back(new_index);
         }
@@ -244,6 +245,7 @@ class Comparison {
         by_method.methods = methods;
         const std::optional<MatchSettings> wanted = overlap(old_route.match, by_method, work_);
         if (!wanted) return false;
+        const MatchSettings wanted_in_lower_case = in_lower_case(*wanted);
 
         for (const std::size_t new_index : candidates) {
             // An earlier old route had the same match, so `old_route` never got these requests. This shortcut
@@ -263,7 +265,7 @@ class Comparison {
             // A route with idempotency keys also gets the paths that differ from its own only in letter case.
             // So the new route may take such requests from an old route that matches by prefix.
             if (!both && guardrail == kKeys && new_route.idempotency && old_route.match.path.empty())
-                both = overlap(in_lower_case(*wanted), in_lower_case(new_route.match), work_);
+                both = overlap(wanted_in_lower_case, lower_case_matches_[new_index], work_);
             if (!both) continue;
 
             if (const auto why = judge_requests(guardrail, *both, old_index, new_index, judge);
@@ -487,6 +489,10 @@ class Comparison {
     // Holds, for each new route, the index of the first old route with the same listener and match. Without
     // such a route, the entry is the number of old routes.
     std::vector<std::size_t> same_match_;
+
+    // Holds the match of each new route, with its path in lower case. A copy for each pair of routes would
+    // cost much more than the comparison that `work_` counts.
+    std::vector<MatchSettings> lower_case_matches_;
 
     // These hold the indexes of all new routes, and of the new routes with ranges.
     std::vector<std::size_t> all_;

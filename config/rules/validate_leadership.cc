@@ -1,5 +1,6 @@
 // Checks leadership groups together with their guarded routes, and those routes' clusters and stores.
 #include <algorithm>
+#include <map>
 #include <set>
 #include <string>
 #include <string_view>
@@ -161,29 +162,44 @@ void check_guard(const Settings& settings, std::size_t index, Diagnostics& diagn
             "leads to partitions, so reads = \"followers\" cannot be used: a position belongs to one leader");
 }
 
-// Returns a group with a cold standby that guards a cluster of `route`, but not `route` itself, or null.
-const LeadershipSettings* other_cold_group(const Settings& settings, const RouteSettings& route) {
-    for (const RouteSettings& other : settings.routes) {
-        if (other.leader_guard.empty() || other.leader_guard == route.leader_guard) continue;
-        const LeadershipSettings* const group = find_named(settings.leadership, other.leader_guard);
+// Maps the name of a cluster to the names of the groups that guard it and have a cold standby.
+using ColdGroups = std::map<std::string_view, std::set<std::string_view>>;
+
+ColdGroups cold_groups_by_cluster(const Settings& settings) {
+    ColdGroups out;
+    for (const RouteSettings& route : settings.routes) {
+        if (route.leader_guard.empty()) continue;
+        const LeadershipSettings* const group = find_named(settings.leadership, route.leader_guard);
         if (group == nullptr || group->standby != Standby::kCold) continue;
-        for (const WeightedCluster& choice : route.clusters) {
-            if (find_named(other.clusters, choice.name) != nullptr) return group;
+        for (const WeightedCluster& choice : route.clusters)
+            out[choice.name].insert(group->name);
+    }
+    return out;
+}
+
+// Returns the name of a cold standby's group that guards a cluster of `route`, but not `route` itself, or "".
+std::string_view other_cold_group(const ColdGroups& cold_groups, const RouteSettings& route) {
+    for (const WeightedCluster& choice : route.clusters) {
+        const auto found = cold_groups.find(choice.name);
+        if (found == cold_groups.end()) continue;
+        for (const std::string_view group : found->second) {
+            if (group != route.leader_guard) return group;
         }
     }
-    return nullptr;
+    return {};
 }
 
 // A cold standby's program runs only beside the leader. So a route that reaches the program without the
 // group's guard would fail at every follower.
-void check_cold_cluster(const Settings& settings, std::size_t index, Diagnostics& diagnostics) {
-    const LeadershipSettings* const group = other_cold_group(settings, settings.routes[index]);
-    if (group == nullptr) return;
+void check_cold_cluster(const Settings& settings, std::size_t index, const ColdGroups& cold_groups,
+                        Diagnostics& diagnostics) {
+    const std::string_view group = other_cold_group(cold_groups, settings.routes[index]);
+    if (group.empty()) return;
     const std::string key = indexed("route", index);
     diagnostics.error(
         key,
         "uses the cluster of a cold standby, whose program runs only beside the leader; set leader_guard = " +
-            in_quotes(group->name));
+            in_quotes(group));
 }
 
 }  // namespace
@@ -191,9 +207,11 @@ void check_cold_cluster(const Settings& settings, std::size_t index, Diagnostics
 void check_leadership(const Settings& settings, Diagnostics& diagnostics) {
     for (const LeadershipSettings& group : settings.leadership)
         check_group(settings, group, diagnostics);
+
+    const ColdGroups cold_groups = cold_groups_by_cluster(settings);
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
         if (!settings.routes[i].leader_guard.empty()) check_guard(settings, i, diagnostics);
-        check_cold_cluster(settings, i, diagnostics);
+        check_cold_cluster(settings, i, cold_groups, diagnostics);
     }
 }
 
