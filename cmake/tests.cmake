@@ -43,6 +43,13 @@ function(outrider_test name)
   target_compile_options(${name} PRIVATE -O0)
   outrider_compile_as(${name} test)
   target_link_libraries(${name} PRIVATE ${TEST_UNPARSED_ARGUMENTS} GTest::gtest GTest::gtest_main GTest::gmock)
+  # The linker keeps the first copy of each inline function. These objects come first, so that the code under test
+  # calls its own optimised copies, as it does in the program.
+  foreach(layer IN LISTS TEST_UNPARSED_ARGUMENTS)
+    if(TARGET ${layer}_hot)
+      target_sources(${name} PRIVATE $<TARGET_OBJECTS:${layer}_hot>)
+    endif()
+  endforeach()
   set(labels)
   if(TEST_THREADS)
     set(labels threads)
