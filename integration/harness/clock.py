@@ -96,11 +96,16 @@ def advance(seconds):
 
 
 @contextlib.contextmanager
-def stopped():
-    """Lets only `advance` move the clock, so that a test can look just before and just after a timeout."""
+def stopped(settled=True):
+    """Lets only `advance` move the clock, so that a test can look just before and just after a timeout.
+
+    With `settled=False` the block begins without waiting until all processes are idle. That is enough to keep
+    a timer from expiring. With many processes on a busy machine, the wait can take a minute.
+    """
     _shared[STOPPED] = 1
     try:
-        settle()
+        if settled:
+            settle()
         yield
     finally:
         _shared[STOPPED] = 0

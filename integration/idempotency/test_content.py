@@ -121,7 +121,7 @@ def test_a_write_at_one_replica_overtakes_at_the_other(subject):
         with sidecar_with(subject.store, keyed_body(app.port, CONTENT, match=PAY) + REST) as two:
             assert [executed(post(replica, fields=alice)) for replica in (one, two)] == [True, False]
             # The write must not leave early because the machine is busy.
-            with clock.stopped():
+            with clock.stopped(settled=False):
                 post(two, target="/other", fields=alice)
             assert [executed(post(replica, fields=alice)) for replica in (one, two)] == [True, False]
 
@@ -270,7 +270,7 @@ def test_the_window_ends_before_the_attempt_would(subject):
     with endpoints(ORDERS) as (app,):
         sidecar, alice, key = subject.serve(app.port), person(), fresh_key()
         # The write must not leave early because the machine is busy.
-        with clock.stopped():
+        with clock.stopped(settled=False):
             keyed = post(sidecar, key, fields=alice)
         first = post(sidecar, fields=alice)
         subject.store.pass_time(WINDOW // 2)
