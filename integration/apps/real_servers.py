@@ -46,7 +46,11 @@ def install(name, directory):
     shutil.copytree(SOURCES / name, directory, dirs_exist_ok=True)
     if name in DOCUMENT_ROOTS:
         (directory / DOCUMENT_ROOTS[name]).mkdir(exist_ok=True)
-        (directory / DOCUMENT_ROOTS[name] / "static.txt").write_bytes(STATIC)
+        static_file = directory / DOCUMENT_ROOTS[name] / "static.txt"
+        static_file.write_bytes(STATIC)
+        # Apache's ETag is weak in a file's first second, so two responses for a new file could differ.
+        a_minute_ago = static_file.stat().st_mtime - 60
+        os.utime(static_file, (a_minute_ago, a_minute_ago))
     if name == "tomcat":
         (directory / "logs").mkdir()
         (directory / "temp").mkdir()
