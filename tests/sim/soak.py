@@ -7,7 +7,7 @@ promise, with the command that replays it.
 Ends after H hours (1), or after N seeds of each simulator. The first seed is drawn from the clock unless
 --from says it, so each run simulates others. The seeds of sim_raft are hard on consensus, those of sim_store
 on sessions, watches and leases.
-Exit 0: every seed kept every promise; 1: one did not.
+Exit 0: every seed kept every promise; 1: one did not, or a simulator hung or is missing.
 """
 
 import argparse
@@ -17,13 +17,15 @@ import subprocess
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
 FOLDER = os.path.join(ROOT, "build", "release", "tests", "sim")
 PROGRAMS = ("sim_store", "sim_raft", "sim_paxos", "sim_leader_keys", "sim_leader_lease", "sim_rollout",
             "sim_swim", "sim_versions", "sim_proxy")
-CHUNK = 2000
-CHUNK_SECONDS = 3600  # a chunk takes some seconds
+# The time is checked between chunks of seeds. All simulators together need about half a minute for one.
+CHUNK = 100
+CHUNK_SECONDS = 3600  # only detects a hang
 
 
 class Soak:
@@ -82,11 +84,10 @@ def main():
                        stdout=subprocess.DEVNULL)
     soak = Soak(arguments)
     begun = time.monotonic()
-    workers = [threading.Thread(target=soak.work) for _ in range(arguments.jobs)]
+    with ThreadPoolExecutor(arguments.jobs) as pool:
+        workers = [pool.submit(soak.work) for _ in range(arguments.jobs)]
     for worker in workers:
-        worker.start()
-    for worker in workers:
-        worker.join()
+        worker.result()  # raises the exception that ended the worker, such as a timeout
     took = time.monotonic() - begun
     for program, seeds in soak.seeds.items():
         print(f"{program}: {seeds} seeds from {soak.begin} on, {seeds / took:.0f} a second")
