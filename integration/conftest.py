@@ -80,6 +80,8 @@ def http2_was_spoken():
 def pytest_configure(config):
     if not os.path.exists(PROGRAM):
         raise pytest.UsageError(f"{PROGRAM} does not exist: run scripts/build, or set OUTRIDER_BIN")
+    # A client or a checker whose thread has died finds nothing, so its test would pass.
+    config.addinivalue_line("filterwarnings", "error::pytest.PytestUnhandledThreadExceptionWarning")
     # Some tests open a thousand connections, and a user's shell often allows only 1,024 files.
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, 65536), hard))

@@ -7,6 +7,7 @@ Importing this module replaces subprocess.Popen. `check` then fails for each of 
     a signal that ends the child, or with `expect_exit`.
   * A sanitizer wrote a report. Reports go to files of this module, so it also sees those of grandchildren,
     and of children whose output a test discards.
+  * A thread of this process died of an exception. During a test, pytest reports that itself (conftest.py).
 
 conftest.py calls `check` after each test. A script that imports the harness gets the same check when it ends.
 """
@@ -37,6 +38,7 @@ SANITIZER_OPTIONS = {
 }
 
 _watched = []
+_dead_threads = []
 _reports = pathlib.Path(tempfile.mkdtemp(prefix="outrider-sanitizer-"))
 
 
@@ -102,9 +104,16 @@ def _sanitizer_reports():
             yield f"a sanitizer reported in process {path.suffix[1:]}\n{text[:20000]}"
 
 
+def _note_dead_thread(death):
+    _dead_threads.append(f"a thread died of {death.exc_value!r}")
+    threading.__excepthook__(death)
+
+
 def check(last=False):
-    """Raises AssertionError for each crash, unannounced exit and sanitizer report since the previous call."""
+    """Raises AssertionError for each of the failures above that has happened since the previous call."""
     found = [*_sanitizer_reports(), *_bad_exits(last)]
+    while _dead_threads:
+        found.append(_dead_threads.pop())
     if found:
         raise AssertionError("\n".join(found))
 
@@ -125,6 +134,7 @@ def _check_at_exit():
 
 def _install():
     subprocess.Popen = Child
+    threading.excepthook = _note_dead_thread
     _reports.chmod(0o1777)  # some children run as another user
     for name, default in SANITIZER_OPTIONS.items():
         # A process without a free descriptor cannot write its report; then the abort shows the failure.

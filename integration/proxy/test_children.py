@@ -63,6 +63,17 @@ def test_a_sanitizer_report_of_a_grandchild_without_output_fails_its_test(tmp_pa
     assert done.returncode == 1 and "signed integer overflow" in done.stdout, done.stdout
 
 
+def test_a_thread_that_dies_fails_its_test_or_script(tmp_path):
+    lines = ["import threading, harness.children", "thread = threading.Thread(target=lambda: 1 / 0)",
+             "thread.start()", "thread.join()"]
+    test = outcome(tmp_path, lines)
+    assert test.returncode == 1 and "1 failed" in test.stdout and "ZeroDivision" in test.stdout, test.stdout
+
+    script = subprocess.run([sys.executable, "-B", "-c", "\n".join(lines)], cwd=INTEGRATION,
+                            capture_output=True, text=True, timeout=120)
+    assert script.returncode == 1 and "a thread died of ZeroDivisionError" in script.stderr, script.stderr
+
+
 def test_an_announced_kill_passes(tmp_path):
     done = outcome(tmp_path, ["Sidecar(route(respond={'body': 'x'})).start().kill()"])
     assert done.returncode == 0, done.stdout
