@@ -73,6 +73,17 @@ def test_unsynced_writes_may_survive_in_part(rng):
     assert len(found) >= 6, found
 
 
+@pytest.mark.parametrize("offset", [600, 1300], ids=["overwrite", "append"])
+def test_a_torn_write_leaves_the_synced_bytes_around_it(rng, offset):
+    synced, unsynced = b"s" * 1300, b"u" * 300
+    end = offset + len(unsynced)
+    for _ in range(1000):
+        disk = disk_of(*FILE, ("W", 4, 0, synced), *SYNC_FILE, *SYNC_TOP, ("W", 4, offset, unsynced))
+        disk.lose(rng)
+        file = left(disk)["a"]
+        assert (file[:offset], file[end:]) == (synced[:offset], synced[end:])
+
+
 def test_a_record_that_is_not_whole_is_left_out():
     text = records(*FILE)
     assert VirtualDisk(ROOT).replay(text[:-1]) == len(records(FILE[0]))

@@ -248,7 +248,7 @@ def mixed(old, first, beyond, rng):
         chosen = versions[2] if how == "tail" and rng.random() < 0.8 else rng.choice(versions)
         out[at:at + piece] = (chosen + bytes(piece))[:len(out[at:at + piece])]
         if how == "tail" and chosen is not versions[2]:
-            del out[at:]
+            out[at:] = old[at:]  # this sector and the later ones keep their synced bytes
             break
     return out
 
