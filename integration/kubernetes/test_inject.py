@@ -118,7 +118,7 @@ def test_behind_an_ingress_no_request_fails_in_an_injection_or_its_undo(cluster_
              "restore": lambda: namespace.apply(original)}
 
     with namespace.server.network(), ingress, Load(namespace, "127.0.0.1", ingress.port) as load:
-        # Until kube-proxy has the rules of the new Service, nginx responds with 502.
+        # Until kube-proxy has the rules of the new Service, nginx cannot connect.
         load.await_successes()
         for name, change in steps.items():
             with load.step(name):
