@@ -220,13 +220,27 @@ def test_npms_etcd3(cluster):
                                    env=node_environment("etcd3"), timeout=DEADLINE) == b"done\n"
 
 
-# The library's thread outlives its channel.
+@contextlib.contextmanager
+def watching_client(member):
+    """A client of python3-etcd3. The library's watch thread dies of an exception after the client has closed.
+
+    This waits for that thread, because pytest blames the test that is running when a thread dies.
+    """
+    client = etcd3.client("127.0.0.1", member.port, timeout=DEADLINE,
+                          grpc_options=[("grpc.enable_http_proxy", 0)])
+    try:
+        yield client
+    finally:
+        client.close()
+        for thread in threading.enumerate():
+            if thread.name.startswith("etcd3_watch"):
+                thread.join(DEADLINE)
+
+
 @pytest.mark.filterwarnings("ignore:Exception in thread etcd3_watch")
 def test_python_etcd3_and_a_json_client_watch_the_same_key(cluster):
     member = cluster.members[0]
-    with etcd3.client("127.0.0.1", member.port, timeout=DEADLINE,
-                      grpc_options=[("grpc.enable_http_proxy", 0)]) as client, \
-         cluster.watch(key("both"), member=member) as lines:
+    with watching_client(member) as client, cluster.watch(key("both"), member=member) as lines:
         assert lines.line()["created"]
         responses = queue.Queue()
         client.add_watch_callback("both", responses.put)
