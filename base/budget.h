@@ -105,6 +105,9 @@ class Budget {
         return now < shared_->shortage_until.load(std::memory_order_relaxed);
     }
 
+    // Returns the limit of memory for all workers together.
+    std::int64_t bytes_max() const { return shared_->bytes_max; }
+
     // These two return this worker's exact usage.
     std::int64_t bytes() const { return bytes_.own(); }
     std::int64_t sockets() const { return sockets_.own(); }

@@ -15,8 +15,14 @@ namespace {
 // limits only PING and SETTINGS acks.
 constexpr std::size_t kQueuedFramesMax = 4000;
 
-// The connection's window holds no memory, and must not slow down streams whose windows have grown.
-constexpr std::int32_t kGrownConnectionWindow = 8 * kStreamWindowMax;
+// Returns the window for a connection on which a stream's window has grown. A large one does not slow such
+// streams down. But a burst of new streams can use all of it before the peer learns of narrow windows, so it
+// must be a small part of the budget.
+std::int32_t grown_connection_window(const Budget& budget) {
+    constexpr std::int64_t kWindowMax = std::int64_t{8} * kStreamWindowMax;
+    const std::int64_t affordable = budget.bytes_max() / 8;
+    return static_cast<std::int32_t>(std::clamp<std::int64_t>(affordable, kConnectionWindow, kWindowMax));
+}
 
 void append_big_endian(std::string& out, std::uint32_t number) {
     for (int shift = 24; shift >= 0; shift -= 8)
@@ -176,7 +182,8 @@ void Session::grow_window(Stream& stream, std::uint32_t wanted) {
         wire.state.window.grow_to(wanted);
         nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, wire.state.id,
                                               static_cast<std::int32_t>(wanted));
-        nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0, kGrownConnectionWindow);
+        nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0,
+                                              grown_connection_window(loop().budget()));
         return;
     }
 }

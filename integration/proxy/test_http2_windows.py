@@ -11,6 +11,7 @@ from harness.sidecar import request_bytes, wait_until
 
 ROUND_TRIP = 1.0
 FIRST_STEP, LARGEST = 16 * f.WINDOW, 8 << 20
+BUDGET = 128 << 20  # of a sidecar with one worker
 
 
 @pytest.fixture(scope="module")
@@ -53,6 +54,15 @@ def test_only_an_upload_that_uses_its_window_gets_a_larger_one(serve):
         client.send(f.reset(large))
         following = upload(client, 60_000)
         wait_until(lambda: client.fence() or client.streams[following].window > 2 * FIRST_STEP)
+
+
+def test_a_grown_window_lets_a_client_send_at_most_an_eighth_of_the_budget_at_once(serve):
+    """A burst of new streams can use the connection's whole window before it learns of narrow windows."""
+    with Http2Upstream() as upstream, far_client(serve(upstream.port)) as client:
+        upload(client, 60_000)
+        connection = client.streams[0]
+        wait_until(lambda: client.fence() or connection.window > LARGEST)
+        assert connection.window <= BUDGET / 8
 
 
 def test_a_download_gets_a_larger_window(serve):
