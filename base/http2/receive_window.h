@@ -27,6 +27,9 @@ class ReceiveWindow {
     // Returns the bytes above the initial window.
     std::uint32_t growth() const { return size_ - kStreamWindow; }
 
+    // Returns the sum of the bytes that on_forwarded() has recorded.
+    std::uint64_t total_forwarded() const { return total_; }
+
     // Records the size that the session has granted to the peer.
     void grow_to(std::uint32_t bytes) { size_ = bytes; }
 

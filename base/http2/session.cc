@@ -15,9 +15,9 @@ namespace {
 // limits only PING and SETTINGS acks.
 constexpr std::size_t kQueuedFramesMax = 4000;
 
-// Returns the window for a connection on which a stream's window has grown. A large one does not slow such
-// streams down. But a burst of new streams can use all of it before the peer learns of narrow windows, so it
-// must be a small part of the budget.
+// Returns the window for a connection on which a stream's window has grown. The result should be large, so
+// that it does not slow that stream down. But it must be a small part of the budget, because a burst of new
+// streams can use all of it before the peer learns of narrow windows.
 std::int32_t grown_connection_window(const Budget& budget) {
     constexpr std::int64_t kWindowMax = std::int64_t{8} * kStreamWindowMax;
     const std::int64_t affordable = budget.bytes_max() / 8;
@@ -212,13 +212,20 @@ void Session::refill_narrow_window(Stream& stream) {
         nghttp2_submit_window_update(session_.get(), NGHTTP2_FLAG_NONE, id, used);
 }
 
-// The budget was charged for a window's growth. A response's withheld bytes are queued at the downstream
-// connection, which charges for them too. So those bytes are subtracted, and count only once.
+// The budget is charged for a window's growth, because the peer may fill the window at any time.
 void Session::count_window(Stream& stream) {
     Stream::Wire& wire = stream.wire();
-    const std::size_t growth = wire.state.window.growth();
-    if (growth != 0 && side_ == Side::kClient)
-        wire.window_charge.set(loop().budget(), growth - std::min(growth, wire.state.withheld));
+    std::uint64_t bytes = wire.state.window.growth();
+    if (bytes == 0) return;
+
+    // A complete message needs no more than its own size. Its forwarded bytes count too, because they may
+    // still wait in the queue of an upstream's socket.
+    const std::uint64_t withheld = wire.state.withheld;
+    if (wire.state.end_received) bytes = std::min(bytes, wire.state.window.total_forwarded() + withheld);
+
+    // A response's withheld bytes are queued at the downstream connection, which already charges for them.
+    if (side_ == Side::kClient) bytes -= std::min(bytes, withheld);
+    wire.window_charge.set(loop().budget(), bytes);
 }
 
 bool Session::window_is_open(Stream& stream) const {

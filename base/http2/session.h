@@ -62,7 +62,7 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     // Lets the peer send `bytes` more on this stream. The window may also grow (ReceiveWindow).
     void open_window(Stream& stream, std::size_t bytes);
 
-    // Updates the budget after the stream's withheld bytes have changed.
+    // Updates the budget after the stream's withheld bytes have changed, or the peer's message has ended.
     void count_window(Stream& stream);
 
     // These count the streams that are paused by Stream::hold_window().

@@ -56,6 +56,7 @@ void Stream::dispatch_events(std::vector<http::Field>& trailers) {
 
     if (!state.muted && state.end_received && !state.end_dispatched) {
         state.end_dispatched = true;
+        state.session->count_window(*this);
         on_stream_end(trailers);
         wire_.trailers_in.clear();
     }

@@ -2,9 +2,12 @@
 
 A peer seems far when it acknowledges SETTINGS late. test_grpc_go.py measures the rate over a delayed link.
 """
+import socket
+
 import pytest
 
 from harness import clock, frames as f
+from harness.exposition import scrape
 from harness.http2_upstream import Http2Upstream
 from harness.resilience import Subject, wait_until_idle
 from harness.sidecar import request_bytes, wait_until
@@ -57,12 +60,46 @@ def test_only_an_upload_that_uses_its_window_gets_a_larger_one(serve):
 
 
 def test_a_grown_window_lets_a_client_send_at_most_an_eighth_of_the_budget_at_once(serve):
-    """A burst of new streams can use the connection's whole window before it learns of narrow windows."""
+    """New streams can use the connection's whole window before the client learns of narrow windows."""
     with Http2Upstream() as upstream, far_client(serve(upstream.port)) as client:
         upload(client, 60_000)
         connection = client.streams[0]
         wait_until(lambda: client.fence() or connection.window > LARGEST)
         assert connection.window <= BUDGET / 8
+
+
+def budget_used(sidecar):
+    return scrape(sidecar).value("outrider_budget_bytes")
+
+
+@pytest.mark.parametrize("last_bytes", [0, 1000])
+def test_a_complete_upload_returns_its_grown_window_to_the_budget_before_the_response(serve, last_bytes):
+    with Http2Upstream(lambda stream: None) as upstream:
+        sidecar = serve(upstream.port)
+        with far_client(sidecar) as client:
+            stream = upload(client, 60_000)
+            wait_until(lambda: budget_used(sidecar) >= FIRST_STEP - f.WINDOW)
+            client.send(f.data(stream, bytes(last_bytes), end=True))
+            wait_until(lambda: upstream.streams and upstream.streams[0].ended_by is not None)
+            assert budget_used(sidecar) < FIRST_STEP / 4
+
+
+def test_a_complete_upload_counts_in_the_budget_while_its_upstream_does_not_read(running):
+    """The upstream speaks HTTP/1.1, so only the client's stream counts these bytes."""
+    with socket.create_server(("127.0.0.1", 0)) as upstream:
+        sidecar = running.serve(upstream.getsockname()[1])
+        with far_client(sidecar) as client:
+            stream = upload(client, FIRST_STEP)
+            # The window stays closed once the kernel's buffers are full.
+            while window := client.streams[stream].window:
+                assert not client.streams[stream].over
+                client.upload(stream, bytes(window), end=False)
+                clock.settle()
+                client.fence()
+            client.send(f.data(stream, b"", end=True))
+            client.fence()
+            assert budget_used(sidecar) > FIRST_STEP / 4
+    wait_until_idle(sidecar)
 
 
 def test_a_download_gets_a_larger_window(serve):
