@@ -312,7 +312,11 @@ void Session::on_read(std::string_view data) {
 void Session::flush() {
     if (dispatching_) return;
     dispatch_pending();
+
+    // The peer learns of narrow windows before it may send more.
     adjust_initial_window();
+    if (data_since_flush_ != 0)
+        nghttp2_session_consume_connection(session_.get(), std::exchange(data_since_flush_, 0));
     send();
 
     // Frames that this submits are sent in another round of this turn's end.

@@ -6,8 +6,8 @@
 //   * output is collected until the turn's end, and is sent in one system call
 //   * nghttp2 is not asked for output while the socket is blocked, so its limit on unsent PING and SETTINGS
 //     acks works
-//   * the connection's window opens when bytes arrive, a stream's when they are forwarded. So no stream
-//     blocks another
+//   * the connection's window opens at the end of the turn in which bytes arrive, a stream's when they are
+//     forwarded. So no stream blocks another
 //   * narrow windows (InitialWindow) are only announced. The budget stops a peer that ignores them
 //   * after end(), each stream gets on_stream_closed(), then on_ended() comes once. Only then may the
 //     subclass call close()
@@ -203,6 +203,9 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
 
     // Counts the body bytes written since the loop's output was last flushed.
     std::size_t unflushed_ = 0;
+
+    // Counts the received body bytes for which the connection's window has not been opened again.
+    std::size_t data_since_flush_ = 0;
 
     std::size_t decoded_bytes_ = 0;
     std::uint32_t streams_max_ = 0;

@@ -172,7 +172,7 @@ struct Session::Callbacks {
 
     static int on_data(nghttp2_session* raw, std::uint8_t, std::int32_t id, const std::uint8_t* bytes,
                        std::size_t size, void* user) {
-        nghttp2_session_consume_connection(raw, size);
+        self(user).data_since_flush_ += size;
         if (Stream* const stream = find(raw, id)) {
             if (reset_if_malformed(self(user), *stream,
                                    [&](RequestRules& rules) { return rules.add_data(size); }))
