@@ -6,8 +6,8 @@
 //   * output is collected until the turn's end, and is sent in one system call
 //   * nghttp2 is not asked for output while the socket is blocked, so its limit on unsent PING and SETTINGS
 //     acks works
-//   * the connection's window opens at the end of the turn in which bytes arrive, a stream's when they are
-//     forwarded. So no stream blocks another
+//   * the connection's window opens at the end of the turn in which bytes arrive. A stream's window opens
+//     only when its bytes are forwarded. So no stream blocks another
 //   * narrow windows (InitialWindow) are only announced. The budget stops a peer that ignores them
 //   * after end(), each stream gets on_stream_closed(), then on_ended() comes once. Only then may the
 //     subclass call close()
