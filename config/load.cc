@@ -7,6 +7,7 @@
 #include "config/load_admin.h"
 #include "config/load_control.h"
 #include "config/resources.h"
+#include "config/route_name.h"
 #include "config/rules/rules.h"
 #include "config/rules/validate.h"
 #include "config/schema.h"
@@ -44,7 +45,7 @@ Settings read_sections(TableReader& root, TableReader& routing, const std::strin
 
     if (settings.node.name.empty()) settings.node.name = usable_host_name(host_name);
     for (std::size_t i = 0; i < settings.routes.size(); ++i) {
-        if (settings.routes[i].name.empty()) settings.routes[i].name = "route-" + std::to_string(i + 1);
+        if (settings.routes[i].name.empty()) settings.routes[i].name = default_route_name(i);
     }
     const auto by_name = [](const auto& a, const auto& b) { return a.name < b.name; };
     std::sort(settings.stores.begin(), settings.stores.end(), by_name);

@@ -7,6 +7,7 @@
 //   * The file is read once. Loading opens no socket and resolves no name.
 #pragma once
 
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -49,8 +50,18 @@ LoadResult load_file(const std::string& path);
 // returns the same settings.
 std::string to_toml(const Settings& settings, Secrets secrets = Secrets::kHide);
 
+// Maps the path of a key, such as "route.idempotency.cookies", to a line of TOML without its line break.
+using LinesByKey = std::map<std::string, std::string>;
+
+struct RouteText {
+    std::string toml;
+    bool hides_secrets = false;  // true if "***" stands for a value
+};
+
 // Writes one [[route]] with its secrets hidden. It leaves out the keys in which the route equals `defaults`.
-std::string to_toml(const RouteSettings& route, const RouteSettings& defaults);
+// Each of `extra_lines` goes above its key, or takes the key's place if the key is left out.
+RouteText write_route(const RouteSettings& route, const RouteSettings& defaults,
+                      const LinesByKey& extra_lines);
 
 // Returns the changed keys and tables that a reload cannot apply, such as "runtime.workers" or "admin". The
 // list is sorted, and is empty if a reload is enough.

@@ -1,6 +1,6 @@
 // Writes settings as TOML, and compares the settings that a reload cannot apply.
+#include <functional>
 #include <map>
-#include <sstream>
 #include <string>
 #include <vector>
 
@@ -21,8 +21,12 @@ void print_settings(FieldPrinter& printer, const Settings& settings) {
 // Writes one table, with the tables below it. An inlined table is written as { key = value }.
 class TomlWriter final : public FieldPrinter {
   public:
-    TomlWriter(Secrets mode, std::string path, bool inlined)
-        : FieldPrinter(mode), path_(std::move(path)), inlined_(inlined) {}
+    // Takes a key's path and its line, which is empty for an unset key. Returns the text to write instead.
+    // The filter sees an inlined table as one line, and does not see a map that has its own header.
+    using LineFilter = std::function<std::string(const std::string& path, const std::string& line)>;
+
+    TomlWriter(Secrets mode, std::string path, bool inlined, LineFilter filter = nullptr)
+        : FieldPrinter(mode), path_(std::move(path)), inlined_(inlined), filter_(std::move(filter)) {}
 
     // The plain keys come first, because TOML gives a key after a sub-table's header to that sub-table.
     std::string text() const {
@@ -33,18 +37,25 @@ class TomlWriter final : public FieldPrinter {
   private:
     std::string path_of(Key key) const { return (path_.empty() ? "" : path_ + ".") + std::string(key); }
 
+    void add_line(Key key, std::string line) {
+        if (filter_ && !inlined_) line = filter_(path_of(key), line);
+        if (!line.empty()) lines_.push_back(std::move(line));
+    }
+
     void on_value(Key key, const PrintedField& value, const Notes& notes) override {
-        if (!notes.shown || (value.empty && !notes.unset.empty())) return;
-        if (value.type == PrintedField::Type::kMap && !inlined_) {
+        if (!notes.shown) return;
+        if (value.empty && !notes.unset.empty()) {
+            add_line(key, "");
+        } else if (value.type == PrintedField::Type::kMap && !inlined_) {
             sections_ += "\n[" + path_of(key) + "]\n";
             for (const auto& [name, entry] : value.entries)
                 sections_ += key_text(name) + " = " + entry + "\n";
         } else if (notes.given != nullptr && !*notes.given) {
             // The default is written as a comment. If it were loaded again as a key, it would also
             // limit gRPC calls.
-            lines_.push_back("# " + std::string(key) + ": " + value.literal + ", but none for gRPC calls");
+            add_line(key, "# " + std::string(key) + ": " + value.literal + ", but none for gRPC calls");
         } else {
-            lines_.push_back(std::string(key) + " = " + value.literal);
+            add_line(key, std::string(key) + " = " + value.literal);
         }
     }
 
@@ -56,7 +67,7 @@ class TomlWriter final : public FieldPrinter {
         std::vector<std::string> values;
         for (std::size_t i = 0; i < all.size; ++i) {
             const std::string path = path_of(key) + (all.names.empty() ? "" : "." + key_text(all.names[i]));
-            TomlWriter inner(secrets(), path, inlined);
+            TomlWriter inner(secrets(), path, inlined, filter_);
             all.visit(inner, i);
             if (!inlined) {
                 sections_ += (array ? "\n[[" + path + "]]\n" : "\n[" + path + "]\n") + inner.text();
@@ -66,12 +77,12 @@ class TomlWriter final : public FieldPrinter {
         }
 
         if (values.empty()) return;
-        lines_.push_back(std::string(key) + " = " +
-                         (array ? "[" + joined(values, ", ") + "]" : values.front()));
+        add_line(key, std::string(key) + " = " + (array ? "[" + joined(values, ", ") + "]" : values.front()));
     }
 
     std::string path_;
     bool inlined_;
+    LineFilter filter_;
     std::vector<std::string> lines_;
     std::string sections_;  // each after an empty line
 };
@@ -117,6 +128,21 @@ RestartValues::Values restart_values(const Settings& settings) {
     return values;
 }
 
+std::string route_text(RouteSettings route, Secrets secrets, TomlWriter::LineFilter filter = nullptr) {
+    TomlWriter writer(secrets, "route", /*inlined=*/false, std::move(filter));
+    describe(writer, route);
+    return "[[route]]\n" + writer.text();
+}
+
+LinesByKey lines_by_key(const RouteSettings& route) {
+    LinesByKey lines;
+    route_text(route, Secrets::kHide, [&](const std::string& path, const std::string& line) {
+        lines.emplace(path, line);
+        return line;
+    });
+    return lines;
+}
+
 }  // namespace
 
 std::string to_toml(const Settings& settings, Secrets secrets) {
@@ -125,21 +151,18 @@ std::string to_toml(const Settings& settings, Secrets secrets) {
     return writer.text().substr(1);  // without the first empty line
 }
 
-std::string to_toml(const RouteSettings& route, const RouteSettings& defaults) {
-    const auto whole = [](RouteSettings settings) {
-        TomlWriter writer(Secrets::kHide, "route", /*inlined=*/false);
-        describe(writer, settings);
-        return writer.text();
+RouteText write_route(const RouteSettings& route, const RouteSettings& defaults,
+                      const LinesByKey& extra_lines) {
+    const LinesByKey default_lines = lines_by_key(defaults);
+    const auto filter = [&](const std::string& path, const std::string& line) {
+        std::vector<std::string> lines;
+        if (extra_lines.contains(path)) lines.push_back(extra_lines.at(path));
+        const bool is_default = default_lines.contains(path) && default_lines.at(path) == line;
+        if (!line.empty() && !is_default) lines.push_back(line);
+        return joined(lines, "\n");
     };
-    const std::string omitted = std::string("\n").append(whole(defaults));
-
-    std::string out = "[[route]]\n";
-    std::istringstream lines(whole(route));
-    for (std::string line; std::getline(lines, line);) {
-        const bool is_key = !line.empty() && line.front() != '[';
-        if (!is_key || omitted.find('\n' + line + '\n') == std::string::npos) out.append(line).append("\n");
-    }
-    return out;
+    return {.toml = route_text(route, Secrets::kHide, filter),
+            .hides_secrets = route_text(route, Secrets::kHide) != route_text(route, Secrets::kShow)};
 }
 
 std::vector<std::string> changes_needing_restart(const Settings& running, const Settings& next) {

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <set>
 
+#include "config/route_name.h"
 #include "control/rollout/alert_ids.h"
 #include "control/rollout/sample.h"
 
@@ -24,10 +25,11 @@ bool concerns_the_judge(std::string_view id) {
     return std::ranges::none_of(kIgnored, [&](const char* prefix) { return id.starts_with(prefix); });
 }
 
-// An unnamed route is "route-N", and N changes when a version inserts a route above.
+// Drops the number from the id of an alert about an unnamed route. The number changes when a version inserts
+// a route above, but the alert is still the same.
 std::string without_route_number(const std::string& id) {
     const std::string stem = id.substr(0, id.find_last_not_of("0123456789") + 1);
-    return stem.ends_with(" route-") ? stem : id;
+    return stem.ends_with(std::string(" ") + config::kUnnamedRoutePrefix) ? stem : id;
 }
 
 AlertId id_in_counts(const Health::Alert& alert) {

@@ -155,6 +155,7 @@ def test_the_pasted_lines_stop_the_repeats(target, key, keys):
         post(sidecar, "earlier", target=target)
         twice(sidecar, key, target=target, fields=ADA)
         (path,) = duplicates(sidecar, 3)["paths"]
+        assert "***" not in path["advice"]
         paste(sidecar, path["lines"])
         assert twice(sidecar, key, target=target, fields=ADA) == [200, 200]
         targets = [seen.target for seen in sidecar.upstream.requests]

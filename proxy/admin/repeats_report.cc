@@ -175,7 +175,7 @@ bool content_mode_helps(const config::RouteSettings& route, const PathRepeats& r
 std::string use_content_mode(config::RouteSettings& route) {
     config::IdempotencySettings& keys = *route.idempotency;
     keys.mode = config::KeyMode::kContent;
-    // to_toml() omits this default value, so content mode's own short window will apply.
+    // write_route() omits this default value, so content mode's own short window will apply.
     keys.window = config::kKeyWindow;
     std::string advice =
         fmt::format(" Do that only if two equal POST requests to {} always mean one.", route.match.path);
@@ -209,6 +209,28 @@ std::string advice_without_lines(const config::RouteSettings& route, const PathR
     return "Only an Idempotency-Key from the client can stop these.";
 }
 
+// Returns the lines of a suggested route that do not follow from its settings.
+config::LinesByKey extra_lines_for(const config::Settings& settings, const config::RouteSettings& route,
+                                   const PathRepeats& row) {
+    const config::IdempotencySettings& keys = *route.idempotency;
+    config::LinesByKey lines;
+
+    // In a store of several services, each route must name its namespace, even the empty one.
+    const auto is_foreign = [&](const config::RouteSettings& other) {
+        return other.idempotency && other.idempotency->store == keys.store &&
+               !config::same_service(route, other);
+    };
+    if (keys.key_namespace.empty() && std::ranges::any_of(settings.routes, is_foreign))
+        lines["route.idempotency.namespace"] = "namespace = \"\"";
+
+    if (contains(keys.cookies, config::kCookiePlaceholder)) {
+        lines["route.idempotency.cookies"] =
+            row.cookies.empty() ? "# The repeats had no cookies."
+                                : fmt::format("# The repeats had these cookies: {}", cookie_names(row));
+    }
+    return lines;
+}
+
 // Adds idempotency to `route`, which is a copy of `present` with a narrower match, and writes it as TOML.
 Remedy lines_for(const config::Settings& settings, const config::RouteSettings& present,
                  config::RouteSettings route, const PathRepeats& row) {
@@ -226,22 +248,10 @@ Remedy lines_for(const config::Settings& settings, const config::RouteSettings& 
         advice += " Keys need a timeout, so the new route has one.";
     }
 
-    std::string lines = config::to_toml(route, defaults).append(store);
-    // In a store of several services, each route must name its namespace, even the empty one.
-    const auto is_foreign = [&](const config::RouteSettings& other) {
-        return other.idempotency && other.idempotency->store == route.idempotency->store &&
-               !config::same_service(route, other);
-    };
-    if (route.idempotency->key_namespace.empty() && std::ranges::any_of(settings.routes, is_foreign))
-        lines.insert(lines.find("\nstore = "), "\nnamespace = \"\"");
-    if (lines.find("***") != std::string::npos) advice += " Replace each *** with the present route's value.";
-    const std::string placeholder_line = fmt::format("\ncookies = [\"{}\"]", config::kCookiePlaceholder);
-    if (const std::size_t at = lines.find(placeholder_line); at != std::string::npos) {
-        lines.insert(at, row.cookies.empty()
-                             ? "\n# The repeats had no cookies."
-                             : fmt::format("\n# The repeats had these cookies: {}", cookie_names(row)));
-    }
-    return {.advice = advice, .lines = lines};
+    const config::RouteText text =
+        config::write_route(route, defaults, extra_lines_for(settings, route, row));
+    if (text.hides_secrets) advice += " Replace each *** with the present route's value.";
+    return {.advice = advice, .lines = text.toml + store};
 }
 
 Remedy remedy_for(const config::Settings& settings, const config::RouteSettings& present,
