@@ -1,13 +1,35 @@
-// Tests bound the cost of an algorithm in CPU time, which does not pass while the machine stalls.
+// Tests measure the cost of an algorithm in CPU time, which does not pass while the machine stalls.
 #pragma once
 
 #include <chrono>
+#include <cstddef>
 #include <ctime>
+
+#include <gtest/gtest.h>
 
 namespace outrider {
 
 inline std::chrono::duration<double> cpu_time() {
     return std::chrono::duration<double>(static_cast<double>(std::clock()) / CLOCKS_PER_SEC);
+}
+
+// Fails the test if an item costs far more among `count` items than among a few. `time_for(n)` must process n
+// items, and return the CPU time that this took. `count` must be at least 500.
+//
+// Unlike a bound in seconds, this ratio also holds under a sanitizer or an emulator. Cache misses and page
+// faults raise it to less than ten. Quadratic work raises it to hundreds.
+template <typename TimeFor>
+void expect_linear_time(std::size_t count, const TimeFor& time_for) {
+    constexpr std::size_t kSmallRuns = 50;
+    constexpr double kRatioMax = 20;
+    const std::size_t few = count / 500;
+
+    std::chrono::duration<double> small_runs{0};
+    for (std::size_t run = 0; run < kSmallRuns; ++run)
+        small_runs += time_for(few);
+    const auto item_among_few = small_runs / (kSmallRuns * few);
+    const auto item_among_many = time_for(count) / count;
+    EXPECT_LT(item_among_many / item_among_few, kRatioMax) << "with " << count << " and " << few << " items";
 }
 
 }  // namespace outrider

@@ -1,6 +1,6 @@
 #include "config/load.h"
 
-#include <chrono>
+#include <algorithm>
 #include <cstdio>
 #include <fstream>
 
@@ -274,21 +274,33 @@ TEST(ConfigLoad, TablesWithoutEndAreAnErrorSoon) {
     }
 }
 
-// As many as may be, and every name is wrong: what is near is looked for only for some of them.
-TEST(ConfigLoadAtScale, ThousandsOfMisspeltNamesLoadQuickly) {
-    const std::string tail(50, 'x');
+// Returns a file with `count` routes and clusters. Each route appends `typo` to the name of its cluster.
+std::string file_with_misspelt_clusters(std::size_t count, const std::string& typo) {
     std::string text = smallest_file();
-    for (int i = 0; i < 9'990; ++i) {
-        const std::string name = std::to_string(10'000 + i) + tail;
-        text += "[[route]]\nlistener=\"in\"\ncluster=\"" + name + "a\"\n";
-        text += "[[cluster]]\nname=\"" + name + "b\"\nendpoints=[\"h:1\"]\n";
+    for (std::size_t i = 0; i < count; ++i) {
+        const std::string name = std::to_string(10'000 + i) + std::string(50, 'x');
+        text += "[[route]]\nlistener=\"in\"\ncluster=\"" + name + typo + "\"\n";
+        text += "[[cluster]]\nname=\"" + name + "\"\nendpoints=[\"h:1\"]\n";
     }
-    const auto begin = cpu_time();
-    const LoadResult result = parse_text(text);
-    const std::chrono::duration<double> took = cpu_time() - begin;
-    EXPECT_THAT(result.diagnostics, SizeIs(1001));
-    EXPECT_THAT(result.diagnostics.front().reason, HasSubstr("did you mean '10000"));
-    EXPECT_LT(took.count(), 20) << "it took minutes; a fraction of a second is usual";
+    return text;
+}
+
+// Comparing each wrong name with each known name took minutes.
+TEST(ConfigLoadAtScale, OnlyTheFirstMisspeltNamesGetASuggestion) {
+    const std::vector<std::string> lines = lines_of(parse_text(file_with_misspelt_clusters(9'990, "a")));
+    ASSERT_THAT(lines, SizeIs(1001));
+    EXPECT_THAT(lines.front(), HasSubstr("did you mean '10000"));
+    EXPECT_THAT(lines, ::testing::Contains(HasSubstr("did you mean")).Times(20));
+}
+
+// The typo is too long for a suggestion, whose cost would hide all other work in a small file.
+TEST(ConfigLoadAtScale, UnknownNamesLoadInLinearTime) {
+    expect_linear_time(9'990, [](std::size_t count) {
+        const std::string text = file_with_misspelt_clusters(count, "-wrong");
+        const auto begin = cpu_time();
+        EXPECT_THAT(parse_text(text).diagnostics, SizeIs(std::min<std::size_t>(count, 1001)));
+        return cpu_time() - begin;
+    });
 }
 
 // Comparing every header of every route with those of all earlier routes would take half a minute.

@@ -271,18 +271,19 @@ TEST(WatchHub, IsBoundedAndRemovesCancelledWatchers) {
     EXPECT_TRUE(w.hub.add(*w.store, on("b")).has_value());
 }
 
-// If one took a look at all others it would be 80,000,000,000 of them, more than ten seconds.
-TEST(WatchHubAtScale, ManyOfOneKeyLeaveAtNoCostToEachOther) {
-    Watching w({.watchers_max = 400'000});
+TEST(WatchHubAtScale, TheWatchersOfOneKeyLeaveInLinearTime) {
     for (const WatchRequest& request : {on("a"), on("a", "b")}) {
-        std::vector<WatchId> ids;
-        for (int i = 0; i < 400'000; ++i)
-            ids.push_back(w.watch(request));
-        const auto begun = cpu_time();
-        for (auto id = ids.rbegin(); id != ids.rend(); ++id)
-            w.hub.remove(*id);
-        EXPECT_LT(cpu_time() - begun, std::chrono::seconds(5));
-        EXPECT_EQ(w.hub.size(), 0U);
+        expect_linear_time(400'000, [&](std::size_t count) {
+            Watching w({.watchers_max = count});
+            std::vector<WatchId> ids;
+            for (std::size_t i = 0; i < count; ++i)
+                ids.push_back(w.watch(request));
+            const auto begun = cpu_time();
+            for (auto id = ids.rbegin(); id != ids.rend(); ++id)
+                w.hub.remove(*id);
+            EXPECT_EQ(w.hub.size(), 0U);
+            return cpu_time() - begun;
+        });
     }
 }
 

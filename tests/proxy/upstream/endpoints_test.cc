@@ -1,5 +1,4 @@
 // Tests clusters with very many endpoints: a DNS response must not block a thread or exhaust memory.
-#include <chrono>
 #include <set>
 
 #include <gtest/gtest.h>
@@ -20,6 +19,12 @@ EndpointAddress address(const std::string& ip, std::uint16_t port = 80) {
 std::string ip(std::size_t i) {
     return "10." + std::to_string(i >> 16) + "." + std::to_string((i >> 8) & 255) + "." +
            std::to_string(i & 255);
+}
+std::vector<std::string> ids_of(std::size_t count) {
+    std::vector<std::string> ids;
+    for (std::size_t i = 0; i < count; ++i)
+        ids.push_back(ip(i) + ":80");
+    return ids;
 }
 EndpointSet set_of(std::size_t first, std::size_t count) {
     auto set = std::make_shared<std::vector<EndpointAddress>>();
@@ -42,14 +47,21 @@ TEST(JoinEndpoints, KeepsLiteralsAndTakesEachAddressOnce) {
     EXPECT_EQ(joined.left_out, 0u);
 }
 
+TEST(JoinEndpointsAtScale, TakesLinearTime) {
+    expect_linear_time(500'000, [](std::size_t count) {
+        const std::vector<std::string> ids = ids_of(count);
+        const std::vector<std::string>* const found[] = {&ids, &ids};
+        const auto begin = cpu_time();
+        const JoinedEndpoints joined = join_endpoints({}, found);
+        EXPECT_EQ(joined.endpoints.size() + joined.left_out, count);
+        return cpu_time() - begin;
+    });
+}
+
 TEST(JoinEndpointsAtScale, DropsEndpointsAboveTheLimit) {
-    std::vector<std::string> many;
-    for (std::size_t i = 0; i < 500'000; ++i)
-        many.push_back(ip(i) + ":80");
+    const std::vector<std::string> many = ids_of(2 * config::kEndpointsMax);
     const std::vector<std::string>* const found[] = {&many, &many};
-    const auto begin = cpu_time();
     const JoinedEndpoints joined = join_endpoints({address("192.0.2.1")}, found);
-    EXPECT_LT(cpu_time() - begin, std::chrono::seconds(10)) << "a part of a second is usual";
     EXPECT_EQ(joined.endpoints.size(), config::kEndpointsMax);
     EXPECT_EQ(joined.left_out, many.size() + 1 - config::kEndpointsMax);
     EXPECT_EQ(joined.endpoints.front().id, "192.0.2.1:80");
@@ -69,18 +81,18 @@ TEST(ClusterHealth, KeepsTheStateOfMembersThatStayAndOneForDuplicates) {
     EXPECT_EQ(health.statuses().size(), 1u);
 }
 
-TEST(ClusterHealthAtScale, ManyMembersJoinQuickly) {
-    ClusterHealth health("app", [](const std::string&) {});
-    std::vector<std::string> ids;
-    for (std::size_t i = 0; i < 100'000; ++i)
-        ids.push_back(ip(i));
-    const auto begin = cpu_time();
-    const auto before = health.set_members(ids);
-    ids.insert(ids.begin(), "new");
-    const auto after = health.set_members(ids);
-    EXPECT_EQ(health.statuses().size(), ids.size());
-    EXPECT_LT(cpu_time() - begin, std::chrono::seconds(20)) << "it was minutes; a part of a second is usual";
-    EXPECT_EQ(after.back(), before.back());
+TEST(ClusterHealthAtScale, MembersJoinInLinearTime) {
+    expect_linear_time(100'000, [](std::size_t count) {
+        ClusterHealth health("app", [](const std::string&) {});
+        std::vector<std::string> ids = ids_of(count);
+        const auto begin = cpu_time();
+        const auto before = health.set_members(ids);
+        ids.insert(ids.begin(), "new");
+        const auto after = health.set_members(ids);
+        EXPECT_EQ(health.statuses().size(), ids.size());
+        EXPECT_EQ(after.back(), before.back());
+        return cpu_time() - begin;
+    });
 }
 
 class WorkerClusterTest : public ::testing::Test {
@@ -112,13 +124,16 @@ TEST_F(WorkerClusterTest, KeepsTheEndpointsThatStayEachDuplicateSeparately) {
 
 using WorkerClusterAtScale = WorkerClusterTest;
 
-TEST_F(WorkerClusterAtScale, ManyEndpointsUpdateQuickly) {
-    const auto begin = cpu_time();
-    cluster_->set_endpoints(set_of(0, 100'000));
-    const Ref<Endpoint> last = cluster_->all().back();
-    cluster_->set_endpoints(set_of(50'000, 100'000));
-    EXPECT_LT(cpu_time() - begin, std::chrono::seconds(20)) << "it was a minute; a part of a second is usual";
-    EXPECT_EQ(cluster_->all()[49'999].get(), last.get());
+TEST_F(WorkerClusterAtScale, EndpointsUpdateInLinearTime) {
+    expect_linear_time(100'000, [this](std::size_t count) {
+        cluster_->set_endpoints(set_of(0, 0));
+        const auto begin = cpu_time();
+        cluster_->set_endpoints(set_of(0, count));
+        const Ref<Endpoint> last = cluster_->all().back();
+        cluster_->set_endpoints(set_of(count / 2, count));
+        EXPECT_EQ(cluster_->all()[count / 2 - 1].get(), last.get());
+        return cpu_time() - begin;
+    });
 }
 
 }  // namespace
