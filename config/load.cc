@@ -4,10 +4,10 @@
 #include <span>
 
 #include "base/process_limits.h"
+#include "base/route_name.h"
 #include "config/load_admin.h"
 #include "config/load_control.h"
 #include "config/resources.h"
-#include "config/route_name.h"
 #include "config/rules/rules.h"
 #include "config/rules/validate.h"
 #include "config/schema.h"

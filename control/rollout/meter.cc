@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <set>
 
-#include "config/route_name.h"
+#include "base/route_name.h"
 #include "control/rollout/alert_ids.h"
 #include "control/rollout/sample.h"
 
@@ -29,7 +29,7 @@ bool concerns_the_judge(std::string_view id) {
 // a route above, but the alert is still the same.
 std::string without_route_number(const std::string& id) {
     const std::string stem = id.substr(0, id.find_last_not_of("0123456789") + 1);
-    return stem.ends_with(std::string(" ") + config::kUnnamedRoutePrefix) ? stem : id;
+    return stem.ends_with(std::string(" ") + kUnnamedRoutePrefix) ? stem : id;
 }
 
 AlertId id_in_counts(const Health::Alert& alert) {

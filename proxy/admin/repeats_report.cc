@@ -209,7 +209,7 @@ std::string advice_without_lines(const config::RouteSettings& route, const PathR
     return "Only an Idempotency-Key from the client can stop these.";
 }
 
-// Returns the lines of a suggested route that do not follow from its settings.
+// Returns what write_route() would not write by itself: an empty namespace, and a comment on the cookies.
 config::LinesByKey extra_lines_for(const config::Settings& settings, const config::RouteSettings& route,
                                    const PathRepeats& row) {
     const config::IdempotencySettings& keys = *route.idempotency;

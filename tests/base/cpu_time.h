@@ -16,13 +16,14 @@ inline std::chrono::duration<double> cpu_time() {
 // Fails the test if an item costs far more among `count` items than among a few. `time_for(n)` must process n
 // items, and return the CPU time that this took. `count` must be at least 500.
 //
-// Unlike a bound in seconds, this ratio also holds under a sanitizer or an emulator. Cache misses and page
-// faults raise it to less than ten. Quadratic work raises it to hundreds.
+// The test bounds the ratio of the two costs, so it also holds under a sanitizer or an emulator. Cache misses
+// alone give ratios of up to about 5. A search through all items for each item gives about 100 or more.
 template <typename TimeFor>
 void expect_linear_time(std::size_t count, const TimeFor& time_for) {
+    constexpr std::size_t kSizeFactor = 500;
     constexpr std::size_t kSmallRuns = 50;
     constexpr double kRatioMax = 20;
-    const std::size_t few = count / 500;
+    const std::size_t few = count / kSizeFactor;
 
     std::chrono::duration<double> small_runs{0};
     for (std::size_t run = 0; run < kSmallRuns; ++run)

@@ -1,6 +1,7 @@
 #include "config/load.h"
 
 #include <algorithm>
+#include <chrono>
 #include <cstdio>
 #include <fstream>
 
@@ -285,22 +286,42 @@ std::string file_with_misspelt_clusters(std::size_t count, const std::string& ty
     return text;
 }
 
+// Returns the CPU time for a file whose names differ too much to get a suggestion.
+std::chrono::duration<double> time_without_suggestions(std::size_t count) {
+    const std::string text = file_with_misspelt_clusters(count, "-wrong");
+    const auto begin = cpu_time();
+    EXPECT_THAT(parse_text(text).diagnostics, SizeIs(std::min<std::size_t>(count, 1001)));
+    return cpu_time() - begin;
+}
+
 // Comparing each wrong name with each known name took minutes.
-TEST(ConfigLoadAtScale, OnlyTheFirstMisspeltNamesGetASuggestion) {
+TEST(ConfigLoadAtScale, OnlyTheFirstTwentyMisspeltNamesGetASuggestion) {
+    const auto begin = cpu_time();
     const std::vector<std::string> lines = lines_of(parse_text(file_with_misspelt_clusters(9'990, "a")));
+    const auto with_suggestions = cpu_time() - begin;
+    EXPECT_LT(with_suggestions / time_without_suggestions(9'990), 10);
     ASSERT_THAT(lines, SizeIs(1001));
     EXPECT_THAT(lines.front(), HasSubstr("did you mean '10000"));
     EXPECT_THAT(lines, ::testing::Contains(HasSubstr("did you mean")).Times(20));
 }
 
-// The typo is too long for a suggestion, whose cost would hide all other work in a small file.
 TEST(ConfigLoadAtScale, UnknownNamesLoadInLinearTime) {
-    expect_linear_time(9'990, [](std::size_t count) {
-        const std::string text = file_with_misspelt_clusters(count, "-wrong");
-        const auto begin = cpu_time();
-        EXPECT_THAT(parse_text(text).diagnostics, SizeIs(std::min<std::size_t>(count, 1001)));
-        return cpu_time() - begin;
-    });
+    expect_linear_time(9'990, time_without_suggestions);
+}
+
+TEST(WriteRoute, AnExtraLineGoesAboveItsKeyOrTakesItsPlace) {
+    RouteSettings defaults;
+    defaults.clusters.emplace_back();
+    RouteSettings route = defaults;
+    route.name = "pay";
+    EXPECT_EQ(write_route(route, defaults, {{"route.name", "# above"}, {"route.safe", "# instead"}}).toml,
+              "[[route]]\n# above\nname = \"pay\"\n# instead\n");
+}
+
+TEST(WriteRoute, AsterisksInAValueAreNoHiddenSecret) {
+    RouteSettings route;
+    route.match.path = "/***";
+    EXPECT_FALSE(write_route(route, /*defaults=*/{}, /*extra_lines=*/{}).hides_secrets);
 }
 
 // Comparing every header of every route with those of all earlier routes would take half a minute.

@@ -4,7 +4,7 @@
 #include <cstddef>
 #include <string>
 
-namespace outrider::config {
+namespace outrider {
 
 inline constexpr const char* kUnnamedRoutePrefix = "route-";
 
@@ -13,4 +13,4 @@ inline std::string default_route_name(std::size_t index) {
     return kUnnamedRoutePrefix + std::to_string(index + 1);
 }
 
-}  // namespace outrider::config
+}  // namespace outrider
