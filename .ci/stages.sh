@@ -1,4 +1,4 @@
-# What .ci/run and .ci/nightly share. Each defines functions named stage_NAME, and then calls run_stages.
+# What .ci/run, .ci/nightly and .ci/release share. Each defines functions named stage_NAME, and then calls run_stages.
 # shellcheck shell=bash
 set -euo pipefail
 exec </dev/null
@@ -22,7 +22,7 @@ fixed_addresses() {
     fi
 }
 
-# build_sanitized PRESET TARGET: the stage's tests then run with fixed addresses too.
+# build_sanitized PRESET TARGET…: the stage's tests then run with fixed addresses too.
 build_sanitized() {
     launcher=fixed_addresses
     fixed_addresses scripts/build "$@"

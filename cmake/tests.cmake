@@ -2,16 +2,18 @@
 #
 #   tier      built by             run by
 #   first     the default target   ctest
-#   second    all_tests            ctest -C all -L second
+#   second    second_tests         ctest -C all -L second
 #   nightly   all_tests            ctest -C all -L nightly
 #
 # A test of the first tier needs no privilege and no etcd, and passes although the machine stalls for a second.
 # The label `release` keeps a test from the sanitizers. ThreadSanitizer runs the label `threads` (target `threaded`).
 include(GoogleTest)
 add_custom_target(all_tests)
+add_custom_target(second_tests)
 add_custom_target(threaded)
 add_custom_target(unit_tests)
-add_dependencies(all_tests unit_tests)
+add_dependencies(all_tests second_tests)
+add_dependencies(second_tests unit_tests)
 
 # outrider_add_test(NAME [LABEL…] COMMAND …): a test with neither the label `second` nor `nightly` is in the first tier.
 # Tests run in the top folder, and name their input files relative to it. The time limit only detects a hang.

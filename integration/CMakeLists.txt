@@ -2,7 +2,7 @@
 add_subdirectory(virtual_clock)
 add_custom_target(integration_programs)
 add_dependencies(integration_programs outrider faulty_clock faulty_disk timekeeper virtual_clock)
-add_dependencies(all_tests integration_programs)
+add_dependencies(second_tests integration_programs)
 add_dependencies(threaded integration_programs)
 
 add_test(NAME integration COMMAND ${CMAKE_SOURCE_DIR}/scripts/lib/pytest integration -n auto -m first

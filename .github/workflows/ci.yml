@@ -18,14 +18,13 @@ jobs:
       fail-fast: false
       matrix:
         debian: [12, 13]
-        stages: [lint test second tour, asan tidy fuzz, tsan]
+        stages: [lint test second tour, asan fuzz]
     container:
       image: debian:${{ matrix.debian }}
       # Some tests make network namespaces, and the sanitizers need to turn address randomisation off.
       options: --privileged --init
     env:
       CCACHE_DIR: /var/cache/ccache
-      OUTRIDER_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
     steps:
       - name: Install git, so that the checkout is a repository
         run: |
@@ -33,7 +32,6 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0
           persist-credentials: false
       - uses: actions/cache@v4
         with:

@@ -1,10 +1,14 @@
-# This file only calls .ci/nightly, so the same checks run on a developer's machine.
+# This file only calls .ci/nightly, or on request .ci/release, so the same checks run on a developer's machine.
 name: nightly
 
 on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+    inputs:
+      checks:
+        type: choice
+        options: [nightly, release]
 
 permissions:
   contents: read
@@ -40,4 +44,4 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: .ci/nightly
+      - run: .ci/${{ inputs.checks || 'nightly' }}

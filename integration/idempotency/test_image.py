@@ -1,4 +1,4 @@
-"""The container image, which `.ci/nightly image` builds. podman needs root here."""
+"""The container image, which `.ci/release image` builds. podman needs root here."""
 import os
 import pathlib
 import shutil

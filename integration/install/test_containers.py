@@ -1,4 +1,4 @@
-"""Runs docs/recipes/compose.md and the Dockerfile of one-container.md, with the image of `.ci/nightly image`.
+"""Runs docs/recipes/compose.md and the Dockerfile of one-container.md, with the image of `.ci/release image`.
 
 podman gets its own store and network namespace, so the recipes' names and ports disturb nothing.
 """

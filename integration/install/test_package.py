@@ -1,4 +1,4 @@
-"""The files that scripts/package has made in build/package. `.ci/nightly image` runs both."""
+"""The files that scripts/package has made in build/package. `.ci/release image` runs both."""
 import json
 import os
 import pathlib
