@@ -14,9 +14,6 @@ ARG SETUP_PROFILE=build
 RUN scripts/setup "$SETUP_PROFILE"
 COPY . .
 
-FROM source AS demo
-RUN scripts/build release outrider
-
 FROM tools AS program
 ARG TARGETARCH
 COPY scripts/lib/target.sh scripts/lib/setup-target scripts/lib/

@@ -29,7 +29,7 @@ def test_cmake_names_all_missing_libraries_and_does_not_advise_the_setup(on_fedo
 
 
 def test_a_system_with_everything_needs_no_container(on_fedora):
-    done = on_fedora("sh", "-c", ". scripts/lib/container.sh; wants_container can_test || echo natively")
+    done = on_fedora("sh", "-c", ". scripts/lib/container.sh; wants_container test || echo natively")
     assert (done.stdout, done.stderr) == ("natively\n", "")
 
 

@@ -36,32 +36,40 @@ can_test() {
     return 1
 }
 
-# wants_container can_build|can_test: returns whether to work in a container. That is so if the user chose an engine,
-# or if this system lacks something that scripts/setup cannot install on it. Sets OUTRIDER_SKIP_SETUP on such a system.
+# wants_container build|test: installs what is missing, if it can, and returns whether to work in a container instead.
+# That is so if the user chose an engine, or if something is still missing.
+# Sets OUTRIDER_SKIP_SETUP on a system that scripts/setup does not know.
 wants_container() {
     [ -z "${OUTRIDER_ENGINE:-}" ] || return 0
-    if [ -n "${OUTRIDER_SKIP_SETUP:-}" ] || scripts/setup supported 2>/dev/null; then
-        return 1
+    [ -z "${OUTRIDER_SKIP_SETUP:-}" ] || return 1
+    if ! scripts/setup supported 2>/dev/null; then
+        OUTRIDER_SKIP_SETUP=1
+        ! "can_$1"
+        return
     fi
-    OUTRIDER_SKIP_SETUP=1
-    ! "$1"
+    scripts/setup "$1" && return 1
+    status=$?
+    [ $status -eq 77 ] || exit $status
+    say "packages are missing, so without root this command needs a container"
+    build_by_hand="or run \`scripts/setup $1\` as root, and no container is needed"
 }
 
 # find_engine ALTERNATIVE: sets `engine` to the first one that responds, or exits with advice.
 # Docker's client is often installed while its engine is stopped or closed to this user.
 find_engine() {
-    installed=
+    advice="${OUTRIDER_ENGINE:-Docker or Podman} is needed on this system; install it, and try again"
     for engine in ${OUTRIDER_ENGINE:-docker podman}; do
         command -v "$engine" >/dev/null || continue
-        installed=yes
         complaint=$("$engine" info 2>&1 >/dev/null) && return 0
         say "$engine does not respond: $complaint"
+        case $engine:$complaint in
+            docker:*[Pp]"ermission denied"*)
+                say "join the group docker (\`sudo usermod -aG docker \$USER\`), and log in again; its members can act as root" ;;
+            *) say "start the engine (Docker Desktop, \`systemctl start docker\` or \`podman machine start\`)" ;;
+        esac
+        advice="then try again"
     done
-    if [ -n "$installed" ]; then
-        say "start the engine (Docker Desktop, \`systemctl start docker\` or \`podman machine start\`), and try again"
-    else
-        say "${OUTRIDER_ENGINE:-Docker or Podman} is needed on this system; install it, and try again"
-    fi
+    say "$advice"
     say "$1"
     exit 1
 }
@@ -73,7 +81,7 @@ build_by_hand="or install what docs/recipes/install.md lists, and no container i
 build_stage() {
     stage=$1 image=$2
     shift 2
-    say "building $image on Debian 13 with $engine; the first time takes a while"
+    say "building $image on Debian 13 with $engine; the first time may take 20 minutes on two slow cores"
     "$engine" build --target "$stage" --tag "$image" "$@" . >&2
 }
 

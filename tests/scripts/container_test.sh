@@ -1,13 +1,15 @@
 #!/bin/sh
 # What scripts/demo, scripts/test and scripts/package do on a system other than Debian, up to the engine's command
-# line. The nightly stages `image` and `container` use a real engine.
+# line. The stages `image` and `container` of .ci/release use a real engine.
 set -eu
-root=$1
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 failed=0
-mkdir "$dir/bin"
-for tool in dirname mktemp rm sed; do ln -s "$(command -v "$tool")" "$dir/bin"; done
+# The demo writes below build/, so the scripts run in a copy.
+root=$dir/clone
+mkdir "$dir/bin" "$root"
+cp -R "$1/scripts" "$1/CMakeLists.txt" "$root"
+for tool in chmod dirname mkdir mktemp mv rm sed; do ln -s "$(command -v "$tool")" "$dir/bin"; done
 
 expect() { # SENTENCE STATUS PATTERN SCRIPT ARGUMENT…
     sentence=$1 want=$2 pattern=$3 script=$4
@@ -36,10 +38,17 @@ expect "a tag of another version" 2 "the tag v0.0.1 does not match version [0-9]
 expect "the tag of this version" 1 "Docker or Podman is needed" package "v$2"
 
 printf 'ID=ubuntu\nVERSION_ID="24.04"\n' >"$dir/os-release"
+program docker 'echo "Cannot connect" >&2; exit 1'
+expect "a stopped engine" 1 "docker does not respond: Cannot connect.*start the engine" demo
 program docker 'echo "permission denied" >&2; exit 1'
-expect "a stopped engine" 1 "docker does not respond: permission denied.*start the engine" demo
+expect "an engine that is closed to this user" 1 "permission denied demo: join the group docker" demo
 
 program podman 'echo "podman $*"'
+program uname 'echo Darwin'
+expect "macOS gets no program for Linux" 0 "outrider-demo . demo: the demo's processes" demo
+program uname 'echo Linux'
+expect "the demo leaves its program" 0 "--target program .*the tutorial is $root/build/bin/outrider " demo
+[ -x "$root/build/bin/outrider" ] || { echo "FAILED: the program is missing"; failed=1; }
 expect "the tests get their packages and arguments" 0 "SETUP_PROFILE=test.*podman run .* scripts/test -R Name" test -R Name
 expect "the demo is published on loopback" 0 "--publish 127.0.0.1:8080:1 --publish 127.0.0.1:9901:2 --publish 127.0.0.1:9902:3 " demo
 expect "a printed command enters the container" 0 "OUTRIDER_DEMO_EXEC=podman exec outrider-demo-[0-9]" demo
@@ -58,7 +67,7 @@ expect "a missing library is named" 0 "libuv 1.44 or newer.*podman run" demo
 program cmake 'case $1 in --build) echo "a build on this system"; exit 7 ;; esac'
 program nproc 'echo 1'
 program awk 'echo 1'
-expect "all libraries are present" 7 "^a build on this system $" demo
+expect "all libraries are present" 7 "^demo: the first build may take [^:]* a build on this system $" demo
 expect "the tests need more than libraries" 0 "python3 is missing.*podman run" test
 rm "$dir/bin/cmake"
 
@@ -66,5 +75,14 @@ printf 'ID=debian\nVERSION_ID="11"\n' >"$dir/os-release"
 expect "an old Debian" 0 "podman run" demo
 printf 'ID=debian\nVERSION_ID="13"\n' >"$dir/os-release"
 expect "Debian 13 needs no container" 1 "^setup: dpkg and apt-get are needed" demo
+program dpkg-query true
+program apt-get true
+program id 'echo 1000'
+program sudo 'exit 1'
+for script in demo test; do
+    expect "$script on Debian without root" 0 "without root this command needs a container.*podman run" $script
+done
+rm "$dir/bin/docker" "$dir/bin/podman"
+expect "Debian without root and without an engine" 1 "Podman is needed.*or run .scripts/setup build. as root" demo
 
 exit $failed

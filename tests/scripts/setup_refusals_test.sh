@@ -37,7 +37,7 @@ rm "$dir/bin/dpkg-query"
 printf '#!/bin/sh\nexit 1\n' >"$dir/bin/dpkg-query"
 printf '#!/bin/sh\necho 1000\n' >"$dir/bin/id"
 chmod +x "$dir/bin/dpkg-query" "$dir/bin/id"
-expect "neither root nor sudo" 1 "neither root nor sudo" env PATH="$dir/bin" /bin/sh "$setup"
+expect "neither root nor sudo" 77 "neither root nor sudo" env PATH="$dir/bin" /bin/sh "$setup"
 
 # Everything from Debian and npm is installed, and only Kubernetes is missing.
 rm "$dir/bin/grep"
