@@ -13,12 +13,6 @@ std::string_view segment_from(std::string_view path, std::size_t start) {
     return path.substr(0, path.find('/'));
 }
 
-std::string_view take_last_segment(std::string_view& path) {
-    const std::string_view segment = path.substr(path.rfind('/') + 1);
-    path.remove_suffix(std::min(segment.size() + 1, path.size()));
-    return segment;
-}
-
 // Returns how many leading bytes of `path` match the whole pattern, or nullopt for a mismatch. The match may
 // end inside a segment.
 std::optional<std::size_t> matched_size(std::string_view pattern, std::string_view path, bool any_case) {
@@ -99,29 +93,6 @@ std::string with_ids_from(std::string_view pattern, std::string_view path) {
 std::string spelling_of_route(std::string_view exact, std::string_view prefix, std::string_view path) {
     if (!exact.empty()) return with_ids_from(exact, path);
     return with_ids_from(prefix, path).append(path.substr(prefix_size(prefix, path)));
-}
-
-// Segments are compared from the end, because `location` may have more or fewer leading segments than `path`.
-std::string spelling_of_redirect(std::string_view path, std::string_view location) {
-    location = location.substr(0, location.find_first_of("?#"));
-    std::string_view from = without_last_slash(path);
-    std::string_view to = without_last_slash(location);
-    std::string out(from);
-    bool suffix_matches = false;
-
-    while (!from.empty()) {
-        const std::size_t end = from.size();
-        const std::string_view segment = take_last_segment(to);
-        const bool relative_start = to.empty() && segment.empty() && !location.starts_with('/');
-        if (relative_start || segment == "." || segment == "..") break;
-        if (segment.empty() || !iequals(take_last_segment(from), segment)) return std::string(path);
-        segment.copy(&out[end - segment.size()], segment.size());
-        suffix_matches = true;
-    }
-
-    if (!suffix_matches) return std::string(path);
-    if (location.ends_with('/')) out += '/';
-    return out;
 }
 
 }  // namespace outrider

@@ -50,9 +50,4 @@ std::string with_ids_from(std::string_view pattern, std::string_view path);
 // the text after a prefix, are unchanged. `path` must match with kAnySpelling.
 std::string spelling_of_route(std::string_view exact, std::string_view prefix, std::string_view path);
 
-// Returns `path` with the letter case and the trailing slash that a redirect to `location` asks for. Returns
-// `path` unchanged if the redirect leads to another resource. `location` may be relative, or may have an
-// origin and a proxy's prefix before the path.
-std::string spelling_of_redirect(std::string_view path, std::string_view location);
-
 }  // namespace outrider

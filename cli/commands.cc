@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/json/document.h"
 #include "base/log.h"
 #include "base/process_limits.h"
@@ -103,6 +104,35 @@ int serve(std::string config_path, std::optional<std::string> text) {
     return server.run();
 }
 
+// Returns where the command of `run -c FILE -- COMMAND` must listen.
+Result<config::HostPort> application_address(const config::Settings& settings) {
+    if (contains(settings.leadership, config::Standby::kCold, &config::LeadershipSettings::standby))
+        return Error{"a cold standby must not always run its program; start that with `outrider exec`"};
+
+    std::vector<config::HostPort> local;
+    for (const config::ClusterSettings& cluster : settings.clusters) {
+        if (!proxy::is_application(settings, cluster)) continue;
+        local.insert(local.end(), cluster.endpoints.begin(), cluster.endpoints.end());
+    }
+    if (local.size() == 1) return local.front();
+    return Error{
+        "cannot tell where the command listens; give a cluster named \"app\" one endpoint on this machine"};
+}
+
+int run_file_with_command(const std::string& config_path, const std::vector<std::string>& command) {
+    const config::LoadResult loaded = config::load_file(config_path);
+    if (print_errors(loaded)) return 1;
+    const Result<config::HostPort> address = application_address(*loaded.settings);
+    if (!address) return failed(config_path + ": " + address.error().message);
+    if (const Result<void> usable = check_store_paths(loaded.settings->stores); !usable)
+        return failed(config_path + ": " + usable.error().message);
+    return run_application({.command = command,
+                            .address = *address,
+                            .listeners = loaded.settings->listeners,
+                            .config_text = std::nullopt,
+                            .config_name = config_path});
+}
+
 }  // namespace
 
 int failed(const std::string& reason) {
@@ -120,8 +150,7 @@ void delay_for(Duration delay) {
     loop.run();
 }
 
-int run_sidecar(const std::string& config_path) {
-    init_log();
+int run_sidecar(const std::string& config_path, const std::vector<std::string>& command) {
     if (config::is_control_file(config_path)) {
         return failed(config_path + " configures a node of the quorum; start it with: outrider control -c " +
                       config_path);
@@ -130,6 +159,8 @@ int run_sidecar(const std::string& config_path) {
     if (is_address && ::access(config_path.c_str(), F_OK) != 0)
         return failed("there is no file " + config_path + "; for an application at that address, use --to " +
                       config_path);
+    if (!command.empty()) return run_file_with_command(config_path, command);
+    init_log();
     return serve(config_path, std::nullopt);
 }
 
@@ -159,7 +190,7 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
             return failed("--keys: " + usable.error().message);
         return run_application({.command = options.command,
                                 .address = loaded.settings->clusters.front().endpoints.front(),
-                                .listen = loaded.settings->listeners.front().listen,
+                                .listeners = loaded.settings->listeners,
                                 .config_text = *text,
                                 .config_name = kShorthandName});
     }

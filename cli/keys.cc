@@ -16,9 +16,13 @@
 
 #include "base/bytes.h"
 #include "base/hex.h"
+#include "base/path_pattern.h"
 #include "base/units.h"
 #include "cli/common/admin_client.h"
 #include "cli/ctl/run.h"
+#include "config/text/source.h"
+#include "filters/idempotency/rules/label.h"
+#include "filters/idempotency/rules/not_executed.h"
 
 namespace outrider::cli {
 
@@ -27,16 +31,39 @@ namespace {
 // Holds one entry of a store, as proxy/admin/key_search.h describes it.
 using KeyEntry = nlohmann::ordered_json;
 
+// Selects entries for `keys list`. An empty member selects all. The command compares them itself, because an
+// older sidecar would ignore such parameters, and the list may be used to free keys.
+struct KeySelection {
+    std::string state;
+    std::string service;
+    std::string method;
+    std::string path;    // may have ids, like match.path
+    std::string status;  // such as "500" or "5xx"
+
+    bool matches(const KeyEntry& entry) const {
+        return (service.empty() || entry.value("service", "") == service) &&
+               (method.empty() || iequals(entry.value("method", ""), method)) &&
+               path_matches(path.substr(0, idempotency::RequestName::kPathMax), "",
+                            entry.value("path", "")) &&
+               (status.empty() ||
+                idempotency::lists_status({&status, 1}, entry.value("status", 0), /*retry_after=*/false));
+    }
+};
+
 struct KeysOptions {
     AdminTarget target;
     std::string timeout = "60s";
     std::string store;  // empty: all stores
-    std::string state;
+    KeySelection selection;
     std::vector<std::string> keys;
     bool json = false;
     bool executed = false;
     bool not_executed = false;
     bool force = false;
+
+    // These are the response for the retries of an executed request.
+    int status = 0;
+    std::string body;
 };
 
 std::string percent_encode(std::string_view text) {
@@ -90,11 +117,11 @@ class KeysClient {
     const std::vector<std::string>& stores() const { return stores_; }
     bool has_shared_store() const { return has_shared_store_; }
 
-    // Passes each entry in `state` to `on_entry` once; an empty `state` selects all entries. After an error,
-    // some entries may have been passed already.
-    Result<void> list(const std::string& store, const std::string& state,
+    // Passes each selected entry to `on_entry` once. After an error, some entries may have been passed
+    // already.
+    Result<void> list(const std::string& store, const KeySelection& selection,
                       const std::function<void(const KeyEntry&)>& on_entry) const {
-        const std::string path = "/idempotency/" + store + "?state=" + state + "&cursor=";
+        const std::string path = "/idempotency/" + store + "?state=" + selection.state + "&cursor=";
         std::set<std::string> seen;
         std::string cursor;
         do {
@@ -102,7 +129,7 @@ class KeysClient {
             if (!page) return page.error();
             if (page->status != 200) return Error{"store " + store + ": " + page->detail()};
             for (const KeyEntry& entry : page->body.value("keys", KeyEntry::array())) {
-                if (seen.insert(entry.value("id", "")).second) on_entry(entry);
+                if (selection.matches(entry) && seen.insert(entry.value("id", "")).second) on_entry(entry);
             }
             cursor = page->body.value("cursor", "");
         } while (!cursor.empty());
@@ -132,10 +159,16 @@ class KeysClient {
 
     // Records the outcome that `options` names for the entry's request.
     Result<void> resolve(const KeyEntry& entry, const KeysOptions& options) const {
+        // A sidecar of 0.4 would resolve the key for good, and ignore the response.
+        if (options.status != 0 && !entry.contains("method"))
+            return Error{"this sidecar is too old for --status; nothing was changed"};
         const auto response =
-            call("POST", "/idempotency/" + entry.value("store", "") + "/" + entry.value("id", "") +
-                             "/resolve?outcome=" + (options.executed ? "executed" : "not-executed") +
-                             (options.force ? "&force" : ""));
+            call("POST",
+                 "/idempotency/" + entry.value("store", "") + "/" + entry.value("id", "") +
+                     "/resolve?outcome=" + (options.executed ? "executed" : "not-executed") +
+                     (options.force ? "&force" : "") +
+                     (options.status != 0 ? "&status=" + std::to_string(options.status) : ""),
+                 options.body);
         if (!response) return response.error();
         if (response->status != 200) return Error{response->detail()};
         return {};
@@ -154,8 +187,9 @@ class KeysClient {
     KeysClient(config::HostPort address, Duration timeout)
         : address_(std::move(address)), timeout_(timeout) {}
 
-    Result<Response> call(const std::string& method, const std::string& path) const {
-        const auto response = admin_call(address_, method, path, timeout_);
+    Result<Response> call(const std::string& method, const std::string& path,
+                          const std::string& content = {}) const {
+        const auto response = admin_call(address_, method, path, timeout_, content);
         if (!response)
             return Error{unreachable_message(address_, response.error().message), response.error().code};
         KeyEntry body = KeyEntry::parse(response->body, nullptr, /*allow_exceptions=*/false);
@@ -183,7 +217,8 @@ class EntryPrinter {
             return;
         }
         rows_.emplace_back();
-        for (const char* member : {"claimed", "state", "store", "route", "key", "request_id", "id", "cause"})
+        for (const char* member : {"claimed", "state", "store", "route", "key", "request_id", "id", "service",
+                                   "method", "path", "status", "cause"})
             rows_.back().push_back(cell_of(entry, member));
         if (rows_.size() == kRowsMax) print_rows();
     }
@@ -204,7 +239,8 @@ class EntryPrinter {
 
     void print_rows() {
         std::ranges::sort(rows_);
-        Table table({"TIME", "STATE", "STORE", "ROUTE", "KEY", "REQUEST_ID", "ID", "CAUSE"});
+        Table table({"TIME", "STATE", "STORE", "ROUTE", "KEY", "REQUEST_ID", "ID", "SERVICE", "METHOD",
+                     "PATH", "STATUS", "CAUSE"});
         for (std::vector<std::string>& row : std::exchange(rows_, {}))
             table.add(std::move(row));
         const std::string text = table.text();
@@ -240,14 +276,14 @@ int list_entries(const KeysClient& client, const KeysOptions& options) {
     int code = 0;
     bool empty = true;
     for (const std::string& store : client.stores()) {
-        const auto listed = client.list(store, options.state, [&](const KeyEntry& one) {
+        const auto listed = client.list(store, options.selection, [&](const KeyEntry& one) {
             empty = false;
             printer.add(one);
         });
         if (!listed) code = keys_failed(listed.error().message + "; the list is incomplete");
     }
     if (!printer.finish()) return failed(kOutputLost);
-    if (code == 0 && empty && options.state == "unknown" && client.has_shared_store()) {
+    if (code == 0 && empty && options.selection.state == "unknown" && client.has_shared_store()) {
         std::fputs(
             "outrider: no key is unknown now; the keys of a killed sidecar stay in flight for up to 20 s, "
             "see --state in_flight\n",
@@ -271,8 +307,16 @@ int show_entries(const KeysClient& client, const KeysOptions& options) {
     return std::fflush(stdout) == 0 ? 0 : failed(kOutputLost);
 }
 
+const char* effect_of(const KeysOptions& options) {
+    if (!options.executed) return "not executed; the next retry is executed";
+    return options.status != 0 ? "executed; retries get this response" : "executed; no retry is executed";
+}
+
 // Looks all keys up before the first change, so that an ambiguous key changes nothing.
 int resolve_entries(const KeysClient& client, const KeysOptions& options) {
+    if (!options.body.empty() && options.keys.size() > 1)
+        return failed("--body is the response to one request; name only one key");
+
     std::vector<std::pair<std::string, KeyEntry>> chosen;
     std::set<std::string> seen;
     bool ambiguous = false;
@@ -299,12 +343,15 @@ int resolve_entries(const KeysClient& client, const KeysOptions& options) {
             code = keys_failed(key + ": " + resolved.error().message);
             continue;
         }
-        std::printf(
-            "%s: %s\n", printable(std::string_view(key)).c_str(),
-            options.executed ? "executed; no retry is executed" : "not executed; the next retry is executed");
+        std::printf("%s: %s\n", printable(std::string_view(key)).c_str(), effect_of(options));
         std::fflush(stdout);
     }
     return code;
+}
+
+// An unset shell variable must not select all keys.
+std::string check_not_empty(const std::string& text) {
+    return text.empty() ? "is empty" : "";
 }
 
 // If an option allows extra arguments, CLI11 reads the key "[a,b]" as the keys "a" and "b".
@@ -315,7 +362,43 @@ CLI::Option* add_key_argument(CLI::App& command, std::vector<std::string>& keys)
                     "with a dash")
         ->required()
         ->allow_extra_args(false)
-        ->check([](const std::string& text) { return std::string(text.empty() ? "is empty" : ""); });
+        ->check(check_not_empty);
+}
+
+void add_selection_options(CLI::App& list, KeySelection& selection) {
+    list.add_option("--state", selection.state, "Only keys in this state")
+        ->transform([](const std::string& text) { return text == "in-flight" ? "in_flight" : text; })
+        ->check(CLI::IsMember({"unknown", "in_flight", "done"}));
+    list.add_option("--service", selection.service, "Only keys of this service")->check(check_not_empty);
+    list.add_option("--method", selection.method, "Only keys of requests with this method")
+        ->check(check_not_empty);
+    list.add_option("--path", selection.path, "Only keys of this path, such as /pay or /orders/{id}/refund")
+        ->check([](const std::string& text) {
+            return std::string(text.starts_with('/') ? "" : "must begin with /");
+        });
+    list.add_option("--status", selection.status,
+                    "Only keys that are done with this status, such as 500 or 5xx")
+        ->check([](const std::string& text) {
+            const bool valid = text.size() == 3 && text[0] >= '2' && text[0] <= '9' &&
+                               (text.ends_with("xx") || parse_decimal(text));
+            return std::string(valid ? "" : "expected a status such as 500, or a class such as 5xx");
+        });
+}
+
+void add_response_options(CLI::App& resolve, KeysOptions& options, CLI::Option* executed) {
+    auto* status = resolve.add_option("--status", options.status, "Retries get this status instead of 409")
+                       ->check(CLI::Range(200, 599))
+                       ->needs(executed);
+    const auto read_body = [&options](const std::string& path) {
+        Result<std::string> text = config::read_file(path == "-" ? "/dev/stdin" : path);
+        if (!text) throw CLI::ValidationError("--body", path + " " + text.error().message);
+        options.body = std::move(*text);
+    };
+    resolve
+        .add_option_function<std::string>("--body", read_body,
+                                          "Retries get this JSON, of up to 64 KiB; - is standard input")
+        ->type_name("FILE")
+        ->needs(status);
 }
 
 }  // namespace
@@ -340,9 +423,7 @@ void add_keys(CLI::App& app, int& code) {
     };
 
     auto* list = add("list", "List the keys of all stores", list_entries);
-    list->add_option("--state", options->state, "Only keys in this state")
-        ->transform([](const std::string& text) { return text == "in-flight" ? "in_flight" : text; })
-        ->check(CLI::IsMember({"unknown", "in_flight", "done"}));
+    add_selection_options(*list, options->selection);
     list->add_flag("--json", options->json, "Print a JSON array");
 
     auto* show = add("show", "Show the entries that have a key", show_entries);
@@ -356,13 +437,15 @@ void add_keys(CLI::App& app, int& code) {
     // raised to the maximum, and take_all() makes CLI11 accept fewer.
     key_list->expected(key_list->get_expected_max(), key_list->get_expected_max())->take_all();
     auto* outcome = resolve->add_option_group("outcome", "What the application's records show");
-    outcome->add_flag("--executed", options->executed, "The request took effect: no retry is executed")
-        ->disable_flag_override();
+    auto* executed =
+        outcome->add_flag("--executed", options->executed, "The request took effect: no retry is executed")
+            ->disable_flag_override();
     auto* not_executed = outcome
                              ->add_flag("--not-executed", options->not_executed,
                                         "The request had no effect: the next retry is executed")
                              ->disable_flag_override();
     outcome->require_option(1);
+    add_response_options(*resolve, *options, executed);
     resolve->add_flag("--force", options->force, "Also free keys that are done, and delete their responses")
         ->disable_flag_override()
         ->needs(not_executed);

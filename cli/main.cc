@@ -158,7 +158,8 @@ class CommandLine {
 };
 
 void CommandLine::add_run() {
-    auto* run = app_.add_subcommand("run", "Run the sidecar: run --to 3000 [-- CMD ARG…], or run -c FILE");
+    auto* run = app_.add_subcommand(
+        "run", "Run the sidecar: run --to 3000, or run -c FILE; add -- CMD ARG… to start the application");
     auto* file = run->add_option("-c,--config,file", config_path_, "Configuration file (TOML)");
     auto* to = run->add_option("--to", shorthand_.to,
                                "Serve this application without a file: PORT, HOST:PORT, URL or unix:/path")
@@ -195,11 +196,11 @@ void CommandLine::add_run() {
     run->callback([=, this] {
         if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
         if (const auto dashes = std::ranges::find(arguments_, "--"); dashes != arguments_.end()) {
-            if (to->empty()) throw CLI::RequiresError("a command", "--to");
             shorthand_.command.assign(dashes + 1, arguments_.end());
             if (shorthand_.command.empty()) throw CLI::RequiredError("a command after `--`");
         }
-        code_ = to->empty() ? cli::run_sidecar(config_path_) : cli::run_shorthand(shorthand_, print_config_);
+        code_ = to->empty() ? cli::run_sidecar(config_path_, shorthand_.command)
+                            : cli::run_shorthand(shorthand_, print_config_);
     });
 }
 

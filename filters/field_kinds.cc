@@ -67,7 +67,7 @@ FieldKind look_up_field(std::string_view name) {
             if (fits_field_pattern(lower_name, take_until(rest, ' '))) return row.kind;
         }
     }
-    return FieldKind::kContent;
+    return config::names_account(name) ? FieldKind::kAccount : FieldKind::kContent;
 }
 
 // An entry of the cache. It holds the whole name, so that a hash collision cannot give a credential the kind

@@ -2,7 +2,8 @@
 // content mode, `observe_duplicates`, batching and pipelining all use this one classification.
 //
 // Invariants:
-//   * An unknown field is content. So a gap in the table keeps requests apart, and never merges them.
+//   * An unknown field is content. So a gap in the table never merges requests without a key. Requests
+//     with equal keys are told apart only by credentials, accounts and the route's `scope`.
 //   * A name that looks like a credential is a credential, even if it also matches another kind. The digests
 //     of stored keys depend on this rule.
 #pragma once
@@ -22,6 +23,9 @@ enum class FieldKind : std::uint8_t {
 
     // A signature or a CSRF token is a credential that differs between the requests of one caller.
     kVaryingCredential,
+
+    // The field is content, and also names an account (config::names_account()), but no person.
+    kAccount,
 
     // The field holds the client's address. Forwarded also holds content; see split_forwarded().
     kAddress,

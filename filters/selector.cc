@@ -81,15 +81,33 @@ Value field_value(const Context& context, std::string_view name, Lines lines) {
     }
 }
 
+// The key's own field and fields that change on a retry are excluded; otherwise the retry would execute
+// again. Untrusted fields count too: stored digests contain them, and a further credential can only keep more
+// requests apart.
+bool is_compared(const Context& context, const http::FieldRef& field, FieldKind kind) {
+    const std::string_view name = context.request->name(field);
+    if (field.dropped || field_kind(name) != kind) return false;
+    if (iequals(name, "Idempotency-Key") ||
+        (context.idempotency_settings() && context.idempotency_settings()->key_in_field(name)))
+        return false;
+    // The session field says how new a replica's data must be. A retry may carry a newer value.
+    if (iequals(name, http::kSessionField)) return false;
+    // A member of a leadership group drops untrusted forwarding fields when it forwards to the leader. A
+    // retry may take that way, so a guarded route does not compare those fields.
+    const bool guarded = !context.route->leader_guard.empty();
+    return !guarded || context.trusted() || !http::is_forwarding_field(name) || is_passed(context, field);
+}
+
 // Returns every field that identifies the caller, as "name: value" lines. The lines are sorted by name, so
 // that a retry may reorder its fields.
-std::optional<std::string_view> credentials(const Context& context) {
+std::optional<std::string_view> credentials(const Context& context, bool with_accounts) {
     std::vector<std::string> lines;
     const std::string cookies = named_cookies(context, context.idempotency_settings()->cookies);
     if (!cookies.empty()) lines.push_back("cookie: " + cookies);
     for (const http::FieldRef& field : context.edits.received_fields()) {
         if (field.id == http::FieldId::kCookie && !cookies.empty()) continue;
-        if (is_compared_credential(context, field))
+        if (is_compared_credential(context, field) ||
+            (with_accounts && is_compared(context, field, FieldKind::kAccount)))
             lines.push_back(
                 to_lower(context.request->name(field)).append(": ").append(context.request->value(field)));
     }
@@ -173,21 +191,8 @@ std::string sorted_lines(std::vector<std::string> lines) {
     return text;
 }
 
-// The key's own field and fields that change on a retry are excluded; otherwise the retry would execute
-// again. Untrusted fields count too: stored digests contain them, and a further credential can only keep more
-// requests apart.
 bool is_compared_credential(const Context& context, const http::FieldRef& field) {
-    const std::string_view name = context.request->name(field);
-    if (field.dropped || field_kind(name) != FieldKind::kCredential) return false;
-    if (iequals(name, "Idempotency-Key") ||
-        (context.idempotency_settings() && context.idempotency_settings()->key_in_field(name)))
-        return false;
-    // The session field says how new a replica's data must be. A retry may carry a newer value.
-    if (iequals(name, http::kSessionField)) return false;
-    // A member of a leadership group drops untrusted forwarding fields when it forwards to the leader. A
-    // retry may take that way, so a guarded route does not compare those fields.
-    const bool guarded = !context.route->leader_guard.empty();
-    return !guarded || context.trusted() || !http::is_forwarding_field(name) || is_passed(context, field);
+    return is_compared(context, field, FieldKind::kCredential);
 }
 
 Value select_verbatim(const config::Selector& selector, const Context& context) {
@@ -206,7 +211,7 @@ Value select_verbatim(const config::Selector& selector, const Context& context) 
         case Kind::kCaller:
             return context.caller;
         case Kind::kCredentials:
-            return credentials(context);
+            return credentials(context, /*with_accounts=*/false);
         case Kind::kJson:
             return std::nullopt;  // see base/json/body_values.h
         case Kind::kSource:
@@ -216,6 +221,7 @@ Value select_verbatim(const config::Selector& selector, const Context& context) 
 }
 
 Value select_scope(const config::Selector& selector, const Context& context) {
+    if (selector.kind == Kind::kCredentials) return credentials(context, /*with_accounts=*/true);
     const Value value = select_verbatim(selector, context);
     if (value || selector.kind != Kind::kHeader) return value;
     for (const http::FieldRef& field : context.edits.received_fields()) {

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <string_view>
 
@@ -57,6 +58,9 @@ struct ClientFailure {
 
     // We closed the connection, because the upstream did not acknowledge a PING or our packets.
     bool frozen = false;
+
+    // An HTTP/2 upstream has reset only this stream, with this error, and may have processed the request.
+    std::optional<std::uint32_t> stream_error{};
 
     // Returns true if no connection was established. Nothing was sent then.
     bool is_connect_error() const {
@@ -146,6 +150,11 @@ class ClientStream {
 
     // Returns true if the server is known to have responded to an earlier request on this connection.
     virtual bool reused() const { return false; }
+
+    // Returns true if nothing that is written now can be read: a server on this host has not accepted the new
+    // connection, or has already ended it. In the second case on_failed() follows. This makes system calls.
+    // The handshakes of TLS and HTTP/2 prove an accept, so they give false.
+    virtual bool awaits_accept() { return false; }
 
     // Sends the method of `head` and its fields that are not dropped, with `target` as the path and
     // `authority` as Host. The callback `more(HeadWriter&)` may add up to `more_bound` bytes of fields.

@@ -22,8 +22,52 @@ constexpr std::int64_t kTimeoutCountMax = 99'999'999;
 constexpr std::size_t kTimeoutTextMax = 9;  // eight digits and a unit
 constexpr Duration kTimeoutMax = 10 * 365 * 24h;
 
+constexpr std::string_view kAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+
+constexpr std::string_view kWebType = "application/grpc-web";
+constexpr std::string_view kWebTextType = "application/grpc-web-text";
+constexpr char kWebTrailersFlag = '\x80';
+
+// A server may pad each of its writes, so padding may stand anywhere. The result ends at an invalid byte.
+std::string decode_web_text(std::string_view text) {
+    std::string bytes;
+    std::size_t bits = 0;
+    int bit_count = 0;
+    for (const char c : text) {
+        if (c == '=') {
+            bit_count = 0;
+            continue;
+        }
+        const std::size_t digit = kAlphabet.find(c);
+        if (digit == std::string_view::npos) break;
+        bits = bits << 6 | digit;
+        bit_count += 6;
+        if (bit_count < 8) continue;
+        bit_count -= 8;
+        bytes += static_cast<char>(bits >> bit_count & 0xFF);
+    }
+    return bytes;
+}
+
+// `input` must begin with a whole prefix.
+std::size_t size_in_prefix(std::string_view input) {
+    std::size_t size = 0;
+    for (const char c : input.substr(1, 4))
+        size = size << 8 | static_cast<unsigned char>(c);
+    return size;
+}
+
+// Returns the last frame with its prefix, or nothing if `body` ends inside a frame.
+std::string_view last_frame(std::string_view body) {
+    while (body.size() >= kPrefixSize) {
+        const std::size_t size = kPrefixSize + size_in_prefix(body);
+        if (size == body.size()) return body;
+        body.remove_prefix(std::min(size, body.size()));
+    }
+    return {};
+}
+
 bool is_base64(std::string_view text) {
-    constexpr std::string_view kAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     text = text.substr(0, text.find_last_not_of('=') + 1);
     const std::size_t rest = text.size() % 4;
     if (rest == 1 || text.find_first_not_of(kAlphabet) != std::string_view::npos) return false;
@@ -45,6 +89,10 @@ bool is_content_type(std::string_view content_type) {
     if (!iequals(content_type.substr(0, kContentType.size()), kContentType)) return false;
     const std::string_view rest = trim_ows(content_type.substr(kContentType.size()));
     return rest.empty() || rest.front() == '+' || rest.front() == ';';
+}
+
+bool is_web_type(std::string_view content_type) {
+    return iequals(content_type.substr(0, kWebType.size()), kWebType);
 }
 
 std::string_view code_text(Code code) {
@@ -70,6 +118,30 @@ std::optional<Code> code_of(const http::ResponseHead& head) {
     const http::FieldRef* const field = head.find("grpc-status");
     if (field == nullptr) return {};
     return parse_code(head.value(*field));
+}
+
+std::optional<Code> web_code_of(std::string_view content_type, std::string_view body) {
+    if (iequals(content_type.substr(0, kWebTextType.size()), kWebTextType))
+        return web_code_of(kWebType, decode_web_text(body));
+
+    const std::string_view frame = last_frame(body);
+    if (!frame.starts_with(kWebTrailersFlag)) return {};
+    for (std::string_view lines = frame.substr(kPrefixSize); !lines.empty();) {
+        std::string_view line = take_until(lines, '\n');
+        if (iequals(take_until(line, ':'), "grpc-status"))
+            return parse_code(trim_ows(take_until(line, '\r')));
+    }
+    return {};
+}
+
+Code code_for_reset(std::uint32_t error) {
+    // RFC 9113 section 7 defines these errors.
+    constexpr std::uint32_t kCancel = 8;
+    constexpr std::uint32_t kEnhanceYourCalm = 11;
+    constexpr std::uint32_t kInadequateSecurity = 12;
+    if (error == kCancel) return Code::kCanceled;
+    if (error == kEnhanceYourCalm) return Code::kResourceExhausted;
+    return error == kInadequateSecurity ? Code::kPermissionDenied : Code::kInternal;
 }
 
 int status_for(Code code) {
@@ -145,14 +217,16 @@ void append_message(std::string& out, std::string_view message) {
 Message take_message(std::string_view& input, std::size_t size_max) {
     if (input.size() < kPrefixSize) return {Message::Kind::kNeedMore};
     if (input.front() != '\0') return {Message::Kind::kCompressed};
-    std::size_t size = 0;
-    for (const char c : input.substr(1, 4))
-        size = size << 8 | static_cast<unsigned char>(c);
+    const std::size_t size = size_in_prefix(input);
     if (size > size_max) return {Message::Kind::kTooLarge};
     if (input.size() - kPrefixSize < size) return {Message::Kind::kNeedMore};
     const std::string_view bytes = input.substr(kPrefixSize, size);
     input.remove_prefix(kPrefixSize + size);
     return {Message::Kind::kWhole, bytes};
+}
+
+bool ends_between_messages(std::string_view body) {
+    return body.empty() || !last_frame(body).empty();
 }
 
 }  // namespace outrider::grpc

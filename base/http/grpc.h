@@ -20,6 +20,9 @@ inline constexpr std::string_view kContentType = "application/grpc";
 // Matches "application/grpc", alone or before '+' or ';'. gRPC-Web ("application/grpc-web") is plain HTTP.
 bool is_content_type(std::string_view content_type);
 
+// Matches the content types of gRPC-Web (PROTOCOL-WEB.md), both binary and text.
+bool is_web_type(std::string_view content_type);
+
 // Returns true if the request is a gRPC call: a POST with gRPC's content type, and without an upgrade.
 inline bool is_call(const http::RequestHead& head) {
     return head.method == http::Method::kPost && !head.upgrade &&
@@ -62,6 +65,12 @@ Code parse_code(std::string_view text);
 std::optional<Code> code_of(std::span<const http::Field> trailers);
 std::optional<Code> code_of(const http::ResponseHead& head);
 
+// Returns the grpc-status, if any, in the last frame of a whole gRPC-Web body. Compressed trailers have none.
+std::optional<Code> web_code_of(std::string_view content_type, std::string_view body);
+
+// Returns the code that a client reports if a server resets a processed stream with this error of HTTP/2.
+Code code_for_reset(std::uint32_t error);
+
 // Maps a code to the HTTP status that is used for retries, ejection and metrics.
 int status_for(Code code);
 
@@ -99,5 +108,8 @@ struct Message {
 // Parses the first message of `input`, and removes it from `input` only if the result is kWhole. A message
 // above `size_max` bytes is kTooLarge. The prefix alone decides kTooLarge and kCompressed.
 Message take_message(std::string_view& input, std::size_t size_max);
+
+// Returns true if `body` is empty, or consists of whole messages.
+bool ends_between_messages(std::string_view body);
 
 }  // namespace outrider::grpc

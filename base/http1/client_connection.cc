@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/http/head_writer.h"
+#include "base/uv/accept_queue.h"
 
 namespace outrider::http {
 
@@ -170,6 +171,11 @@ void ClientConnection::on_connected() {
     } else {
         drop();
     }
+}
+
+// A reset also removes the connection from the queue, so the end is checked last.
+bool ClientConnection::awaits_accept() {
+    return !secured() && (uv::peer_is_in_accept_queue(fd()) || peer_gone(/*fin_counts=*/true));
 }
 
 void ClientConnection::on_peer_expiring() {

@@ -96,6 +96,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     std::size_t request_capacity() const override { return read_limit_for_sink(); }
     std::size_t queued() const override { return TcpStream::queued(); }
     bool reused() const final { return uses_ > 1; }
+    bool awaits_accept() override;
     bool bound() const { return handler_ != nullptr; }
     Instant idle_since() const { return idle_since_; }
 

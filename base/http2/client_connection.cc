@@ -429,6 +429,7 @@ http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent,
         .reason = ended() ? "the upstream closed the connection" : "the upstream reset the stream",
         .unprocessed = !head_sent || (code == ErrorCode::kRefusedStream && !response_begun)};
     failure.closed_new_connection = ended() && last_read_ == Instant{};
+    if (!ended() && !failure.unprocessed) failure.stream_error = static_cast<std::uint32_t>(code);
     failure.frozen = frozen_reason_ != nullptr;
     if (failure.frozen) {
         failure.reason = frozen_reason_;

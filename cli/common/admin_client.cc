@@ -72,9 +72,10 @@ config::HostPort reachable_address(config::HostPort address) {
 }
 
 Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
-                                const std::string& path, Duration timeout) {
-    return http_call(reachable_address(address), admin_request(method, path, timeout),
-                     {.server = "outrider"});
+                                const std::string& path, Duration timeout, std::string body) {
+    http::FetchRequest request = admin_request(method, path, timeout);
+    request.body = std::move(body);
+    return http_call(reachable_address(address), request, {.server = "outrider"});
 }
 
 http::Fetch start_admin_call(uv::Loop& loop, const config::HostPort& address, const std::string& method,

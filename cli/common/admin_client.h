@@ -27,10 +27,10 @@ Result<config::HostPort> admin_address(const AdminTarget& target);
 // Replaces a wildcard host, such as 0.0.0.0, by the loopback address. Any other address stays as it is.
 config::HostPort reachable_address(config::HostPort address);
 
-// Sends a request without a body, and blocks until the response has arrived, whatever its status.
+// Sends a request, and blocks until the response has arrived, whatever its status.
 // A timeout, a failed connection, a body above 32 MiB, and a server other than outrider are errors.
 Result<HttpResponse> admin_call(const config::HostPort& address, const std::string& method,
-                                const std::string& path, Duration timeout);
+                                const std::string& path, Duration timeout, std::string body = {});
 
 // Starts the same request on `loop`, and passes the result to `done`. The caller must keep the returned
 // handle, because destroying the handle cancels the request.

@@ -1,5 +1,6 @@
 #include "cli/exec/application.h"
 
+#include <algorithm>
 #include <chrono>
 #include <csignal>
 #include <memory>
@@ -20,6 +21,7 @@
 #include "config/text/syntax.h"
 #include "proxy/admin/admin.h"
 #include "proxy/health/port_probe.h"
+#include "proxy/server/pod.h"
 #include "proxy/server/server.h"
 
 namespace outrider::cli {
@@ -42,19 +44,30 @@ std::optional<bool> has_listener(const config::HostPort& address) {
     return proxy::is_listening(*target);
 }
 
-// Fails if the sidecar could not listen at `listen` after the boot. Otherwise it says where the socket will
-// come from. As a side effect, no inherited socket is passed on to the application.
-Result<uv::SocketOrigin> check_own_port(const config::HostPort& listen) {
-    const auto address = uv::SocketAddress::to_listen(listen.host, listen.port);
-    if (!address) return address.error();
-
+// Fails if the sidecar could not open its listeners after the boot. Otherwise it returns the addresses of
+// those that have no inherited socket. As a side effect, no inherited socket is passed on to the application.
+Result<std::vector<config::HostPort>> check_own_ports(
+    const std::vector<config::ListenerSettings>& listeners) {
     uv::InheritedSockets inherited;
     if (const auto taken = inherited.take(); !taken) return taken.error();
-    if (inherited.find(*address) != nullptr) return uv::SocketOrigin::kInherited;
 
-    if (const auto usable = uv::check_can_listen(uv::fit_to_machine(*address)); !usable)
-        return usable.error();
-    return uv::SocketOrigin::kOwn;
+    std::vector<config::HostPort> own;
+    for (const config::ListenerSettings& listener : listeners) {
+        const auto address = uv::SocketAddress::to_listen(listener.listen.host, listener.listen.port);
+        if (!address) return address.error();
+        if (inherited.find(*address) != nullptr) continue;
+        if (const auto usable = uv::check_can_listen(uv::fit_to_machine(*address)); !usable)
+            return usable.error();
+        own.push_back(listener.listen);
+    }
+    return own;
+}
+
+// Returns true if the application has a listener of its own for outgoing calls.
+bool serves_outgoing_calls(const proxy::Snapshot& snapshot) {
+    return std::ranges::any_of(snapshot.settings.listeners, [&](const config::ListenerSettings& listener) {
+        return !proxy::leads_to_application(snapshot.settings, snapshot.reachable, listener);
+    });
 }
 
 // Takes a started application through the steps that application.h lists. The inherited timer runs step()
@@ -64,8 +77,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     ApplicationRunner(const ApplicationOptions& options, Program& program, int signals)
         : options_(options), program_(program), signals_(signals) {}
 
-    int run(uv::SocketOrigin origin) {
-        wait_for_boot(origin);
+    int run(const std::vector<config::HostPort>& own_ports) {
+        wait_for_boot(own_ports);
         if (!stopping()) serve();
         wait_until_gone();
 
@@ -77,17 +90,18 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     const std::string& name() const { return options_.command.front(); }
     bool stopping() const { return stop_signal_ != 0; }
 
-    void wait_for_boot(uv::SocketOrigin origin) {
+    void wait_for_boot(const std::vector<config::HostPort>& own_ports) {
         log_info("started {}; waiting until it listens at {}", name(), config::to_string(options_.address));
         while (!stopping() && !booted_) {
             wait_and_step();
             // The application may open the platform's port by mistake. Clients would then bypass outrider,
             // and their retries would be executed again.
-            if (origin == uv::SocketOrigin::kOwn && has_listener(options_.listen).value_or(false)) {
-                give_up({fmt::format(
-                    "{} must listen at {}, but outrider's own address {} is now in use; if the "
-                    "command contains $PORT, a shell has replaced that too early",
-                    name(), config::to_string(options_.address), config::to_string(options_.listen))});
+            for (const config::HostPort& own : own_ports) {
+                if (!has_listener(own).value_or(false)) continue;
+                give_up(
+                    {fmt::format("{} must listen at {}, but outrider's own address {} is now in use; if the "
+                                 "command contains $PORT, a shell has replaced that too early",
+                                 name(), config::to_string(options_.address), config::to_string(own))});
             }
             booted_ = has_listener(options_.address).value_or(false);
         }
@@ -172,7 +186,7 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     void begin_stop(int number) {
         if (stopping()) return;
         stop_signal_ = number;
-        signal_due_at_ = uv::read_boot_clock() + kRequestGrace;
+        stop_began_ = uv::read_boot_clock();
     }
 
     // A drain that this class has not begun comes from the admin endpoint.
@@ -196,9 +210,17 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         log_info("{} {}", name(), program_.end_text(why_killed_));
     }
 
+    Duration drain_timeout() const { return server_->snapshot().settings.drain.timeout; }
+
+    // A client can retry any other request, but the key of a request that is cut stays unknown.
+    bool awaits_requests(Instant now) const {
+        const bool awaits_keys = stop_was_requested_ && server_->has_keyed_requests();
+        return now - stop_began_ < (awaits_keys ? drain_timeout() : std::min(kRequestGrace, drain_timeout()));
+    }
+
     void advance_application_stop(Instant now) {
         const bool drained = server_ == nullptr;
-        if (!drained && now < signal_due_at_) return;
+        if (!drained && !signalled_ && awaits_requests(now)) return;
         if (!signalled_) signal_application();
         signalled_ = true;
 
@@ -229,12 +251,15 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     }
 
     void advance_drain(Instant now) {
-        server_->begin_drain();
+        // The application may need its outgoing calls to finish its requests.
+        const bool may_call =
+            !gone_at_ && !program_.first_process_exited() && serves_outgoing_calls(server_->snapshot());
+        server_->begin_drain(may_call ? proxy::Drain::Scope::kInbound : proxy::Drain::Scope::kAll);
         if (gone_at_) {
             server_->fail_queued_requests();
             // Slow clients may still read their last responses. After a crash, they must not delay the
             // restart.
-            const Duration grace = stop_was_requested_ ? config::DrainSettings().timeout : kRequestGrace;
+            const Duration grace = stop_was_requested_ ? drain_timeout() : kRequestGrace;
             if (now >= *gone_at_ + grace) {
                 server_->shutdown_now();
                 return;
@@ -250,9 +275,9 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     proxy::Server* server_ = nullptr;  // null unless the sidecar runs
     bool booted_ = false;
 
-    // The application gets this signal, by `signal_due_at_` at the latest. It is 0 until the stop begins.
+    // The application gets this signal. It is 0 until the stop begins.
     int stop_signal_ = 0;
-    Instant signal_due_at_{};
+    Instant stop_began_{};
     bool signalled_ = false;
     // False if only the application's own end has begun the stop.
     bool stop_was_requested_ = false;
@@ -271,11 +296,12 @@ int run_application(const ApplicationOptions& options) {
     if (!signals) return failed(signals.error().message);
     const std::string& name = options.command.front();
     if (const int code = prepare_for_program(name); code != 0) return code;
-    const Result<uv::SocketOrigin> origin = check_own_port(options.listen);
-    if (!origin) return failed(origin.error().message);
+    const auto own_ports = check_own_ports(options.listeners);
+    if (!own_ports) return failed(own_ports.error().message);
     if (has_listener(options.address).value_or(false)) {
         return failed("another process already listens at " + config::to_string(options.address) +
-                      ", and would get the requests for " + name + "; stop that process, or change --to");
+                      ", and would get the requests for " + name + "; stop that process, or change " +
+                      (options.config_text ? "--to" : "the endpoint"));
     }
 
     // The application must not inherit the platform's PORT, which belongs to outrider. With a Unix socket,
@@ -287,7 +313,7 @@ int run_application(const ApplicationOptions& options) {
     if (!program) return failed("cannot start " + name + ": " + program.error().message);
 
     init_log();
-    return ApplicationRunner(options, **program, *signals).run(*origin);
+    return ApplicationRunner(options, **program, *signals).run(*own_ports);
 }
 
 }  // namespace outrider::cli

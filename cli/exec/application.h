@@ -1,13 +1,15 @@
-// `outrider run --to PORT -- COMMAND` runs the application and its sidecar as one command, for platforms that
+// `outrider run … -- COMMAND` runs the application and its sidecar as one command, for platforms that
 // start only one. This process is both the application's wrapper (wrapper_process.h) and the sidecar.
 //
 //   1. The application boots. The sidecar has not started, because a platform takes an open port for ready.
 //   2. Once the application listens, the sidecar serves.
 //   3. SIGTERM, SIGINT, `outrider drain` or the application's own end starts a drain.
-//   4. The application is signalled when the drain is complete, or after three seconds.
+//   4. The application is signalled when the drain is complete, or after three seconds. Requests with an
+//      idempotency key delay that signal, up to drain.timeout.
 //   5. This process exits when both the drain and all of the application's processes have ended.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -20,10 +22,9 @@ struct ApplicationOptions {
     std::vector<std::string> command;
     // The application will listen at this address, which must be on this machine.
     config::HostPort address;
-    // The sidecar's only listener has this address.
-    config::HostPort listen;
-    // The sidecar serves this configuration, which messages call `config_name`.
-    std::string config_text;
+    std::vector<config::ListenerSettings> listeners;
+    // The sidecar serves this text, which messages call `config_name`. Without a text, that name is a file.
+    std::optional<std::string> config_text;
     std::string config_name;
 };
 

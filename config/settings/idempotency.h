@@ -66,7 +66,8 @@ struct IdempotencySettings {
     Bytes max_response{256 * 1024};
     OnStoreError on_store_error = OnStoreError::kReject;
     OnUnknown on_unknown = OnUnknown::kReject;
-    std::vector<std::string> not_executed{"307",
+    std::vector<std::string> not_executed{"301",
+                                          "307",
                                           "308",
                                           "401",
                                           "403",
@@ -215,7 +216,8 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
          .shown = !s.webhook(),
          .doc = "A response with one of these statuses is not stored: it releases the key, and the next "
                 "retry is executed. `+retry-after` requires the field `Retry-After`. For gRPC calls only the "
-                "names count. A list in the file replaces the default. List a status only if it means that "
+                "names count, and for gRPC-Web they count too. A list in the file replaces the default. List "
+                "a status only if it means that "
                 "**nothing took effect**: frameworks send 408 and a plain 503 while a slow handler still "
                 "runs (a warning says so)."});
     v.field("policy_url", s.policy_url, parse_policy_url,

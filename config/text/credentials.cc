@@ -44,6 +44,23 @@ bool identifies_caller(std::string_view header) {
            any_word(name, [&](std::string_view word) { return contains(kCallerWords, word); });
 }
 
+bool names_account(std::string_view header) {
+    const std::string name = "-" + cgi_name(header);
+    const auto has_part = [&](std::string_view part) { return name.find(part) != std::string::npos; };
+    constexpr std::string_view kAttemptParts[] = {"request-id", "requestid", "correlation", "trace",
+                                                  "timestamp"};
+    if (std::ranges::any_of(kAttemptParts, has_part) || varies_per_request(header)) return false;
+
+    // The short parts must begin a word: X-OrgName names an account, and X-Forgery does not.
+    constexpr std::string_view kAccountParts[] = {
+        "account",     "merchant", "customer", "organization", "partner",   "principal", "company",
+        "workspace",   "project",  "seller",   "userinfo",     "client-id", "clientid",  "client-dn",
+        "client-s-dn", "-org",     "-team",    "-store",       "-shop"};
+    // Shopify's webhooks name their sender in X-Shopify-Shop-Domain, and their delivery in other fields.
+    if (name.starts_with("-x-shopify-")) return has_part("-shop-");
+    return std::ranges::any_of(kAccountParts, has_part);
+}
+
 bool varies_per_request(std::string_view header) {
     const std::string name = to_lower(header);
     for (const std::string_view part : {"signature", "csrf", "xsrf", "nonce"}) {

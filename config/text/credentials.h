@@ -18,6 +18,11 @@ bool carries_credentials(std::string_view name);
 // X-Forwarded-User, Remote-User, X-Auth-Request-Email and X-Consumer-Id.
 bool identifies_caller(std::string_view name);
 
+// Returns true for the fields that say on whose behalf a request is made, such as X-Merchant-Id or
+// Stripe-Account. Many people may share such a value. X-Merchant-Request-Id does not match, because a retry
+// may change that field.
+bool names_account(std::string_view name);
+
 // Returns true for fields that differ between the requests of one caller: signatures, CSRF tokens and nonces.
 bool varies_per_request(std::string_view name);
 

@@ -245,7 +245,7 @@ class Store {
     virtual void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) = 0;
 
     // Applies an operator's decision about a key. The result is kResolved only after the change is durable.
-    virtual void resolve(const Digest& key, Resolution resolution,
+    virtual void resolve(const Digest& key, const Resolution& resolution,
                          std::function<void(Result<Resolved>)> done) = 0;
 
     // Reports the store's health. The work is bounded, so a timer may call this function.

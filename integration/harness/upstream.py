@@ -194,6 +194,10 @@ class ScriptedUpstream:
         for connection in self.connections:
             connection.sock.close()
 
+    def defer_accepts(self):
+        """Lets a request with a key arrive while the clock stands. Otherwise it would poll for its accept."""
+        self._listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, DEADLINE)
+
     def clear(self, script=respond_ok):
         """Resets the script and the records for the next test, and keeps open connections."""
         with self._changed:

@@ -269,6 +269,7 @@ def test_a_copy_gets_the_response_of_a_first_request_whose_client_has_gone(subje
 def test_the_window_ends_before_the_attempt_would(subject):
     with endpoints(ORDERS) as (app,):
         sidecar, alice, key = subject.serve(app.port), person(), fresh_key()
+        app.defer_accepts()
         # The write must not leave early because the machine is busy.
         with clock.stopped(settled=False):
             keyed = post(sidecar, key, fields=alice)

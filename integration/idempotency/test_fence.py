@@ -15,6 +15,7 @@ from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.grpc_peers import GrpcServer, call, fails
+from harness.key_schema import Key
 from harness.keyed import assert_replay, fresh_key, post, posted, problem_of
 from harness.postgres import MISSING, SCHEMA, Postgres, query
 from harness.resilience import Turns, closes, status
@@ -26,6 +27,7 @@ DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/recipes/exactly-once.
 FENCE = {"store": "db", "on_unknown": "fence"}
 FORGED = [(name, "forged") for name in ("Outrider-Claim", "outrider_claim", "OUTRIDER.CLAIM")]
 PAYMENT = b'{"amount": 5}'
+RECEIPT = '{"paid": "5 €"}'
 
 
 @pytest.fixture(scope="module")
@@ -83,13 +85,14 @@ def claims_of(message):
             if re.fullmatch(rb"outrider.claim", name.lower())]
 
 
-def book(postgres, claim):
-    postgres.sql("INSERT INTO payments (amount) VALUES (5); SELECT outrider.mark(%s)", claim, user="app")
+def book(postgres, claim, *response):
+    postgres.sql("INSERT INTO payments (amount) VALUES (5); SELECT outrider.mark%s", (claim, *response),
+                 user="app")
 
 
-def books(postgres, then):
+def books(postgres, then, *response):
     def script(exchange):
-        book(postgres, *claims_of(exchange.request))
+        book(postgres, *claims_of(exchange.request), *response)
         then(exchange)
 
     return script
@@ -132,6 +135,12 @@ def test_the_example_books_once_although_it_is_killed_before_its_mark(postgres, 
             wait_until(lambda: message in example.log(), 10, "the mark's message")
         assert postgres.sql("SELECT id FROM payments") == [(json.loads(first.body)["id"],)]
         assert not postgres.sql("SELECT 1 FROM outrider.keys WHERE early AND client_key = %s", key.encode())
+
+        # No sidecar reports on this claim, so only the mark can have stored a response.
+        with contextlib.closing(postgres.connect("sidecar")) as connection:
+            lost = Key(connection, "fence")
+            fields = [("Outrider-Claim", lost.claim(lease=0).fence)]
+            assert post(sidecar, body=PAYMENT, fields=fields, port=example.port).body == lost.claim().body
 
 
 @pytest.mark.parametrize("failure", [status(500), status(429), closes], ids=["500", "429", "cut"])
@@ -225,7 +234,7 @@ def test_a_batch_carries_no_claim(serve):
 def test_a_stream_that_is_closed_before_its_mark_is_executed_again(serve):
     def streams(exchange):
         exchange.read_body()
-        exchange.send(b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 2000)
+        exchange.send(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n" + b"x" * 2000)
         exchange.connection.wait_closed(DEADLINE)
 
     with ScriptedUpstream(Turns(streams, status(400))) as app:
@@ -235,3 +244,79 @@ def test_a_stream_that_is_closed_before_its_mark_is_executed_again(serve):
             client.reset()
         assert app.connections[0].closed_by_proxy.wait(DEADLINE)
         assert post(sidecar, key).status == 400
+
+
+@pytest.mark.parametrize("marked", [False, True])
+def test_only_a_marked_redirect_binds_other_credentials(postgres, serve, marked):
+    redirects = books(postgres, status(302)) if marked else status(302)
+    with ScriptedUpstream(Turns(redirects, books(postgres, status(201)))) as app:
+        sidecar, key = serve(app.port), fresh_key()
+        first = post(sidecar, key)
+        assert_replay(post(sidecar, key), first)
+        assert post(sidecar, key, fields=[("Cookie", "session=ann")]).status == (409 if marked else 201)
+        assert bookings(postgres) == 1
+
+
+# ---- a mark with a response --------------------------------------------------------------------------------
+
+
+def retry_after(serve, script, **options):
+    with ScriptedUpstream(script) as app:
+        sidecar, key = serve(app.port), fresh_key()
+        post(sidecar, key, **options)
+        retry = post(sidecar, key, **options)
+        assert len(app.heads) == 1
+        return retry
+
+
+@pytest.mark.parametrize("own", [closes, status(500), status(400), status(429), status(201, b"x" * 300_000)],
+                         ids=["cut", "500", "400", "429", "too large"])
+def test_the_response_of_the_mark_stands_in_for_a_lost_one_and_for_an_error(postgres, serve, own):
+    retry = retry_after(serve, books(postgres, own, 201, RECEIPT))
+    assert (retry.status, retry.body.decode()) == (201, RECEIPT)
+    assert (retry.one("content-type"), retry.one("idempotent-replayed")) == (b"application/json", b"true")
+
+
+@pytest.mark.parametrize("marked, own", [(201, 201), (201, 200), (201, 303), (402, 402)])
+def test_any_other_response_of_the_application_replaces_that_of_its_mark(postgres, serve, marked, own):
+    retry = retry_after(serve, books(postgres, status(own, b"own"), marked, RECEIPT),
+                        fields=[("Origin", "https://shop.example")])
+    assert (retry.status, retry.body, retry.one("access-control-allow-origin")) == (own, b"own", None)
+
+
+def test_a_mark_has_header_fields_and_bad_ones_reach_no_client(postgres, serve):
+    fields = {"Location": "/payments/7", "content-TYPE": "image/png", "X-Count": 7, "X-Line": "bad\n",
+              "X-Split": "a\r\nX-Bad: 1", "bad name": "a", "": "bad", ":status": "bad", "X-List": ["bad"],
+              "X-Bad": None, "Content-Length": "1", "Transfer-Encoding": "bad", "Connection": "bad",
+              "Outrider-Service": "bad", "X-Long": "bad" * 3000}
+    retry = retry_after(serve, books(postgres, closes, 201, b"\0\xff", json.dumps(fields)),
+                        fields=[("Origin", "https://shop.example"), ("X-Request-Id", "1")])
+    assert (retry.status, retry.body, retry.all("content-type")) == (201, b"\0\xff", [b"image/png"])
+    assert (retry.one("location"), retry.one("x-count")) == (b"/payments/7", b"7")
+    assert retry.one("access-control-allow-origin") == b"https://shop.example"
+    assert not [name for name, value in retry.fields if b"bad" in (name + value).lower() and name != b"Via"]
+
+
+@pytest.mark.parametrize("code, size, replayed", [(201, 256 << 10, 201), (201, (256 << 10) + 1, 409),
+                                                  (204, 1, 204), (101, 1, 409), (None, 1, 409)])
+def test_no_response_fails_its_mark(postgres, serve, code, size, replayed):
+    assert retry_after(serve, books(postgres, closes, code, "x" * size, "[]")).status == replayed
+    assert bookings(postgres) == 1
+
+
+def test_an_early_mark_stores_no_response(postgres):
+    with contextlib.closing(postgres.connect("sidecar")) as connection:
+        key = Key(connection, "fence")
+        postgres.sql("SELECT outrider.mark(%s, 201, %s)", key.claim(lease=0).fence, RECEIPT, user="app")
+        assert (key.view().state, key.view().replayable) == ("unknown", False)
+
+
+def test_the_mark_of_a_grpc_call_stores_no_response(postgres, serve):
+    def books_and_fails(requests, context):
+        book(postgres, dict(context.invocation_metadata())["outrider-claim"], 200, RECEIPT)
+        fails(13)(requests, context)
+
+    with GrpcServer(books_and_fails) as server:
+        sidecar, key = serve(server.port), fresh_key()
+        assert [call(sidecar, idempotency_key=key).code for _ in range(2)] == [13, 9]
+    assert postgres.sql("SELECT body FROM outrider.keys WHERE client_key = %s", key.encode()) == [(None,)]

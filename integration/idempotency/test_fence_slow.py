@@ -1,4 +1,4 @@
-"""The long proofs of on_unknown = "fence": interleavings, a million keys, and bench/fence."""
+"""The long proofs of on_unknown = "fence": interleavings, a million keys, and two benches."""
 import pathlib
 import subprocess
 import sys
@@ -14,7 +14,7 @@ from harness.postgres import MISSING, PgBouncer, Postgres
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
-BENCH = pathlib.Path(__file__).resolve().parents[2] / "bench/fence"
+BENCH = pathlib.Path(__file__).resolve().parents[2] / "bench"
 
 
 @pytest.mark.parametrize("reports", [False, True])
@@ -67,8 +67,16 @@ def test_unknown_keys_are_found_among_a_million(report):
 
 @pytest.mark.parametrize("options", [[], ["--pgbouncer"]], ids=["direct", "pgbouncer"])
 def test_retried_payments_are_booked_once_under_kills_and_freezes(options, report):
-    result = subprocess.run([sys.executable, BENCH, "--program", PROGRAM, *options],
+    result = subprocess.run([sys.executable, BENCH / "revocations", "--program", PROGRAM, *options],
                             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     report.append(result.stdout)
     assert result.returncode == 0, result.stdout
     assert "10000 payments: 0 doubled, 0 unknown, 0 missing" in result.stdout
+
+
+@pytest.mark.needs("node", "gunicorn")
+def test_every_payment_ends_with_its_response_through_restarts_and_kills(report):
+    result = subprocess.run([sys.executable, BENCH / "fence", "--program", PROGRAM, "--only", "outrider"],
+                            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    report.append(result.stdout)
+    assert result.returncode == 0, result.stdout

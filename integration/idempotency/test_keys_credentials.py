@@ -110,3 +110,16 @@ def test_copies_with_other_credentials_wait_for_the_first(subject, code, statuse
         assert first.response().status == code
         assert sorted(copy.response().status for copy in copies) == statuses
         assert heads(app) == 1 + statuses.count(201)
+
+
+def test_one_merchant_never_gets_the_receipt_of_another(subject):
+    def pay(merchant, attempt, **options):
+        fields = [("X-Merchant-Id", merchant), ("X-Merchant-Request-Id", attempt), ("X-Unheard-Of", attempt)]
+        return post(sidecar, key, fields=fields, **options)
+
+    with endpoints(BOOKS) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        first = pay("ann", 1)
+        assert_replay(pay("ann", 2), first)
+        problem_of(pay("bob", 1), 409, "other-credentials")
+        assert (pay("bob", 1, body=b"amount=2").status, heads(app)) == (201, 2)

@@ -333,6 +333,8 @@ def test_a_late_attempt_is_preempted_at_max_requests(serve):
 def test_late_attempts_take_at_most_three_quarters_of_the_budget():
     few_files = ["sh", "-c", 'ulimit -n 80 && exec "$@"', "sh"]
     with socket.create_server(("127.0.0.1", 0), backlog=256) as hung, endpoints(echo) as (app,):
+        # The requests must be sent, although nobody accepts them.
+        hung.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 60)
         body = (route("pay", match={"path": "/pay"}, cluster="hung", idempotency={"store": "keys"}) + STORE
                 + cluster("hung", hung.getsockname()[1], read_timeout="1ms")
                 + route(cluster="app") + cluster("app", app.port))

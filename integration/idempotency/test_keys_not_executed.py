@@ -1,4 +1,5 @@
 """not_executed: a response that says that nothing was done releases its key. With each kind of store."""
+import base64
 import contextlib
 
 import pytest
@@ -7,7 +8,7 @@ from harness.clock import DEADLINE
 from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, post, posted, problem_of,
                            state_of, waiting)
 from harness.resilience import GENEROUS_RETRY, Gate, Turns, endpoints, heads, resets, status
-from harness.sidecar import wait_until
+from harness.sidecar import route, wait_until
 
 LATER = [(b"Retry-After", b"0")]
 BOOKS = status(201, b"booked")
@@ -22,7 +23,7 @@ def subject(request):
 
 
 def test_by_default_the_retry_after_a_refusal_is_executed(subject):
-    codes = [307, 308, 401, 403, 404, 405, 421, 425, 429]
+    codes = [301, 307, 308, 401, 403, 404, 405, 421, 425, 429]
     with endpoints(Turns(*map(status, codes), status(503, fields=LATER), BOOKS)) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         for code in [*codes, 503]:
@@ -98,3 +99,26 @@ def test_a_rejection_after_an_attempt_that_may_have_been_executed_binds_all_cred
         sidecar, key = subject.serve(app.port, upstream_deduplicates=True, retry=GENEROUS_RETRY), fresh_key()
         assert post(sidecar, key).status == 400
         problem_of(post(sidecar, key, fields=[("Authorization", "new")]), 409, "other-credentials")
+
+
+@pytest.mark.parametrize("location", [b"/pay?created=7", b"https://bank.example/hosted/pay"])
+def test_a_302_frees_no_key_wherever_it_leads(subject, location):
+    with endpoints(status(302, fields=[(b"Location", location)])) as (app,):
+        sidecar = subject.serve(app.port, match={"path": "/pay"}, more=route("rest", cluster="app"))
+        key = fresh_key()
+        first = post(sidecar, key, "/pay/")
+        assert_replay(post(sidecar, key, "/pay/"), first)
+
+
+@pytest.mark.parametrize("code, executions", [(16, 2), (13, 1), (0, 1)])
+@pytest.mark.parametrize("place", ["head", "body", "text"])
+def test_the_status_of_grpc_web_counts_as_that_of_grpc(subject, place, code, executions):
+    trailers = b"grpc-message: no\r\ngrpc-status: %d\r\n" % code
+    frames = [b"\0\0\0\0\2ok", b"\x80" + len(trailers).to_bytes(4, "big") + trailers]
+    kind = "application/grpc-web-text" if place == "text" else "application/grpc-web+proto"
+    body = {"head": b"", "body": b"".join(frames), "text": b"".join(map(base64.b64encode, frames))}[place]
+    fields = [(b"Content-Type", kind.encode())] + [(b"grpc-status", b"%d" % code)] * (place == "head")
+    with endpoints(status(200, body, fields)) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        assert [post(sidecar, key, fields=[("Content-Type", kind)]).body for _ in range(2)] == [body] * 2
+        assert heads(app) == executions

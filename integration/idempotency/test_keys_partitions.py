@@ -11,18 +11,18 @@ from harness.upstream import ScriptedUpstream
 
 def tells_account(exchange):
     exchange.read_body()
-    exchange.reply(body=exchange.request.one("x-account") or b"")
+    exchange.reply(body=exchange.request.one("x-ledger") or b"")
 
 
 def of(account):
-    return [("X-Account", account)]
+    return [("X-Ledger", account)]
 
 
 @pytest.fixture(scope="module")
 def sidecar():
     with KINDS["outrider"]() as quorum, StoreKind("redis") as store, ScriptedUpstream(tells_account) as app:
         group = {"secret": SECRET, "backend": "control", "hold": "20s", "partitions": 2,
-                 "partition_by": "header:X-Account"}
+                 "partition_by": "header:X-Ledger"}
         body = (toml_table("[control]", {"endpoints": quorum.endpoints.split(",")})
                 + toml_table("[leadership.g]", group) + warm_up_body()
                 + route(cluster="app", leader_guard="g", idempotency={"store": "keys"})

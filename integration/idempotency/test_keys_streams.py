@@ -1,5 +1,6 @@
 """A key makes no stream and no upload fail that works without a key."""
 import hashlib
+import queue
 import random
 import threading
 
@@ -8,7 +9,7 @@ import pytest
 from harness import clock, free_port
 from harness.clock import DEADLINE
 from harness.grpc_calls import Hangs
-from harness.grpc_peers import GrpcServer, begin, channel
+from harness.grpc_peers import GrpcServer, begin, channel, result
 from harness.keyed import (ALL_KINDS, KeyedSubject, StoreKind, fresh_key, keyed_body, post, post_bytes,
                            posted, problem_of, sidecar_with, state_of, waiting)
 from harness.resilience import Turns, endpoints, heads, status, wait_until_idle
@@ -52,14 +53,15 @@ def replayed(response):
 class Events:
     """Sends one event, and the rest of the response after open()."""
 
-    def __init__(self, rest=EVENT_CHUNK + b"0\r\n\r\n"):
+    def __init__(self, rest=EVENT_CHUNK + b"0\r\n\r\n", kind=b"text/event-stream"):
+        self.head = STREAM_HEAD.replace(b"text/event-stream", kind)
         self.rest = rest
         self.opened = threading.Event()
         self.open = self.opened.set
 
     def __call__(self, exchange):
         exchange.read_body()
-        exchange.send(STREAM_HEAD + EVENT_CHUNK)
+        exchange.send(self.head + EVENT_CHUNK)
         assert self.opened.wait(DEADLINE)
         exchange.send(self.rest)
         if not self.rest:
@@ -128,9 +130,27 @@ def test_a_stream_is_stored_although_its_client_does_not_read(subject, leaves):
         assert replayed(post(sidecar, key)) == (200, EVENT + rest)
 
 
-@pytest.mark.parametrize("leaves_first", [False, True])
-def test_a_stream_without_client_is_closed_once_it_is_too_large_to_store(subject, leaves_first):
-    with endpoints(events := Events(200 * EVENT_CHUNK + b"4\r\nlast\r\n")) as (app,):
+@pytest.mark.parametrize("ends", [True, False])
+def test_any_other_response_without_client_is_read_until_its_end_or_attempt_end(subject, ends):
+    with endpoints(events := Events(200 * EVENT_CHUNK, b"text/plain")) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"max_response": "1KiB"}, timeout="30s")
+        with posted(sidecar, key := fresh_key()) as client:
+            first_event(client)
+            client.reset()
+        events.open()
+        clock.advance(40)
+        assert state_of(sidecar, key) == "in_flight"
+        if ends:
+            app.connections[-1].send(b"0\r\n\r\n")
+        else:
+            clock.advance(50)
+        wait_until(lambda: state_of(sidecar, key) == ("done" if ends else "unknown"))
+
+
+@pytest.mark.parametrize("leaves_first, kind", [(False, b"text/event-stream"), (True, b"text/event-stream"),
+                                                (True, b"application/x-ndjson; charset=utf-8")])
+def test_a_stream_without_client_is_closed_once_it_is_too_large_to_store(subject, leaves_first, kind):
+    with endpoints(events := Events(200 * EVENT_CHUNK + b"4\r\nlast\r\n", kind)) as (app,):
         sidecar = subject.serve(app.port, idempotency={"max_response": "1KiB", "on_unknown": "reexecute"})
         with posted(sidecar, key := fresh_key()) as client:
             first_event(client)
@@ -287,6 +307,7 @@ def test_an_upload_that_never_left_frees_its_key(subject, http2):
 def test_an_upload_that_times_out_is_cut_for_the_application_too(subject):
     with endpoints(digests) as (app,):
         sidecar, key = subject.serve(app.port, idempotency=SMALL, timeout="4s"), fresh_key()
+        app.defer_accepts()
         with clock.stopped(), RawClient(sidecar.port) as client:
             client.send(upload_head(key) + BODY[:MIB])
             assert app.wait_for(lambda: app.heads)
@@ -372,3 +393,34 @@ def test_a_key_is_not_read_from_an_upload(subject, framing):
         wait_until(lambda: "the body is larger than max_request" in str(sidecar.json("/overview")["alerts"]))
         subject.serve(app.port, idempotency={"key": ["json:/id"], "require": True, **SMALL})
         problem_of(upload(sidecar, "unused", body, framing), 413, "too-large")
+
+
+# ---- gRPC calls that stay open -----------------------------------------------------------------------------
+
+
+def test_a_duplex_stream_is_refused_after_ten_silent_seconds_and_claims_no_key(subject):
+    messages, key = queue.SimpleQueue(), fresh_key()
+    with GrpcServer() as server, channel(subject.serve(server.port).port) as through:
+        running = through.stream_stream("/t.T/M")(iter(messages.get, None),
+                                                  metadata=[("idempotency-key", key)])
+        wait_until(lambda: b"/t.T/M" in subject.sidecar.admin("/requests").body)
+        with clock.stopped():
+            for _ in range(2):
+                messages.put(b"x")
+                clock.advance(9.9)
+                assert not running.done()
+            clock.advance(0.2)
+            refusal = result(running)
+        messages.put(None)
+        assert refusal.code == 9 and "duplex stream" in refusal.details
+        assert (state_of(subject.sidecar, key), server.calls) == ("absent", [])
+
+
+def test_a_call_may_be_silent_inside_a_message(subject):
+    fields = [("Content-Type", "application/grpc")]
+    request = post_bytes(fresh_key(), "/t.T/M", b"\0\0\0\0\2ok", fields=fields)
+    with GrpcServer() as server, subject.serve(server.port).client() as client:
+        client.send(request[:-1])
+        clock.advance(11)
+        client.send(request[-1:])
+        assert client.response().body.endswith(b"ok")

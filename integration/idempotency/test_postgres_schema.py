@@ -145,7 +145,7 @@ def test_renewals_end_at_attempt_end_and_after_a_report(sidecar, later):
     assert cut.renew(cut_claim) == "lost"
     assert result_and(cut, "cause") == ("unknown", "aborted")
     later(LEASE)
-    assert result_and(key, "cause") == ("unknown", "lease_passed")
+    assert (result_and(key, "cause"), key.view().cause) == (("unknown", "unreported"), "lease_passed")
     assert key.renew(claim, lease=WINDOW) == "renewed"
     assert key.claim().result == "in_flight"
     assert key.view().lease_end == key.view().attempt_end == key.view().claimed + ATTEMPT * SECOND
@@ -269,7 +269,8 @@ def test_after_an_early_mark_anything_but_a_2xx_makes_the_key_unknown(sidecar, a
         assert key.settle(claim, *report) == key.settle(claim, *report) == "early"
     else:
         later(LEASE)
-    assert result_and(key, "cause") == ("unknown", "early")
+    assert result_and(key, "cause") == ("unknown", "early" if report else "unreported")
+    assert key.view().cause == "early"
     assert key.but(caller="bob").claim().result == "other_credentials"
     assert count_unknown(sidecar) == 1
     later(ATTEMPT)

@@ -104,6 +104,66 @@ def test_the_list_names_unknown_keys_and_no_credentials(subject):
 
 
 @every_store
+def test_a_key_names_its_request_and_the_list_selects_by_that(subject):
+    def selected(*words):
+        return {entry["key"] for entry in listed(sidecar, "--service", service, *words)}
+
+    with endpoints(Turns(closes, status(500), status(503), BOOKS)) as (app,):
+        service, long_path = fresh_key("shop"), "/" + "x" * 200
+        sidecar = subject.serve(app.port, idempotency={"namespace": service})
+        lost = cut(sidecar, target="/orders/7/refund?token=hunter2", method="PATCH")
+        failed, busy, booked = fresh_key(), fresh_key(), fresh_key()
+        for key, target in (failed, "/pay"), (busy, long_path), (booked, "/pay"):
+            post(sidecar, key, target)
+    entry = look(sidecar, lost)
+    assert (entry["service"], entry["method"], entry["path"]) == (service, "PATCH", "/orders/7/refund")
+    assert look(sidecar, busy)["path"] == long_path[:128]
+    assert selected() == {lost, failed, busy, booked}
+    assert selected("--method", "PATCH") == selected("--path", "/orders/{id}/refund") == {lost}
+    assert selected("--path", long_path) == {busy}
+    assert selected("--status", "5xx") == {failed, busy}
+    assert selected("--status", "500", "--path", "/pay") == {failed}
+    assert keys_command(sidecar, "list", "--service", "").returncode == 2
+
+
+@every_store
+def test_an_operator_gives_the_retries_their_response(subject, tmp_path):
+    (receipt := tmp_path / "receipt.json").write_text('{"id": 7}')
+    with endpoints(closes) as (app,):
+        sidecar = subject.serve(app.port)
+        key, other = cut(sidecar), cut(sidecar)
+        response = ["--status", "201", "--body", receipt]
+        assert "only one key" in resolve(sidecar, key, other, "--executed", *response, code=1)
+        resolve(sidecar, key, "--not-executed", *response, code=2)
+        resolve(sidecar, key, "--executed", "--status", "204", "--body", receipt, code=1)
+        resolve(sidecar, key, "--executed", *response)
+        resolve(sidecar, key, "--executed", "--status", "500", code=1)
+        resolve(sidecar, other, "--executed", "--status", "204")
+        if subject.store.durable:
+            subject.restart()
+        replay = post(sidecar, key, fields=[("Origin", "https://shop.example")])
+        assert (replay.status, replay.body) == (201, receipt.read_bytes())
+        assert replay.one("content-type") == b"application/json"
+        assert replay.one("access-control-allow-origin") == b"https://shop.example"
+        assert replay.all("idempotent-replayed") == [b"true"]
+        assert (post(sidecar, other).status, heads(app)) == (204, 2)
+
+
+@shared
+def test_a_client_may_retry_until_attempt_end_if_only_the_lease_has_passed(subject):
+    with endpoints(gate := Gate(BOOKS)) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        with posted(sidecar, key):
+            wait_until(lambda: gate.waiting == 1)
+            subject.restart()
+        gate.open()
+        for passed, advice in (30, (b"1", None)), (ATTEMPT - 30, (None, b"false")):
+            subject.store.pass_time(passed)
+            problem_of(refusal := post(sidecar, key), 409, "unknown")
+            assert (refusal.one("retry-after"), refusal.one("x-should-retry")) == advice
+
+
+@every_store
 def test_a_key_that_was_executed_is_never_executed_again(subject):
     with endpoints(closes) as (app,):
         sidecar = subject.serve(app.port)
@@ -239,7 +299,8 @@ def test_the_commands_cover_all_stores_and_routes(subject):
         for target in ("/pay", "/order"):
             cut(sidecar, key, target=target)
         heading, *rows = keys_command(sidecar, "list").stdout.splitlines()
-        assert heading.split() == ["TIME", "STATE", "STORE", "ROUTE", "KEY", "REQUEST_ID", "ID", "CAUSE"]
+        assert heading.split() == ["TIME", "STATE", "STORE", "ROUTE", "KEY", "REQUEST_ID", "ID", "SERVICE",
+                                   "METHOD", "PATH", "STATUS", "CAUSE"]
         assert sorted(row.split()[1:4] for row in rows if key in row) == [
             ["unknown", "keys", "all"], ["unknown", "more", "orders"]]
         assert keys_command(sidecar, "show", key).stdout.count("broke off") == 2
@@ -371,6 +432,7 @@ def test_a_flood_of_unknown_keys_and_a_store_that_fills_up():
         wait_until(lambda: "unknown keys: 50;" in sidecar.log(limit=None), 30, "the count in the log")
         assert sidecar.log(limit=None).count("the outcome of key") <= 40, "at most two polls have seen them"
         assert wait_for_alert(sidecar, "50 keys")["details"][10:] == ["and 40 more"]
+        wait_until(lambda: sidecar.log(limit=None).count('"POST /pay" of service "all"') == 50)
         assert not [one for one in sidecar.json("/overview")["alerts"] if "% full" in one["what"]]
         while store_page(sidecar)["memory_bytes"] < 0.8 * (1 << 20):
             assert post(sidecar, fresh_key()).status == 200

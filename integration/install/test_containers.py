@@ -124,8 +124,9 @@ def test_one_container_serves_on_the_platforms_port_and_stops_in_order(host):
     (host.examples / "Dockerfile").write_text("FROM scratch\n" + lines)
     host.run("podman build -t shop .")
     host.run("podman run -d --name shop -e PORT=5000 -p 8080:5000 --read-only --cap-drop all --user 1000 "
-             "shop outrider ledger")
+             "--tmpfs /data:mode=1777 -e DATABASE_URL=/data/keys shop outrider ledger")
     host.pay_when_possible()
+    assert REPLAYED in host.run(PAY)
     host.run("podman exec shop outrider ready")
     host.run("podman stop --time 60 shop")
     assert json.loads(host.run("podman inspect shop"))[0]["State"]["ExitCode"] == 0

@@ -131,12 +131,12 @@ def test_a_redirect_between_the_forms_releases_the_key(named, other, matched, st
         moved = exchange.request.target == other.encode()
         exchange.reply(status if moved else 201, fields=[(b"Location", (origin + named).encode())])
 
-    keys = {"store": "keys", "not_executed": []}
+    keys = {"store": "keys"}
     routes = route("pay", match={"path": matched}, cluster="app", idempotency=keys) + route(cluster="app")
     with app(script=script) as upstream, Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
         seen = [pay(sidecar, path).status for path in (other, named, named)], len(upstream.heads)
-        # On the key's own route, a 302 may follow an effect.
-        assert seen == (([302] * 3, 1) if (status, matched) == (302, other) else ([status, 201, 201], 2))
+        # A 302 may follow an effect.
+        assert seen == (([302] * 3, 1) if status == 302 else ([status, 201, 201], 2))
 
 
 @pytest.mark.parametrize("matched", ["/api/{id}", "/API/{id}"])
@@ -181,8 +181,9 @@ def test_each_spelling_has_the_shard_of_its_route():
         assert [sidecar.get(path).one("x-app") for path in ("/eu/7", "/EU/7")] == [b"b", b"b"]
 
 
-def test_a_route_for_both_forms_stores_a_redirect_between_them():
-    routes = route(match={"path_prefix": "/pay"}, cluster="app", idempotency={"store": "keys"})
+def test_only_not_executed_lets_a_redirect_release_the_key():
+    keys = {"store": "keys", "not_executed": []}
+    routes = route(match={"path_prefix": "/pay"}, cluster="app", idempotency=keys)
     with app(script=lambda exchange: exchange.reply(301, fields=[(b"Location", b"/pay/")])) as upstream, \
          Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
         assert [pay(sidecar, "/pay").status for _ in range(2)] == [301, 301] and len(upstream.heads) == 1

@@ -228,7 +228,7 @@ def begun(stream):
 
 @pytest.mark.parametrize("safe", [False, True])
 @pytest.mark.parametrize("script", [
-    lambda s: s.connection.close(), lambda s: begun(s).reset(INTERNAL_ERROR), lambda s: s.head(200, end=True),
+    lambda s: s.connection.close(), lambda s: s.head(200, end=True),
     lambda s: (begun(s).data(b"\0\0\0\0\7half"), s.connection.close())])
 def test_a_lost_call_is_unavailable(subject, script, safe):
     with Http2Upstream(script) as upstream:
@@ -236,14 +236,22 @@ def test_a_lost_call_is_unavailable(subject, script, safe):
         assert upstream.streams[0].fields["te"] == "trailers"
 
 
-@pytest.mark.parametrize("end", [lambda s: s.connection.close(), lambda s: s.reset(INTERNAL_ERROR),
-                                 lambda s: s.data(b"", end=True)])
-def test_a_call_that_is_lost_after_a_whole_message_is_unavailable(subject, end):
+@pytest.mark.parametrize("after_head", [False, True])
+@pytest.mark.parametrize("error, code", [(0, 13), (1, 13), (INTERNAL_ERROR, 13), (8, 1), (11, 8), (12, 7)])
+def test_the_reset_of_a_live_server_reaches_the_client(subject, error, code, after_head):
+    with Http2Upstream(lambda s: (begun(s) if after_head else s).reset(error)) as upstream:
+        assert (call(subject.serve(upstream.port)).code, len(upstream.streams)) == (code, 1)
+
+
+@pytest.mark.parametrize("end, code", [
+    (lambda s: s.connection.close(), 14), (lambda s: s.reset(INTERNAL_ERROR), 13),
+    (lambda s: s.data(b"", end=True), 13)])
+def test_a_call_that_breaks_after_a_message_is_unavailable_only_without_its_server(subject, end, code):
     with Http2Upstream(lambda s: (begun(s).data(b"\0\0\0"), s.data(b"\0\2ok"))) as upstream, \
          channel(subject.serve(upstream.port).port) as through:
         assert next(running := begin(through)) == b"ok"
         end(upstream.streams[0])
-        assert result(running).code == 14
+        assert result(running).code == code
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -288,7 +296,7 @@ def test_what_a_key_refuses(subject):
 def test_a_response_without_a_status_makes_the_outcome_unknown(subject):
     with Http2Upstream(lambda s: begun(s).data(bytes(5), end=True)) as upstream:
         sidecar, key = subject.serve(upstream.port, idempotency={"store": "keys"}, more=STORE), fresh_key()
-        assert call(sidecar, idempotency_key=key).code == 14
+        assert call(sidecar, idempotency_key=key).code == 13
         got = call(sidecar, idempotency_key=key)
         assert (got.code == 9
                 and sidecar.admin("/idempotency/keys/" + got.trailers["outrider-key"]).status == 200)

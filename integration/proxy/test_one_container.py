@@ -1,7 +1,9 @@
 """`outrider run --to PORT -- COMMAND`, as docs/recipes/one-container.md describes it."""
 import contextlib
+import json
 import os
 import pathlib
+import re
 import shlex
 import shutil
 import signal
@@ -12,11 +14,13 @@ import sys
 import pytest
 
 from harness import accepts, clock, free_port
-from harness.built import PROGRAM
+from harness.built import PROGRAM, SOURCE
 from harness.clock import DEADLINE
+from harness.postgres import MISSING, Postgres
 from harness.recipe_text import Section
 from harness.redis_servers import Server
-from harness.sidecar import Load, Sidecar, namespace_or_skip, request_bytes, run, wait_until
+from harness.sidecar import (Load, Sidecar, cluster, listener, namespace_or_skip, request_bytes, route, run,
+                             wait_until)
 from harness.wrapped import is_alive
 
 # The test steers this server with files. It notes each signal, and /slow responds once `respond` exists.
@@ -52,6 +56,8 @@ while server.fileno() >= 0:
     with client:
         head = client.recv(4096)
         if b"/slow" in head:
+            if b"/events" in head:
+                client.sendall(b"HTTP/1.0 200 OK\\r\\nContent-Type: text/event-stream\\r\\n\\r\\n")
             note("request")
             wait_for("respond")
         if head:
@@ -61,6 +67,7 @@ os._exit(7)
 """
 PYTHON = [sys.executable, "-S", "-c", APPLICATION]
 SIGNALS = [signal.SIGTERM, signal.SIGINT]
+PAYMENT = {"method": "POST", "body": b"", "fields": [("Idempotency-Key", "a")]}
 
 
 class Container(Sidecar):
@@ -102,10 +109,10 @@ class Container(Sidecar):
         wait_until(lambda: accepts(self.port))
 
     @contextlib.contextmanager
-    def slow_request(self):
+    def slow_request(self, target="/slow", **options):
         self.wait_for_port()
         with self.client() as client:
-            client.send(request_bytes("/slow", last=True))
+            client.send(request_bytes(target, last=True, **options))
             wait_until(lambda: "request" in self.events())
             yield client
 
@@ -170,6 +177,77 @@ def test_the_application_gets_one_signal_after_three_seconds_and_may_still_respo
         box.allow("exit")
         assert box.wait() == 7
         assert box.events() == ["request", number.name]
+
+
+@pytest.mark.parametrize("target, seconds", [("/slow", 25), ("/slow/events", 3)])
+def test_a_request_with_a_key_delays_the_signal_unless_it_is_an_event_stream(target, seconds):
+    with Container("--keys", "./keys") as box, box.slow_request(target, **PAYMENT), clock.stopped():
+        box.signal(signal.SIGTERM)
+        wait_until(lambda: "draining" in box.log())
+        clock.advance(seconds - 0.1)
+        assert box.events() == ["request"]
+        clock.advance(0.2)
+        wait_until(lambda: "SIGTERM" in box.events())
+
+
+class ContainerWithFile(Container):
+    def command(self):
+        return [*Sidecar.command(self), "--", *self.application]
+
+
+@pytest.mark.parametrize("host", ["0.0.0.0", "127.0.0.1"])
+def test_a_command_with_a_file_is_reloaded_and_can_call_out_until_it_ends(host):
+    box, outbound = ContainerWithFile(drain={"timeout": "10m"}), free_port()
+    box.listeners = listener(box.port, host=host) + listener(outbound, "outbound")
+    box.body = (route("legacy", match={"path": "/legacy"}, cluster="bank")
+                + route(cluster="app", idempotency={"store": "keys"}) + cluster("app", box.app_port)
+                + route("ping", listener="outbound", match={"path": "/ping"}, respond={"body": "pong"})
+                + route("bank", listener="outbound", cluster="bank")
+                + cluster("bank", discover="dns:localhost:1") + '[store.keys]\nkind = "memory"\n')
+    with box:
+        with box.slow_request(**PAYMENT) as client:
+            assert box.reload()[0] == 200
+            box.signal(signal.SIGTERM)
+            wait_until(lambda: not accepts(box.port))
+            clock.advance(30)
+            assert (box.events(), box.get("/ping", port=outbound).body) == (["request"], b"pong")
+            box.allow("respond")
+            assert client.response().status == 200
+        assert box.wait() == 7
+
+
+def test_a_file_must_say_where_its_command_listens(tmp_path):
+    (file := tmp_path / "two.toml").write_text(listener(1) + route(cluster="web") + cluster("web", 2, 3))
+    done = run("run", "-c", file, "--", "true")
+    assert done.returncode == 1 and "cannot tell where the command listens" in done.stderr
+
+
+@pytest.mark.skipif(bool(MISSING), reason=MISSING)
+@pytest.mark.parametrize("place", ["README", "Dockerfile", "file"])
+def test_the_documented_lines_keep_a_key_beyond_their_container(place):
+    (dockerfile,) = Section("one-container", "Run outrider and the application in one container").blocks
+    with_file = Section("one-container", "With a configuration file")
+    (line,) = re.findall("^outrider run .* -- .*", (SOURCE / "README.md").read_text(), re.M)
+    words = {"README": shlex.split(line), "file": shlex.split(with_file.commands[0]),
+             "Dockerfile": json.loads(re.search("ENTRYPOINT (.*)", dockerfile)[1])}[place]
+
+    def status_in_new_container():
+        box = Container()
+        box.environment = {"DATABASE_URL": postgres.url(), "PORT": str(box.port)}
+        options = [word.replace("3000", str(box.app_port)) for word in words[1:words.index("--")]]
+        admin = [] if place == "file" else ["--admin", str(box.admin_port)]
+        box.text = lambda: (with_file.blocks[0].replace("3000", str(box.app_port))
+                            + f'[admin]\nlisten = "127.0.0.1:{box.admin_port}"\n')
+        box.command = lambda: [PROGRAM, *options, *admin, "--", *PYTHON]
+        with box:
+            box.wait_for_port()
+            response = pay(box)
+            return response.status, response.one("idempotent-replayed")
+
+    with Postgres() as postgres:
+        assert status_in_new_container() == (200, None)
+        # The file has `fence`, and this application does not mark.
+        assert status_in_new_container() == ((409, None) if place == "file" else (200, b"true"))
 
 
 def test_a_drain_signals_the_application_as_soon_as_its_requests_have_ended():
@@ -244,7 +322,7 @@ def test_an_application_that_takes_the_platforms_port_is_stopped():
 
 @pytest.mark.parametrize("arguments, code, words", [
     ("--to 1 -- echo started", 1, "in use"), ("--to 1 -- no-such-program", 127, "PATH"),
-    ("--to 1 --", 2, "a command"), ("--to 1 echo started", 2, "`--`"), ("-c f -- echo started", 2, "--to")])
+    ("--to 1 --", 2, "a command"), ("--to 1 echo started", 2, "`--`"), ("-c f -- echo started", 1, "read")])
 def test_a_mistake_starts_no_application(arguments, code, words):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         result = run("run", *arguments.split(), env={**os.environ, "PORT": str(taken.getsockname()[1])})
@@ -335,7 +413,7 @@ GUNICORN, NODE, NPM, PUMA = Section("one-container", "Commands").commands
     pytest.param(PUMA, marks=pytest.mark.needs("puma"), id="puma")])
 @pytest.mark.nightly
 def test_a_real_server_starts_and_stops_under_load_without_a_failure(line, number):
-    box = Container(program=shlex.split(line.removeprefix("outrider run --to 3000 -- ")))
+    box = Container(program=shlex.split(line.partition(" -- ")[2]))
     for name, text in SOURCES.items():
         (box.directory / name).write_text(text)
     with box:

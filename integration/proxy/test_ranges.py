@@ -143,8 +143,9 @@ def test_an_idempotency_key_of_another_account_is_another_request(two):
     assert sidecar.reload(ranges({"": "accounts-a", "m": "accounts-m"}, **keyed) + clusters)[0] == 200
     again = pay("m")
     assert (again.one("x-app"), again.one("idempotent-replayed")) == (b"a", b"true"), "a split forgets no key"
-    assert pay("a").status == 422
-    assert (len(low.requests), len(high.requests)) == (1, 0)
+    other = pay("a")
+    assert (other.status, other.one("idempotent-replayed")) == (200, None)
+    assert (len(low.requests), len(high.requests)) == (2, 0)
 
 
 def test_requests_for_two_clusters_share_no_call(two):

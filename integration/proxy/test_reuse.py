@@ -6,6 +6,7 @@ import socket
 
 import pytest
 
+from harness import clock
 from harness.clock import DEADLINE
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
@@ -342,3 +343,15 @@ def test_requests_that_a_follower_forwards_share_no_connection_to_the_applicatio
             log_in(alice)
             for _ in range(4):
                 assert (follower.get().status, ask(alice).body) == (401, b"alice")
+
+
+@pytest.mark.parametrize("method, size, fields, connections", [
+    ("POST", 1, [], 2), ("PUT", 200_000, [], 2), ("PUT", 1, [], 1),
+    ("POST", 1, [("Authorization", "NTLM TlRMTVNTUAABAAAA")], 1)])
+def test_only_a_request_that_can_be_resent_takes_a_long_idle_connection(serve, method, size, fields,
+                                                                        connections):
+    with ScriptedUpstream() as app, serve(app.port).client() as client, clock.stopped():
+        for idle, expected in (0, 1), (0.9, 1), (1.1, connections):
+            clock.advance(idle)
+            assert ask(client, fields=fields, method=method, body=b"x" * size).status == 200
+            assert len(app.connections) == expected

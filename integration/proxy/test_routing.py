@@ -10,6 +10,7 @@ import pytest
 from harness import clock, free_port
 from harness.clock import DEADLINE
 from harness.dns_server import DnsServer
+from harness.http2_upstream import Http2Upstream
 from harness.exposition import scrape
 from harness.sidecar import Load, Sidecar, app, apps, ask, cluster, namespace_or_skip, route, wait_until
 from harness.upstream import ScriptedUpstream
@@ -549,6 +550,33 @@ def test_requests_follow_a_name_within_five_seconds_whatever_its_ttl(namespace):
         clock.advance(5.1)
         wait_until(lambda: dns.count("a.ledger") > asked)
         assert spread(sidecar, 2) == {"two": 2}, "no request waits for the lookup"
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("protocol", ["http1", "http2"])
+def test_a_name_that_is_gone_keeps_only_the_connections_from_before_its_last_answer(namespace, protocol):
+    # A client with a login has its own connection in both protocols.
+    def pay(client):
+        return ask(client, method="POST", body=b"", fields=[("Authorization", "NTLM TlRMTVNTUAAB")]).status
+
+    zone = {("a.ledger", "A"): (600, ["127.0.0.1"])}
+    app = ScriptedUpstream() if protocol == "http1" else Http2Upstream(lambda s: s.head(200, end=True))
+    body = route(cluster="app") + cluster("app", f"a.ledger:{app.port}", protocol=protocol,
+                                          limits={"hold": "0s"})
+    with app, DnsServer(zone) as dns, Sidecar(body, prefix=namespace.prefix) as sidecar, \
+            sidecar.client() as old, clock.stopped():
+        assert pay(old) == 200
+        clock.advance(5.1)
+        dns.zone.clear()
+        clock.advance(5.1)
+        clock.advance(4)
+        with sidecar.client() as new:
+            assert pay(new) == 200, "a short fault fails no request"
+            clock.advance(1.1)
+            assert (pay(new), pay(old), sidecar.get().status) == (503, 200, 503)
+        dns.zone.update(zone)
+        clock.advance(1.1)
+        assert sidecar.get().status == 200
 
 
 @pytest.mark.needs("namespaces")

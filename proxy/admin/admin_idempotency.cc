@@ -10,6 +10,7 @@
 #include "proxy/admin/admin_reply.h"
 #include "proxy/admin/key_search.h"
 #include "proxy/admin/store_monitor.h"
+#include "proxy/layers/stored_response.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {
@@ -80,11 +81,11 @@ AdminReply no_such_key() {
     return admin_problem(404, "the store has no such key");
 }
 
-std::string_view outcome_name(Resolution resolution) {
-    return resolution == Resolution::kExecuted ? "executed" : "not-executed";
+std::string_view outcome_name(const Resolution& resolution) {
+    return resolution.outcome == Resolution::kExecuted ? "executed" : "not-executed";
 }
 
-AdminReply resolved_reply(const std::string& store, const KeyView& entry, Resolution resolution,
+AdminReply resolved_reply(const std::string& store, const KeyView& entry, const Resolution& resolution,
                           Resolved resolved) {
     switch (resolved) {
         case Resolved::kResolved:
@@ -107,15 +108,50 @@ AdminReply resolved_reply(const std::string& store, const KeyView& entry, Resolu
     return admin_problem(500, "");
 }
 
-void resolve_entry(const Stores& stores, const AdminRequest& request, Resolution resolution,
+Result<Resolution> parse_resolution(const AdminRequest& request) {
+    const std::string outcome = query_parameter(request.query, "outcome");
+    const std::string force = query_parameter(request.query, "force");
+    const std::string status = query_parameter(request.query, "status");
+    if (!force.empty() && (outcome != "not-executed" || (force != "1" && force != "true")))
+        return Error{"to free a key that is done, add ?outcome=not-executed&force"};
+
+    if (!status.empty() || !request.body.empty()) {
+        const std::uint64_t number = parse_decimal(status).value_or(0);
+        if (outcome != "executed" || number < 200 || number > 599)
+            return Error{"to store a response, add ?outcome=executed&status=N, with N from 200 to 599"};
+        if ((number == 204 || number == 304) && !request.body.empty())
+            return Error{"a response with status " + status + " has no body; leave the body out"};
+        return Resolution(Resolution::kExecuted,
+                          {static_cast<std::uint16_t>(number), supplied_response(request.body)});
+    }
+    if (outcome == "executed") return Resolution(Resolution::kExecuted);
+    if (outcome != "not-executed") return Error{"add ?outcome=executed or ?outcome=not-executed"};
+    return Resolution(force.empty() ? Resolution::kNotExecuted : Resolution::kForceNotExecuted);
+}
+
+void resolve_entry(Server& server, const AdminRequest& request, const Resolution& wanted,
                    const Admin::Done& done) {
+    const Stores& stores = server.stores();
     const std::string& name = request.parameters[0];
     const std::weak_ptr<idempotency::Store> weak = stores.find(name);
+    idempotency::ResponseCodec codec;
+    for (const config::StoreSettings& store : server.snapshot().settings.stores) {
+        if (store.name == name) codec.secrets = store.encryption_keys;
+    }
+
     with_entry(stores, request, done, no_such_key(), [=](const KeyView& entry) {
         const auto store = weak.lock();
         if (!store) {
             done(no_such_store(name));
             return;
+        }
+        Resolution resolution = wanted;
+        if (idempotency::Completion& given = resolution.completion; given.response) {
+            if (idempotency::parse_request_name(entry.label.request).grpc) {
+                done(admin_problem(409, "the key belongs to a gRPC call; resolve it without a response"));
+                return;
+            }
+            given.response = codec.encode(entry.id, given.status, given.response);
         }
         store->resolve(entry.id, resolution, [=](const Result<Resolved>& resolved) {
             if (!resolved) {
@@ -128,7 +164,7 @@ void resolve_entry(const Stores& stores, const AdminRequest& request, Resolution
             if (*resolved == Resolved::kResolved) {
                 log_info("store {}: an operator resolved {} as {}{}", name, entry_text(entry),
                          outcome_name(resolution),
-                         resolution == Resolution::kForceNotExecuted ? ", by force" : "");
+                         resolution.outcome == Resolution::kForceNotExecuted ? ", by force" : "");
             }
             done(resolved_reply(name, entry, resolution, *resolved));
         });
@@ -200,26 +236,16 @@ void Admin::show_key(const AdminRequest& request, const Done& done) {
 }
 
 void Admin::resolve_key(const AdminRequest& request, const Done& done) {
-    const std::string outcome = query_parameter(request.query, "outcome");
-    if (const std::string force = query_parameter(request.query, "force"); !force.empty()) {
-        if (outcome != "not-executed" || (force != "1" && force != "true")) {
-            done(admin_problem(400, "to free a key that is done, add ?outcome=not-executed&force"));
-            return;
-        }
-        resolve_entry(server_.stores(), request, Resolution::kForceNotExecuted, done);
+    const Result<Resolution> resolution = parse_resolution(request);
+    if (!resolution) {
+        done(admin_problem(400, resolution.error().message));
         return;
     }
-    for (const Resolution resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
-        if (outcome == outcome_name(resolution)) {
-            resolve_entry(server_.stores(), request, resolution, done);
-            return;
-        }
-    }
-    done(admin_problem(400, "add ?outcome=executed or ?outcome=not-executed"));
+    resolve_entry(server_, request, *resolution, done);
 }
 
 void Admin::forget_key(const AdminRequest& request, const Done& done) {
-    resolve_entry(server_.stores(), request, Resolution::kNotExecuted, done);
+    resolve_entry(server_, request, Resolution::kNotExecuted, done);
 }
 
 }  // namespace outrider::proxy

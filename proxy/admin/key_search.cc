@@ -53,7 +53,7 @@ void take_step(const std::shared_ptr<RunningSearch>& running) {
     });
 }
 
-std::string ascii_quoted(const std::string& text) {
+std::string ascii_quoted(std::string_view text) {
     return Json(text).dump(-1, ' ', /*ensure_ascii=*/true, Json::error_handler_t::replace);
 }
 
@@ -105,11 +105,15 @@ std::string_view cause_text(idempotency::UnknownReason why) {
 }
 
 Json entry_json(const std::string& store, const KeyView& entry) {
+    const idempotency::RequestName request = idempotency::parse_request_name(entry.label.request);
     Json out = {{"id", entry.id.hex()},
                 {"store", store},
                 {"route", entry.label.route},
                 {"key", entry.label.key},
-                {"request_id", entry.label.request_id},
+                {"service", request.service},
+                {"method", request.method},
+                {"path", request.path},
+                {"request_id", request.id},
                 {"state", state_name(entry.phase)}};
     if (entry.phase == KeyPhase::kUnknown) out["cause"] = cause_text(entry.why);
     if (entry.phase == KeyPhase::kDone) {
@@ -129,8 +133,13 @@ Json entry_json(const std::string& store, const KeyView& entry) {
 
 std::string entry_text(const KeyView& entry) {
     const idempotency::KeyLabel& label = entry.label;
-    return fmt::format("key {} (route {}, request {}, claimed {}, id {})", ascii_quoted(label.key),
-                       ascii_quoted(label.route), ascii_quoted(label.request_id), rfc3339(entry.claimed),
+    const idempotency::RequestName request = idempotency::parse_request_name(label.request);
+    std::string target;
+    if (!request.method.empty())
+        target = ", " + ascii_quoted(fmt::format("{} {}", request.method, request.path));
+    if (!request.service.empty()) target += " of service " + ascii_quoted(request.service);
+    return fmt::format("key {} (route {}, request {}{}, claimed {}, id {})", ascii_quoted(label.key),
+                       ascii_quoted(label.route), ascii_quoted(request.id), target, rfc3339(entry.claimed),
                        entry.id.hex());
 }
 

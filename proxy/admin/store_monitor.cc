@@ -4,7 +4,6 @@
 #include <cstdint>
 #include <functional>
 #include <optional>
-#include <set>
 #include <utility>
 
 #include <fmt/ranges.h>
@@ -12,12 +11,12 @@
 #include "base/log.h"
 #include "base/units.h"
 #include "proxy/admin/key_search.h"
+#include "proxy/admin/unknown_key_log.h"
 #include "proxy/server/stores.h"
 
 namespace outrider::proxy {
 
 struct StoreMonitor::Polled {
-    static constexpr std::size_t kLoggedMax = 20;
     static constexpr std::size_t kReportedMax = 10;
     // The count of unknown keys stays the same if one key is resolved while another becomes unknown. So the
     // keys are listed again periodically. A listing is costly: it reads 4,096 sets of a Redis Cluster.
@@ -28,9 +27,10 @@ struct StoreMonitor::Polled {
     // A store of the kind "log" whose disk hangs never reports its status.
     static constexpr Duration kSilenceMax = std::chrono::seconds(15);
 
-    // Returns true if a listing of the unknown keys must begin.
+    // Returns true if the next page of the unknown keys must be read.
     bool on_status(idempotency::StoreStatus status, Instant now);
-    void on_unknown_keys(std::vector<idempotency::KeyView> keys);
+    void on_unknown_keys(idempotency::KeyPage page);
+    void log_unknown_keys();
     void on_silence();
 
     bool has_report() const { return has_status && !store.expired(); }
@@ -42,7 +42,8 @@ struct StoreMonitor::Polled {
     bool has_status = false;
     Instant list_at{};
     Instant count_changed_at{};
-    std::set<idempotency::Digest> listed{};
+    std::string cursor{};  // of an unfinished listing
+    UnknownKeyLog log{};
 };
 
 bool StoreMonitor::Polled::on_status(idempotency::StoreStatus status, Instant now) {
@@ -54,8 +55,13 @@ bool StoreMonitor::Polled::on_status(idempotency::StoreStatus status, Instant no
     }
     report.status = std::move(status);
     has_status = true;
-    if (report.status.unknown == 0U) on_unknown_keys({});
-    if (!has_count || report.status.unknown == 0U || now < list_at || listing) return false;
+    if (report.status.unknown == 0U) report.unknown_keys.clear();
+    if (log.has_waiting()) {
+        log_unknown_keys();
+        return false;
+    }
+    if (!has_count || report.status.unknown == 0U || listing || (cursor.empty() && now < list_at))
+        return false;
 
     listing = true;
     const Duration delay_min = kListDelayPerKey * std::min(*report.status.unknown, kListDelayKeysMax);
@@ -63,25 +69,26 @@ bool StoreMonitor::Polled::on_status(idempotency::StoreStatus status, Instant no
     return true;
 }
 
-void StoreMonitor::Polled::on_unknown_keys(std::vector<idempotency::KeyView> keys) {
-    std::ranges::sort(keys, std::greater(), [](const auto& key) { return key.claimed.unix_micros; });
-    std::set<idempotency::Digest> ids;
-    std::size_t added = 0;
-    for (const idempotency::KeyView& key : keys) {
-        ids.insert(key.id);
-        if (listed.contains(key.id)) continue;
-        ++added;
-        if (added > kLoggedMax) continue;
+void StoreMonitor::Polled::on_unknown_keys(idempotency::KeyPage page) {
+    std::ranges::sort(page.keys, std::greater(), [](const auto& key) { return key.claimed.unix_micros; });
+    log.add(page);
+    if (log.has_waiting()) {
+        log_unknown_keys();
+        log_warning("store {}: unknown keys: {}; `outrider keys list --state unknown` names them all",
+                    report.name, std::max<std::uint64_t>(*report.status.unknown, page.keys.size()));
+    }
+
+    // The report shows keys of a listing's first page.
+    if (page.keys.size() > kReportedMax) page.keys.resize(kReportedMax);
+    if (cursor.empty()) report.unknown_keys = std::move(page.keys);
+    cursor = std::move(page.cursor);
+}
+
+void StoreMonitor::Polled::log_unknown_keys() {
+    for (const idempotency::KeyView& key : log.take_batch()) {
         log_warning("store {}: the outcome of {} is unknown: {}", report.name, entry_text(key),
                     cause_text(key.why));
     }
-    if (added != 0) {
-        log_warning("store {}: unknown keys: {}; `outrider keys list --state unknown` names them all",
-                    report.name, std::max<std::uint64_t>(*report.status.unknown, keys.size()));
-    }
-    listed = std::move(ids);
-    if (keys.size() > kReportedMax) keys.resize(kReportedMax);
-    report.unknown_keys = std::move(keys);
 }
 
 void StoreMonitor::Polled::on_silence() {
@@ -108,9 +115,10 @@ void StoreMonitor::poll(const Stores& stores, Instant now) {
         const auto on_page = [polled, now](Result<idempotency::KeyPage> page) {
             polled->listing = false;
             if (page) {
-                polled->on_unknown_keys(std::move(page->keys));
+                polled->on_unknown_keys(std::move(*page));
                 return;
             }
+            polled->cursor.clear();
             polled->list_at = now;
         };
         store->status([polled, now, on_page](idempotency::StoreStatus status) {
@@ -118,7 +126,7 @@ void StoreMonitor::poll(const Stores& stores, Instant now) {
             polled->asked_at.reset();
             if (!open || !polled->on_status(std::move(status), now)) return;
             const idempotency::KeyQuery query{
-                .phase = idempotency::KeyPhase::kUnknown, .key = std::nullopt, .cursor = ""};
+                .phase = idempotency::KeyPhase::kUnknown, .key = std::nullopt, .cursor = polled->cursor};
             search_keys(open, {.query = query}, on_page);
         });
     }

@@ -257,11 +257,27 @@ class Discovery::Cluster final : private Timer {
 
         auto set = std::make_shared<std::vector<EndpointAddress>>(std::move(joined.endpoints));
         name_service(*set);
+        mark_unlisted(*set);
         if (!set->empty()) inherited_.reset();
         if (inherited_) *set = *inherited_;
         add_tls(*set);
         add_leaders(*set);
         set_ = std::move(set);
+    }
+
+    // An address stays listed while the configuration or any existing name has it.
+    void mark_unlisted(std::vector<EndpointAddress>& endpoints) const {
+        std::unordered_map<std::string_view, Instant> listed_until;  // by id
+        for (const DnsSource& source : sources_) {
+            for (const std::string& id : source.endpoints())
+                listed_until[id] = std::max(listed_until[id], source.last_listed().value_or(Instant::max()));
+        }
+        for (const EndpointAddress& literal : literals_)
+            listed_until.erase(literal.id);
+        for (EndpointAddress& e : endpoints) {
+            const auto found = listed_until.find(e.id);
+            if (found != listed_until.end() && found->second != Instant::max()) e.last_listed = found->second;
+        }
     }
 
     // Only the registry and gossip list sidecars. Other sources may list any server, under any name.

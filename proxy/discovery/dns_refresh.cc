@@ -10,6 +10,8 @@ constexpr Duration kLookupIntervalMin = std::chrono::seconds(1);
 constexpr Duration kLookupIntervalMax = std::chrono::seconds(5);
 // A short fault in a zone must not end the traffic that open connections would carry without a sidecar.
 constexpr Duration kMissingNameGrace = std::chrono::seconds(30);
+// A new connection would fail at once without a sidecar, and might reach the next owner of the address.
+constexpr Duration kNewConnectionGrace = std::chrono::seconds(5);
 
 }  // namespace
 
@@ -22,7 +24,9 @@ bool DnsRefresh::on_resolved(Instant now, std::vector<std::string> endpoints, Du
 
     std::sort(endpoints.begin(), endpoints.end());
     endpoints.erase(std::unique(endpoints.begin(), endpoints.end()), endpoints.end());
-    const bool changed = endpoints != endpoints_;
+    const bool changed = endpoints != endpoints_ || unlisted_;
+    unlisted_ = false;
+    last_answer_ = now;
     endpoints_ = std::move(endpoints);
     return changed;
 }
@@ -33,7 +37,9 @@ bool DnsRefresh::on_missing(Instant now) {
     if (!missing_since_) missing_since_ = now;
     const bool expired = now - *missing_since_ >= kMissingNameGrace;
     const auto is_lost = [&](const std::string& id) { return expired || recently_unhealthy_.contains(id); };
-    return std::erase_if(endpoints_, is_lost) != 0;
+    const bool was_unlisted = unlisted_;
+    unlisted_ = !endpoints_.empty() && now - *missing_since_ >= kNewConnectionGrace;
+    return std::erase_if(endpoints_, is_lost) != 0 || (unlisted_ && !was_unlisted);
 }
 
 // The interval is long, so that sidecars with working endpoints add no load to a failing DNS server.

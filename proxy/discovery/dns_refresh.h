@@ -7,8 +7,9 @@
 //   * A name is resolved every 5 s, or after its TTL if that is shorter, but at most once a second.
 //   * The interval is one second while the name does not exist or has no healthy endpoint. A newly unhealthy
 //     endpoint shortens only one interval, so an address that never works causes no further lookups.
-//   * A failure of DNS removes no endpoint. A name that does not exist loses its endpoints after 30 s,
-//     because another service may get their addresses. It loses recently unhealthy endpoints at once.
+//   * A failure of DNS removes no endpoint. A name that does not exist gets no new connections after 5 s,
+//     because another service may get its addresses. It loses its endpoints after 30 s, and recently
+//     unhealthy ones at once.
 //   * endpoints() holds "ip:port", sorted and without duplicates. So a server that rotates its records
 //     changes nothing.
 //
@@ -26,11 +27,11 @@ namespace outrider::proxy {
 
 class DnsRefresh {
   public:
-    // Records a successful lookup, and returns true if endpoints() has changed. An empty list
-    // counts as on_missing().
+    // Records a successful lookup, and returns true if endpoints() or last_listed() has changed. An empty
+    // list counts as on_missing().
     bool on_resolved(Instant now, std::vector<std::string> endpoints, Duration ttl);
 
-    // Records that the name does not exist, and returns true if endpoints() has changed.
+    // Records that the name does not exist, and returns true if endpoints() or last_listed() has changed.
     bool on_missing(Instant now);
 
     // Records a lookup in which no server said whether the name exists, such as a timeout.
@@ -45,7 +46,14 @@ class DnsRefresh {
     // Returns the last good endpoints, or none before the first result.
     const std::vector<std::string>& endpoints() const { return endpoints_; }
 
+    // Returns the time of the last good answer, once the name has not existed for 5 s.
+    std::optional<Instant> last_listed() const {
+        return unlisted_ ? std::optional(last_answer_) : std::nullopt;
+    }
+
   private:
+    Instant last_answer_{};
+    bool unlisted_ = false;
     Instant last_lookup_{};
     Duration interval_{};
     std::vector<std::string> endpoints_;

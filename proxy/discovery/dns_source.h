@@ -22,7 +22,7 @@ class DnsSource final : private Timer {
   public:
     // Starts the first lookup of `name`. Each address becomes an endpoint with `port`. `cluster` only appears
     // in the log. `on_result` runs after each lookup, and must not destroy this object; its argument says
-    // whether endpoints() has changed.
+    // whether endpoints() or last_listed() has changed.
     DnsSource(uv::Loop& loop, uv::Resolver& resolver, std::string cluster, std::string name,
               std::uint16_t port, std::function<void(bool changed)> on_result);
 
@@ -32,6 +32,7 @@ class DnsSource final : private Timer {
 
     const std::string& name() const { return name_; }
     const std::vector<std::string>& endpoints() const { return refresh_.endpoints(); }
+    std::optional<Instant> last_listed() const { return refresh_.last_listed(); }
 
     // Returns true once a lookup has ended, with or without success.
     bool attempted() const { return attempted_; }

@@ -273,6 +273,21 @@ constexpr Problem kProblems[] = {
         "up; do not use a new key. The operator can record the outcome with `outrider keys resolve`.",
         hint("the key's outcome is unknown", "route.idempotency.on_unknown", kResolveKeys),
         "urn:outrider:idempotency:unknown", grpc::Code::kFailedPrecondition),
+    row(kKeyUnknownYet, 409, "http_request_error", Flag::kKeyConflict, kRetry,
+        "Whether the first request with this idempotency key took effect is not known yet: its sidecar was "
+        "lost before the response, or cannot reach the store. Retry with the same key; do not use a new key.",
+        hint("the key's outcome is unknown", "route.idempotency.on_unknown", kResolveKeys),
+        "urn:outrider:idempotency:unknown"),
+    row(kKeyDoneUnreported, 409, "http_request_error", Flag::kKeyConflict, kRetry,
+        "The first request with this idempotency key took effect, but its response is not stored yet. Retry "
+        "with the same key, or look the operation up; do not use a new key.",
+        rejection("the key's response was not stored yet"), "urn:outrider:idempotency:done"),
+    row(kKeyOnOpenStream, 400, "http_request_error", Flag::kClientProtocolError, kFinal,
+        "A call with an idempotency key is sent only when its request has ended, but this call stayed open "
+        "and silent for 10 s. Nothing was done. Send a duplex stream without a key.",
+        hint("a gRPC stream with a key did not end its request", "route.idempotency",
+             "Give duplex methods a route without keys."),
+        "urn:outrider:idempotency:open-stream", grpc::Code::kFailedPrecondition),
     row(kKeyBodyTooLarge, 413, "http_request_error", Flag::kClientProtocolError, kFinal,
         "The body is too large to read the required idempotency key from it.",
         hint("the body is too large for a key", "route.idempotency.max_request", kRaiseSize),

@@ -79,6 +79,9 @@ enum class Failure : std::uint8_t {
     kKeyDone,            // the response was not recorded
     kKeyUnknownAborted,  // the upstream's connection broke off
     kKeyUnknownLost,     // the first request's sidecar died
+    kKeyUnknownYet,      // only its lease has passed
+    kKeyDoneUnreported,  // the same, after a mark
+    kKeyOnOpenStream,
     kKeyBodyTooLarge,
     kBodyBudgetFull,  // the memory budget is full
     kKeyStoreFull,

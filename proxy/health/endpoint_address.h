@@ -2,10 +2,12 @@
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
+#include "base/time.h"
 #include "base/tls/options.h"
 #include "base/uv/tcp_stream.h"
 
@@ -33,6 +35,10 @@ struct EndpointAddress {
     // Each request names this service, so that another service at the address can refuse it
     // (base/http/service_field.h). The string is empty unless the endpoint comes from the registry or gossip.
     std::string service{};
+
+    // If the endpoint's DNS name has ceased to exist, this is the time of its last good answer. Another
+    // service may have the address by now, so only connections from before that time are used.
+    std::optional<Instant> last_listed{};
 };
 
 // Holds all endpoints of a cluster. A set never changes, so threads share it without a lock.

@@ -5,7 +5,6 @@
 #include <algorithm>
 
 #include "base/bytes.h"
-#include "base/check.h"
 #include "base/debug_log.h"
 #include "base/log.h"
 #include "base/overloaded.h"
@@ -13,6 +12,7 @@
 #include "filters/request_identity.h"
 #include "proxy/layers/idempotent_request.h"
 #include "proxy/layers/stored_response.h"
+#include "proxy/request/cors.h"
 #include "proxy/request/worker_context.h"
 
 namespace outrider::proxy {
@@ -21,10 +21,33 @@ using filters::KeyOutcome;
 
 namespace {
 
-constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
+// A key needs the whole request, which the client of a duplex stream ends only after it has got responses.
+constexpr Duration kGrpcSilenceMax = std::chrono::seconds(10);
 
-// A full store gets room when its oldest key expires, which may take a day. An operator can make room sooner.
-constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
+KeyPolicy key_policy_of(const Request& request) {
+    if (request.context.key->from_content) return KeyPolicy::kContent;
+    if (request.route->settings->idempotency->webhook()) return KeyPolicy::kWebhook;
+    const bool fenced = request.route->idempotency->policy.on_unknown == idempotency::OnUnknown::kFence;
+    return fenced ? KeyPolicy::kFence : KeyPolicy::kAtMostOnce;
+}
+
+// gRPC-Web counts too.
+bool speaks_grpc(const Request& request) {
+    return request.context.grpc || grpc::is_web_type(request.head().value_of(http::FieldId::kContentType));
+}
+
+idempotency::KeyLabel key_label_of(const Request& request) {
+    const filters::Context& context = request.context;
+    const std::string& service = context.node->service;
+    return {.route = request.route->settings->name,
+            .key = std::string(context.key->text),
+            .request = idempotency::to_text(
+                {.id = context.request_id,
+                 .grpc = speaks_grpc(request),
+                 .method = request.head().method_text(),
+                 .path = request.head().path(),
+                 .service = service.empty() ? context.idempotency_settings()->key_namespace : service})};
+}
 
 // A field that a filter has removed counts too: the fingerprint covers what the client sent.
 std::optional<std::string_view> sent_content_type(const http::RequestHead& head) {
@@ -75,23 +98,6 @@ std::string_view claim_text(const idempotency::ClaimResult& result) {
         result);
 }
 
-std::string done_detail(std::uint16_t status) {
-    const std::string what =
-        status == 0 ? "took effect, but its response was lost"
-                    : "completed with status " + std::to_string(status) +
-                          ", or began a stream that was closed after its client had left. Its response was "
-                          "not stored: it was too large, or the store had no room for it";
-    return "The first request with this key " + what + ". Look the operation up; do not use a new key.";
-}
-
-// Returns the error text for content mode, whose clients know nothing of keys.
-const char* refused_copy_detail(Failure failure) {
-    if (failure == Failure::kKeyDone)
-        return "This request was already sent and carried out, but its result cannot be shown again.";
-    return "This request was already sent, and may still be carried out. Wait a moment, and check the result "
-           "before you send the request again.";
-}
-
 }  // namespace
 
 ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
@@ -102,20 +108,42 @@ ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSin
 IdempotentRequest::IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink)
     : Relay(request, sink),
       layer_(layer),
+      policy_(key_policy_of(*request)),
       request_body_(*this, request, sink, whole_body_max(request->context)) {}
 
-// Returns a response without fields and body. Outrider checks no webhook's signature, so a replay must reveal
-// nothing but the status.
-std::shared_ptr<const idempotency::StoredResponse> IdempotentRequest::status_only(int status) {
-    return std::make_shared<const idempotency::StoredResponse>(
-        idempotency::StoredResponse{std::string(http::reason_phrase(status)) + "\r\n", {}});
+void IdempotentRequest::start() {
+    enter(Stage::kBody);
+    if (request_->context.grpc) loop().schedule(grpc_silence_timer_, kGrpcSilenceMax);
+    request_body_.collect();
+}
+
+void IdempotentRequest::enter(Stage stage) {
+    stage_ = stage;
+    if (stage != Stage::kBody) loop().cancel(grpc_silence_timer_);
+    set_needs_application(stage < Stage::kReport);
+}
+
+void IdempotentRequest::set_needs_application(bool needs) {
+    layer_.worker_.add_keyed_requests(int{needs} - int{needs_application_});
+    needs_application_ = needs;
+}
+
+void IdempotentRequest::on_grpc_silence() {
+    const uv::Loop::Event event(loop());
+    const Duration left = request_->last_received + kGrpcSilenceMax - now();
+    if (left > Duration(0) || !grpc::ends_between_messages(request_->body.text())) {
+        loop().schedule(grpc_silence_timer_, left > Duration(0) ? left : kGrpcSilenceMax);
+        return;
+    }
+    request_body_.stop();
+    refuse({KeyOutcome::kMalformed, {Failure::kKeyOnOpenStream}});
 }
 
 // ---- the claim --------------------------------------------------------------------------------------------
 
 void IdempotentRequest::claim() {
     const filters::RequestIdentity identity = filters::identity_of(request_->context);
-    stage_ = Stage::kClaiming;
+    enter(Stage::kClaiming);
     request_->claims_key = true;
     request_->waits_for = WaitsFor::kKey;
     const filters::IdempotencyKey& key = *request_->context.key;
@@ -126,15 +154,14 @@ void IdempotentRequest::claim() {
         .fingerprint = fingerprint,
         .operation = idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
         .shared_key = key.shared,
-        .label = {request_->route->settings->name, std::string(key.text),
-                  std::string(request_->context.request_id)}};
+        .label = key_label_of(*request_)};
     if (debug_log_enabled()) {
         log_debug("request {}: idempotency key: waits for the store, and for a duplicate in flight",
                   request_->context.request_id);
     }
 
     const RouteIdempotency& route = *request_->route->idempotency;
-    if (!key.from_content) {
+    if (policy_ != KeyPolicy::kContent) {
         store().arrive(*this, keyed, route.policy, now());
         return;
     }
@@ -167,11 +194,11 @@ void IdempotentRequest::on_body_refused(bool too_large) {
         claim();
         return;
     }
-    refuse(KeyOutcome::kStoreError, Failure::kBodyBudgetFull);
+    refuse({KeyOutcome::kStoreError, {Failure::kBodyBudgetFull}});
 }
 
 void IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) {
-    stage_ = Stage::kDone;
+    if (!std::holds_alternative<idempotency::Forward>(result)) enter(Stage::kDone);
     if (debug_log_enabled())
         log_debug("request {}: idempotency key: {}", request_->context.request_id, claim_text(result));
     if (!has_sink()) {
@@ -182,35 +209,32 @@ void IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) 
             return;
         }
         owner_ = unused->owner;
-        report(idempotency::Released{});
+        decide(OwnerEvent::kNotSent);
         return;
     }
 
+    // Before a reload, a wider route may have fingerprinted the path as the client spelled it. So the claim
+    // is repeated with that spelling.
+    if (std::holds_alternative<idempotency::Mismatch>(result) && !spelling_.empty()) {
+        spelling_ = {};
+        claim();
+        return;
+    }
+    act_on(result);
+}
+
+void IdempotentRequest::act_on(const idempotency::ClaimResult& result) {
     std::visit(Overloaded{
                    [&](const idempotency::Forward& allowed) { forward(allowed); },
                    [&](const idempotency::Replay& replay) { decode_and_replay(replay); },
-                   [&](const idempotency::Conflict& conflict) { on_conflict(conflict); },
-                   [&](const idempotency::Mismatch&) { on_mismatch(); },
-                   [&](const idempotency::OtherCredentials&) {
-                       refuse(KeyOutcome::kOtherCredentials, Failure::kKeyOtherCredentials);
-                   },
-                   [&](const idempotency::OutcomeUnknown& unknown) { on_unknown(unknown); },
-                   [&](const idempotency::StoreFull& full) {
-                       on_store_error(Failure::kKeyStoreFull,
-                                      std::min(full.room_at - now(), kFullRetryAfterMax));
-                   },
-                   [&](const idempotency::StoreFailed&) {
-                       on_store_error(Failure::kKeyStoreFailed, kConflictRetryAfter);
-                   },
-                   [&](const idempotency::Wait&) {
-                       require(false, "the store must queue duplicates and never return Wait");
-                   },
+                   [&](const RefuseKey& refusal) { refuse(refusal); },
+                   [&](const ForwardUnprotected&) { forward_without_store(); },
                },
-               result);
+               step_after_claim(result, policy_, settings().on_store_error, now()));
 }
 
 void IdempotentRequest::forward(const idempotency::Forward& allowed) {
-    stage_ = Stage::kOwner;
+    enter(Stage::kOwner);
     owner_ = allowed.owner;
     request_->context.key_outcome = KeyOutcome::kFirst;
     request_->no_implicit_retry = true;
@@ -235,22 +259,30 @@ void IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {
     route.idempotency->unreadable.record(
         route.settings->name,
         fmt::format("{} (request {})", plain.error().message, request_->context.request_id), loop().wall());
-    if (request_->context.key->from_content) {
+    if (policy_ == KeyPolicy::kContent) {
         forward_unprotected();
         return;
     }
 
-    refuse(KeyOutcome::kConflict, Failure::kKeyDone,
-           "The first request with this key completed, but its stored response cannot be read. Look the "
-           "operation up; do not use a new key.");
+    refuse({KeyOutcome::kConflict,
+            {Failure::kKeyDone,
+             "The first request with this key completed, but its stored response cannot be read. Look the "
+             "operation up; do not use a new key."}});
 }
 
 void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
+    std::string_view head = replay.response->headers;
+    const bool supplied = head.starts_with(kSuppliedHead);
+    if (supplied) head = request_->arena.join({http::reason_phrase(replay.status), head});
+
+    // A supplied response has no grpc-status.
     http::StoredHead stored;
-    if (!stored.parse(replay.response->headers, replay.status)) {
-        on_conflict({idempotency::ConflictReason::kDoneNotReplayable, replay.status});
+    if (!stored.parse(head, replay.status) || (supplied && speaks_grpc(*request_))) {
+        act_on(idempotency::Conflict{idempotency::ConflictReason::kDoneNotReplayable, replay.status});
         return;
     }
+    if (supplied && stored.head().find("Access-Control-Allow-Origin") == nullptr)
+        allow_origin(request_->context);
 
     if (changes_cookie(stored.head())) {
         if (!filters::take_recipient(request_->context, stored.head(), waited)) {
@@ -276,67 +308,12 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
     deliver_stored(*this, stored, replay.response->body, has_no_body(*request_, replay.status));
 }
 
-void IdempotentRequest::on_mismatch() {
-    if (spelling_.empty()) {
-        refuse(KeyOutcome::kMismatch, Failure::kKeyReused);
-        return;
-    }
-    // Before a reload, a wider route may have fingerprinted the path as the client spelled it. So the claim
-    // is repeated with that spelling.
-    spelling_ = {};
-    claim();
-}
-
-void IdempotentRequest::on_conflict(const idempotency::Conflict& conflict) {
-    const bool done = conflict.why == idempotency::ConflictReason::kDoneNotReplayable;
-    if (settings().webhook()) {
-        if (!done) {
-            refuse(KeyOutcome::kConflict, Failure::kKeyDeliveryOpen, {}, kConflictRetryAfter);
-            return;
-        }
-        // A sender repeats its delivery until it gets a 2xx. A key that an operator has resolved
-        // has no status.
-        const std::uint16_t status = conflict.status / 100 == 2 ? conflict.status : 200;
-        replay_response({status, status_only(status)});
-        return;
-    }
-
-    if (done) {
-        refuse(KeyOutcome::kConflict, Failure::kKeyDone, done_detail(conflict.status));
-        return;
-    }
-
-    const bool timed_out = conflict.why == idempotency::ConflictReason::kWaitedTooLong;
-    refuse(KeyOutcome::kConflict, timed_out ? Failure::kKeyWaitedTooLong : Failure::kKeyInFlight, {},
-           kConflictRetryAfter);
-}
-
-void IdempotentRequest::on_unknown(const idempotency::OutcomeUnknown& unknown) {
-    if (settings().webhook()) {
-        refuse(KeyOutcome::kUnknown, Failure::kKeyDeliveryOpen, {}, unknown.until - now());
-        return;
-    }
-
-    // The first copy's sidecar was lost, and the application may be at work until the key expires.
-    if (request_->context.key->from_content) {
-        refuse(KeyOutcome::kUnknown, Failure::kKeyInFlight, {}, unknown.until - now());
-        return;
-    }
-
-    const bool aborted = unknown.why == idempotency::UnknownReason::kAborted;
-    refuse(KeyOutcome::kUnknown, aborted ? Failure::kKeyUnknownAborted : Failure::kKeyUnknownLost);
-}
-
-// on_store_error decides whether a client's key is refused, or is forwarded without protection.
-void IdempotentRequest::on_store_error(Failure failure, std::optional<Duration> retry_after) {
-    if (request_->context.key->from_content) {
+void IdempotentRequest::forward_without_store() {
+    if (policy_ == KeyPolicy::kContent) {
         // The store has missed this write, and might still replay the person's
         // earlier response (overtake_layer.h).
         request_->route->idempotency->store->missed_writes.add(request_->context.key->person, now());
         overtake_own_person();
-    } else if (settings().on_store_error == config::OnStoreError::kReject) {
-        refuse(KeyOutcome::kStoreError, failure, {}, retry_after);
-        return;
     }
 
     request_->context.flags.set(filters::Flag::kStoreError);
@@ -345,20 +322,15 @@ void IdempotentRequest::on_store_error(Failure failure, std::optional<Duration> 
 
 void IdempotentRequest::forward_unprotected() {
     request_->context.key_outcome = KeyOutcome::kUnprotected;
+    set_needs_application(true);
     inner_ = layer_.next_->handle(request_, sink());
     inner_->start();
 }
 
-void IdempotentRequest::refuse(KeyOutcome outcome, Failure failure, std::string detail,
-                               std::optional<Duration> retry_after) {
-    stage_ = Stage::kDone;
-    request_->context.key_outcome = outcome;
-    if (request_->context.key->from_content && filters::is_stopped_repeat(outcome))
-        detail = refused_copy_detail(failure);
-    fail_sink({.failure = failure,
-               .detail = std::move(detail),
-               .retry_after = retry_after,
-               .may_have_executed = false});
+void IdempotentRequest::refuse(const RefuseKey& refusal) {
+    enter(Stage::kDone);
+    request_->context.key_outcome = refusal.outcome;
+    fail_sink(refusal.failed);
 }
 
 }  // namespace outrider::proxy

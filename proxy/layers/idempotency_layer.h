@@ -5,13 +5,15 @@
 //     body -> claim --granted--> upstream -> report to the store -> response
 //                   \--not granted--> replay or error
 //
+// claim_step.h decides what follows a claim, and key_fate.h decides the report.
+//
 // The layer buffers the owner's response until the store has recorded it. These cases differ:
 //   * A response streams if it exceeds max_response, or has no length and lasts 100 ms. Only its end waits
 //     for the store.
 //   * A response that frees the key, such as a refusal, is reported at its head. So a slow body cannot
 //     hold the key.
-//   * If the owner's client disconnects, the request continues and is reported. Only a stream that is too
-//     large to store is closed.
+//   * If the owner's client disconnects, the request continues and is reported. Only a stream of events,
+//     NDJSON or gRPC is closed, once it is too large to store.
 //   * If the owner times out after it was sent, its client gets the error, and the request is "late". The
 //     attempt goes on until Request::attempt_end, and its response is stored for the client's retry.
 //   * A body above max_request is an "upload": its start claims the key, and its rest streams. If the

@@ -3,11 +3,10 @@
 #include <algorithm>
 #include <array>
 
+#include "base/http/media_type.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
-#include "base/path_pattern.h"
 #include "filters/content_copies.h"
-#include "filters/idempotency/rules/not_executed.h"
 #include "proxy/layers/idempotent_request.h"
 #include "proxy/layers/stored_response.h"
 #include "proxy/request/worker_context.h"
@@ -19,8 +18,8 @@ namespace {
 // A response of unknown length that ends within this time is sent whole, after its record.
 constexpr Duration kStreamAfter = std::chrono::milliseconds(100);
 
-// A stream that has no client and cannot be stored gets this long to end by itself. Many ordinary responses
-// have no length either, and the result of a gRPC call comes only with its end.
+// A stream that has no client and cannot be stored gets this long to end by itself. A large unary gRPC
+// response looks like a stream, and its result comes only with its end.
 constexpr Duration kUnusedStreamGrace = std::chrono::seconds(1);
 
 // Returns true if the next sidecar says that an attempt with this key may still be running. That sidecar
@@ -31,37 +30,11 @@ bool in_flight_upstream(const Request& request, const http::ResponseHead& head) 
            (head.status == 504 && head.find("Proxy-Status") != nullptr);
 }
 
-// Returns true if the application redirects to another spelling of the same path. The redirected request has
-// the same key, and must find that key free.
-bool redirects_to_other_spelling(const Request& request, const http::ResponseHead& head) {
-    if (head.status != 301 && head.status != 302 && head.status != 307 && head.status != 308) return false;
-    const std::string_view path = request.head().path();
-    const std::string wanted = spelling_of_redirect(path, head.value_of("Location"));
-    if (wanted == path) return false;
-    const std::string_view of_route = request.context.route_spelling;
-
-    // HTML forms get a 302 after their effect. So a 302 counts only if it adds or removes the
-    // route's last slash.
-    if (head.status == 302)
-        return wanted == of_route && without_last_slash(wanted) == without_last_slash(path);
-
-    // If the route matches both spellings as they are, only its `not_executed` decides.
-    const config::MatchSettings& match = request.route->settings->match;
-    return !of_route.empty() || !path_matches(match.path, match.path_prefix, wanted);
-}
-
-bool frees_key(const Request& request, const http::ResponseHead& head, std::optional<grpc::Code> code) {
-    // In content mode the key covers the exact target, so a redirected request has another key.
-    if (request.context.key->from_content) return head.status >= 400;
-    return request.not_executed(head.status, head.find("Retry-After") != nullptr, code) ||
-           redirects_to_other_spelling(request, head);
-}
-
-// Returns the report for a response that says "not executed". If an earlier attempt may have been executed,
-// the outcome is unknown all the same.
-idempotency::Report report_of_refusal(const Request& request) {
-    if (request.other_attempt_sent) return idempotency::Aborted{};
-    return idempotency::Released{};
+bool is_stream_type(std::string_view type) {
+    return http::is_media_type(type, http::kEventStreamType) ||
+           http::is_media_type(type, "application/x-ndjson") ||
+           http::is_media_type(type, "application/ndjson") || grpc::is_content_type(type) ||
+           grpc::is_web_type(type);
 }
 
 // With on_unknown = "fence", the application must call outrider.mark() last in its transaction. This function
@@ -85,17 +58,24 @@ void count_wrong_mark(const Request& request, WorkerContext& worker, bool early)
 // ---- the owner's response ---------------------------------------------------------------------------------
 
 void IdempotentRequest::on_head(http::ResponseHead& head) {
-    status_ = head.status;
-    changes_cookie_ = changes_cookie(head);
-    if (request_->context.grpc) code_ = grpc::code_of(head);
-
-    // A response that will not be stored is reported now, so that a stalled or unread body cannot
-    // hold the key.
-    if (in_flight_upstream(*request_, head)) {
-        report_response(idempotency::Released{});
-    } else if (frees_key(*request_, head, code_)) {
-        report_response(report_of_refusal(*request_));
+    const std::string_view type = head.value_of(http::FieldId::kContentType);
+    response_ = {.status = head.status,
+                 .not_executed = request_->not_executed(head.status, head.find("Retry-After") != nullptr, {}),
+                 .in_flight_upstream = in_flight_upstream(*request_, head),
+                 .other_attempt_sent = request_->other_attempt_sent,
+                 .is_stream = head.framing != http::Framing::kLength && is_stream_type(type),
+                 .changes_cookie = changes_cookie(head)};
+    if (request_->context.grpc) {
+        take_grpc_code(grpc::code_of(head));
+    } else if (grpc::is_web_type(type) &&
+               (policy_ == KeyPolicy::kAtMostOnce || policy_ == KeyPolicy::kFence)) {
+        grpc_web_type_ = request_->arena.copy(type);
+        if (const auto* const code = head.find("grpc-status"))
+            take_grpc_code(grpc::parse_code(head.value(*code)));
     }
+    if (response_.is_stream && http::is_media_type(type, http::kEventStreamType))
+        set_needs_application(false);
+    decide(OwnerEvent::kHead);
 
     for (http::FieldRef& field : head.all())
         field.dropped |= field.id == http::FieldId::kTrailer;  // only gRPC trailers are recorded
@@ -105,11 +85,11 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
     }
 
     head_ = http::serialize_head(head);
-    too_large_ = exceeds_max_response();
+    response_.too_large = exceeds_max_response();
 
     // A response without a body is only its head, so the head waits for the record as a last byte would.
-    if (code_ || has_no_body(*request_, head.status) || length_ == 0U) return;
-    if (too_large_) {
+    if (response_.grpc_status || has_no_body(*request_, head.status) || length_ == 0U) return;
+    if (response_.too_large) {
         begin_streaming();
         return;
     }
@@ -122,8 +102,9 @@ void IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceL
     for (const std::string_view slice : slices)
         added_bytes += slice.size();
     body_bytes_ += added_bytes;
-    too_large_ = too_large_ || exceeds_max_response() || !request_->reserve_bytes(added_bytes);
-    if (too_large_) {
+    response_.too_large =
+        response_.too_large || exceeds_max_response() || !request_->reserve_bytes(added_bytes);
+    if (response_.too_large) {
         begin_streaming();
         request_->release_bytes(body_.size());
         std::string().swap(body_);  // frees the memory
@@ -146,7 +127,7 @@ void IdempotentRequest::begin_streaming() {
 
     if (head_passed) return;
     http::StoredHead stored;
-    if (!stored.parse(head_, status_)) {
+    if (!stored.parse(head_, response_.status)) {
         fail_sink(unstorable_head());
         return;
     }
@@ -193,11 +174,12 @@ bool IdempotentRequest::on_early_end(std::span<const http::Field> trailers) {
 }
 
 void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
-    if (request_->context.grpc && !code_) {
-        code_ = grpc::code_of(trailers);
+    if (request_->context.grpc && !response_.grpc_status) {
+        take_grpc_code(grpc::code_of(trailers));
         http::append_trailers(head_, trailers);
-        too_large_ |= exceeds_max_response();
+        response_.too_large |= exceeds_max_response();
     }
+    if (!grpc_web_type_.empty()) take_grpc_code(grpc::web_code_of(grpc_web_type_, body_));
 
     if (streaming_) {
         for (const http::Field& field : trailers)
@@ -208,7 +190,7 @@ void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
     record_ = std::make_shared<const idempotency::StoredResponse>(
         idempotency::StoredResponse{std::move(head_), std::move(body_)});
     ended_ = true;
-    if (stage_ == Stage::kOwner) report_response(report_at_end());
+    if (stage_ == Stage::kOwner) decide(OwnerEvent::kEnd);
     finish_if_ready();
 }
 
@@ -221,8 +203,7 @@ void IdempotentRequest::on_failed(const Failed& failed) {
     // An unsent upload may yet go to another leader, so the bytes that arrive during the report must be kept.
     if (!request_->body.complete()) release_inner();
     if (stage_ == Stage::kOwner)
-        report(failed.may_have_executed ? idempotency::Report(idempotency::Aborted{})
-                                        : idempotency::Released{});
+        decide(failed.may_have_executed ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
     if (streaming_) {
         fail_sink(failed);
         return;
@@ -234,68 +215,47 @@ void IdempotentRequest::on_failed(const Failed& failed) {
 // ---- the report -------------------------------------------------------------------------------------------
 
 std::shared_ptr<const idempotency::StoredResponse> IdempotentRequest::response_to_store() const {
-    if (!changes_cookie_) return record_;
+    if (!response_.changes_cookie) return record_;
     auto addressed = std::make_shared<idempotency::StoredResponse>(*record_);
     addressed->headers += filters::recipient_line(request_->context, client_left() && !client_has_head_);
     return addressed;
 }
 
-// Returns the report for a complete response whose head has not decided it.
-idempotency::Report IdempotentRequest::report_at_end() const {
-    // The code of a gRPC call may have come in the trailers.
-    if (code_ && request_->not_executed(status_, /*retry_after=*/false, code_))
-        return report_of_refusal(*request_);
+void IdempotentRequest::take_grpc_code(std::optional<grpc::Code> code) {
+    if (!code) return;
+    response_.grpc_status = grpc::status_for(*code);
+    response_.not_executed = request_->not_executed(response_.status, /*retry_after=*/false, code);
+}
 
-    // A server's library sends these two codes while its handler may still be at work.
-    if (code_ == grpc::Code::kDeadlineExceeded || code_ == grpc::Code::kCanceled)
-        return idempotency::Aborted{};
-    const int counted = code_ ? grpc::status_for(*code_) : status_;
-    const bool rejected = idempotency::is_rejection(counted);
+idempotency::Report IdempotentRequest::report_of(const KeyFate& fate) const {
+    if (fate.state == KeyFate::State::kFreed) return idempotency::Released{};
+    if (fate.state == KeyFate::State::kUnknown) return idempotency::Aborted{};
 
-    // With on_unknown = "fence", the store would take the status 200 of a failed gRPC call for a success.
-    // After a release, the application's outrider.mark() decides instead.
-    if (!request_->claim.empty() && counted != status_ && !rejected) return idempotency::Released{};
-
-    // Only a stored response names the guest who may get it. Without one, the key would refuse other guests.
-    if (changes_cookie_ && too_large_) return idempotency::Released{};
-    idempotency::Completion completion;
-    if (settings().webhook()) {
-        completion.response = status_only(status_);
-    } else if (!too_large_) {
+    idempotency::Completion completion{
+        .status = static_cast<std::uint16_t>(fate.status), .response = nullptr, .rejected = fate.rejected};
+    if (fate.replay == KeyFate::Replay::kStatus) {
+        completion.response = status_only_response(fate.status);
+    } else if (fate.replay == KeyFate::Replay::kResponse) {
         completion.response = request_->route->idempotency->codec.encode(
-            request_->context.key->digest, static_cast<std::uint16_t>(status_), response_to_store());
+            request_->context.key->digest, completion.status, response_to_store());
     }
-
-    // A replay needs the status of the head. Otherwise report the HTTP status that the gRPC code maps to.
-    completion.status = static_cast<std::uint16_t>(completion.response ? status_ : counted);
-    completion.rejected = rejected && !request_->other_attempt_sent;
     return idempotency::Completed{std::move(completion)};
 }
 
-void IdempotentRequest::report_response(idempotency::Report result) {
-    if (request_->late) request_->route->idempotency->late_responses[layer_.worker_.index()]->add();
-    report(std::move(result));
-}
+void IdempotentRequest::decide(OwnerEvent event) {
+    const std::optional<KeyFate> fate = fate_of(event, response_, policy_);
+    if (!fate) return;
+    if (request_->late && event != OwnerEvent::kBrokenOff && event != OwnerEvent::kNotSent)
+        request_->route->idempotency->late_responses[layer_.worker_.index()]->add();
 
-void IdempotentRequest::report(idempotency::Report result) {
-    stage_ = Stage::kReport;
+    enter(Stage::kReport);
     loop().cancel(unused_stream_timer_);
     request_->waits_for = WaitsFor::kStore;
-
-    // No operator resolves the keys of content mode, so their outcome must not be unknown. A 2xx or 3xx
-    // completes such a key even if its body breaks off, and anything else frees the key.
-    if (request_->context.key->from_content && std::holds_alternative<idempotency::Aborted>(result)) {
-        result = idempotency::Released{};
-        if (status_ >= 200 && status_ < 400 && !changes_cookie_)
-            result =
-                idempotency::Completed{{.status = static_cast<std::uint16_t>(status_), .response = nullptr}};
-    }
-
-    store().settle(*this, request_->context.key->digest, owner_, std::move(result));
+    store().settle(*this, request_->context.key->digest, owner_, report_of(*fate));
 }
 
 void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
-    stage_ = Stage::kDone;
+    enter(Stage::kDone);
     request_->waits_for = WaitsFor::kResponseBody;
     if (!durable) request_->context.flags.set(filters::Flag::kStoreError);
     const bool early = settled == idempotency::Settled::kEarlyMark;
@@ -319,11 +279,11 @@ void IdempotentRequest::finish_if_ready() {
         take_sink().on_end(trailers_);
     } else {
         http::StoredHead stored;
-        if (!stored.parse(record_->headers, status_)) {
+        if (!stored.parse(record_->headers, response_.status)) {
             fail_sink(unstorable_head());
             return;
         }
-        deliver_stored(*this, stored, record_->body, has_no_body(*request_, status_));
+        deliver_stored(*this, stored, record_->body, has_no_body(*request_, response_.status));
     }
 }
 
@@ -366,6 +326,7 @@ void IdempotentRequest::on_overdue(const Failed& failed) {
 
 void IdempotentRequest::cancel() {
     if (stage_ == Stage::kBody || stage_ == Stage::kDone) {
+        enter(Stage::kDone);
         Relay::cancel();
         return;
     }
@@ -385,7 +346,7 @@ void IdempotentRequest::cancel() {
 
     // The upload has broken off. An application may act on the part that it got.
     Relay::cancel();
-    report(request_->sent ? idempotency::Report(idempotency::Aborted{}) : idempotency::Released{});
+    decide(request_->sent ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
 }
 
 void IdempotentRequest::abandon_claim() {
@@ -411,25 +372,17 @@ void IdempotentRequest::continue_without_client() {
     if (request_->client) request_->count();
 }
 
-// Schedules the close of a stream that has no client and exceeds max_response. A response with a
-// length ends by itself, and a webhook's record needs no body. A full budget alone is no reason to
+// A response without a client is of no use once it exceeds max_response. A full budget alone is no reason to
 // interrupt the application.
 void IdempotentRequest::limit_unused_stream() {
-    if (stage_ != Stage::kOwner || !exceeds_max_response() || length_ || settings().webhook()) return;
-    if (!unused_stream_timer_.scheduled()) loop().schedule(unused_stream_timer_, kUnusedStreamGrace);
+    if (stage_ != Stage::kOwner || !exceeds_max_response() || unused_stream_timer_.scheduled()) return;
+    if (fate_of(OwnerEvent::kUnwanted, response_, policy_))
+        loop().schedule(unused_stream_timer_, kUnusedStreamGrace);
 }
 
-// Reports the key as if the stream had ended. An unknown outcome would alert the operator for each client
-// that leaves, and `reexecute` would run the request again.
 void IdempotentRequest::close_unused_stream() {
     inner_.reset();
-    // The close may roll a transaction back, so with on_unknown = "fence" the application's outrider.mark()
-    // decides.
-    if (!request_->claim.empty()) {
-        report(idempotency::Aborted{});
-        return;
-    }
-    report_response(report_at_end());
+    decide(OwnerEvent::kUnwanted);
 }
 
 void IdempotentRequest::stop_waiting() {
@@ -454,7 +407,7 @@ void IdempotentRequest::on_request_deadline() {
 void IdempotentRequest::on_attempt_deadline() {
     if (ended_ || stage_ != Stage::kOwner) return;
     inner_.reset();
-    report(idempotency::Aborted{});
+    decide(OwnerEvent::kBrokenOff);
 }
 
 // The store has made its last callback, and nobody needs the rest of the response.

@@ -13,7 +13,9 @@
 
 #include "base/member_timer.h"
 #include "filters/content_copies.h"
+#include "proxy/layers/claim_step.h"
 #include "proxy/layers/idempotency_layer.h"
+#include "proxy/layers/key_fate.h"
 #include "proxy/layers/relay.h"
 #include "proxy/layers/whole_body.h"
 
@@ -26,11 +28,11 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     // `request` must have a key.
     IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink);
 
-    void start() override { request_body_.collect(); }
+    void start() override;
     void read_disable() override {
         // A response that will be stored is buffered anyway, so it ignores backpressure. Otherwise a slow
         // client would keep the key in flight.
-        if (has_sink() && !ended_ && (too_large_ || status_ == 0)) Relay::read_disable();
+        if (has_sink() && !ended_ && (response_.too_large || response_.status == 0)) Relay::read_disable();
     }
     void expire() override;
 
@@ -45,31 +47,30 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
 
     const config::IdempotencySettings& settings() const { return *request_->route->settings->idempotency; }
     idempotency::StoreClient& store() const { return *layer_.store_; }
-    static std::shared_ptr<const idempotency::StoredResponse> status_only(int status);
     Instant now() const { return loop().now(); }
+    void enter(Stage stage);
+    void set_needs_application(bool needs);
 
     // These claim the key, and act on the store's result.
     void on_whole_body() override { claim(); }
     void on_body_refused(bool too_large) override;
+    void on_grpc_silence();
     void claim();
     void on_claim_result(const idempotency::ClaimResult& result) override;
+    void act_on(const idempotency::ClaimResult& result);
     // Sends the request upstream as the owner of its key.
     void forward(const idempotency::Forward& allowed);
     void decode_and_replay(const idempotency::Replay& stored);
     void replay_response(const idempotency::Replay& replay);
-    void on_mismatch();
-    void on_conflict(const idempotency::Conflict& conflict);
-    void on_unknown(const idempotency::OutcomeUnknown& unknown);
-    void on_store_error(Failure failure, std::optional<Duration> retry_after);
-    void refuse(filters::KeyOutcome outcome, Failure failure, std::string detail = {},
-                std::optional<Duration> retry_after = {});
+    void forward_without_store();
+    void refuse(const RefuseKey& refusal);
     void fail_sink(const Failed& failed) { take_sink().on_failed(failed); }
     // Sends the request upstream without a claim. The response goes straight to the sink, and is not stored.
     void forward_unprotected();
 
     // These serve content mode (filters/content_copies.h).
     bool changes_cookie(const http::ResponseHead& head) const {
-        return request_->context.key->from_content &&
+        return policy_ == KeyPolicy::kContent &&
                filters::changes_cookie(request_->context, settings().cookies, head);
     }
     bool client_left() const { return !has_sink() || request_->client || request_->client_ended; }
@@ -88,7 +89,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
-    bool blocked() const override { return too_large_ && sink().blocked(); }
+    bool blocked() const override { return response_.too_large && sink().blocked(); }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
     bool exceeds_max_response() const { return head_.size() + body_bytes_ > settings().max_response.value; }
     void begin_streaming();
@@ -96,10 +97,10 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void send_last_byte();
 
     // These report the owner's outcome to the store.
-    idempotency::Report report_at_end() const;
-    // Works like report(), and also counts a late response in the metrics.
-    void report_response(idempotency::Report result);
-    void report(idempotency::Report result);
+    void take_grpc_code(std::optional<grpc::Code> code);
+    // Asks fate_of(), and reports the fate if there is one.
+    void decide(OwnerEvent event);
+    idempotency::Report report_of(const KeyFate& fate) const;
     void on_settled(idempotency::Settled settled, bool durable) override;
     void finish_if_ready();
 
@@ -120,13 +121,20 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void end_without_client();
 
     IdempotencyLayer& layer_;
+    const KeyPolicy policy_;
     WholeBody request_body_;
     Stage stage_ = Stage::kBody;
     idempotency::Owner owner_;
     bool claim_abandoned_ = false;
 
+    // True while this request counts in WorkerContext::keyed_requests().
+    bool needs_application_ = false;
+
     // A retry may spell the path in another way, so the fingerprint has the route's spelling.
     std::string_view spelling_ = request_->context.route_spelling;
+
+    // Refuses a gRPC call whose request does not end. This timer runs only in Stage::kBody.
+    MemberTimer<&IdempotentRequest::on_grpc_silence> grpc_silence_timer_{*this};
 
     // Starts to stream a response of unknown length that has not ended quickly.
     MemberTimer<&IdempotentRequest::on_buffering_deadline> buffering_deadline_{*this};
@@ -141,18 +149,16 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     MemberTimer<&IdempotentRequest::close_unused_stream> unused_stream_timer_{*this};
 
     // These hold the response until it has ended and the store has the report.
-    int status_ = 0;
-    std::optional<grpc::Code> code_;       // of a gRPC call
+    OwnerResponse response_;
     std::optional<std::uint64_t> length_;  // Content-Length, if known
     std::string head_;                     // http::serialize_head()
     std::string body_;
     std::shared_ptr<const idempotency::StoredResponse> record_;  // head and body, once complete
 
-    // True if the response exceeds max_response or the budget, so that it is not recorded.
-    bool too_large_ = false;
-
     std::uint64_t body_bytes_ = 0;  // received so far
-    bool changes_cookie_ = false;
+
+    // This is the Content-Type of a gRPC-Web response, in the request's arena. It is empty for any other.
+    std::string_view grpc_web_type_;
 
     // True once the head is passed on. The body follows as it comes, except for the last byte of
     // a known length.

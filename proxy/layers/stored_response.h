@@ -5,10 +5,23 @@
 #include <string_view>
 
 #include "base/http/stored_head.h"
+#include "filters/idempotency/rules/rules.h"
 #include "proxy/request/request.h"
 #include "proxy/request/response.h"
 
 namespace outrider::proxy {
+
+// A response is "supplied" if it comes from outrider.mark() or from an operator, and so has passed none of
+// the application's middleware. Its stored head begins with this text, which schema.sql repeats. The reason
+// phrase is empty, and each version of outrider replaces that field in a replay.
+inline constexpr std::string_view kSuppliedHead = "\r\nIdempotent-Replayed: supplied\r\n";
+
+// Returns a supplied response whose body is JSON, or is empty.
+std::shared_ptr<const idempotency::StoredResponse> supplied_response(std::string body);
+
+// Returns a response without fields and body. Outrider checks no webhook's signature, so a replay must reveal
+// nothing but the status.
+std::shared_ptr<const idempotency::StoredResponse> status_only_response(int status);
 
 // Returns true if a response with `status` to `request` has no body, even if its head states a length.
 inline bool has_no_body(const Request& request, int status) {

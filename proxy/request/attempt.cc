@@ -90,8 +90,13 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
 
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(per_try_timer_, per_try_timeout_);
-    stream_ = &cluster_->begin(endpoint_, *this, call_.request().head(), options, pipeline_group_);
-    if (stream_->connected()) call_.attempt_ready();
+    stream_ = cluster_->begin(endpoint_, *this, call_.request().head(), options, pipeline_group_);
+    if (stream_ == nullptr) {
+        end(AttemptOutcome::kConnectFailed, /*failed=*/false);
+        call_.attempt_unlisted();
+    } else if (stream_->connected()) {
+        call_.attempt_ready();
+    }
 }
 
 void Attempt::make_late() {
@@ -110,6 +115,7 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     uv::Loop& loop = call_.worker().loop();
     loop.cancel(per_try_timer_);
     loop.cancel(go_ahead_timer_);
+    endpoint_->accept_line.leave(loop, accept_waiter_);
     metric_for(cluster_->metrics(), outcome).counter->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
     if (pipeline_group_ != PipelineGroup::kNone) {
@@ -220,8 +226,29 @@ void Attempt::record_result(int status) {
     }
 }
 
-void Attempt::on_connected() {
-    call_.attempt_ready();
+void Attempt::send_when_accepted() {
+    uv::Loop& loop = call_.worker().loop();
+    const uv::Loop::Event event(loop);
+    const Request& request = call_.request();
+    if (!request.owns_key() || !endpoint_->local || !stream_->awaits_accept()) {
+        endpoint_->accept_line.leave(loop, accept_waiter_);
+        call_.attempt_ready();
+        return;
+    }
+
+    const Duration wait_max = request.read_timeout(request.cluster());
+    if (wait_max != Duration(0) && loop.now() - began_ >= wait_max) {
+        give_up_on_accept();
+        return;
+    }
+    endpoint_->accept_line.wait(loop, accept_waiter_);
+}
+
+// A request without a key would wait in the same queue for its response, so this is no connect timeout.
+void Attempt::give_up_on_accept() {
+    const http::ClientFailure failure{.error = http::ClientError::kReadTimeout};
+    cluster_->record_failure(*endpoint_, classify_error(failure.error).text, call_.worker().loop().wall());
+    call_.attempt_failed(failure);
 }
 
 bool Attempt::waits_for_busy_server() {
@@ -229,6 +256,13 @@ bool Attempt::waits_for_busy_server() {
 }
 
 void Attempt::on_response_head(http::ResponseHead& head) {
+    if (!head_sent_) [[unlikely]] {
+        stream_->abandon();
+        on_failed(
+            {.error = http::ClientError::kProtocol, .reason = "the upstream sent data before the request"});
+        return;
+    }
+
     if (!endpoint_->address.service.empty() && http::is_service_refusal(head)) {
         const std::string_view reason = http::service_refusal_reason(head);
         cluster_->record_misdirection(*endpoint_, reason);
@@ -354,6 +388,11 @@ bool Attempt::suggests_other_service(const http::ClientFailure& failure) const {
 }
 
 void Attempt::on_per_try_timeout() {
+    if (accept_waiter_.in_list()) {
+        give_up_on_accept();
+        return;
+    }
+
     // The body was too large to keep, so no retry could follow this attempt.
     if (head_sent_ && !call_.request().body.replayable()) return;
     if (head_sent_ && !call_.request().body.complete()) {  // still waiting for the client

@@ -29,7 +29,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
 
     // Gets a stream to `endpoint`, for which `cluster` must just have admitted the request. The call gets
     // attempt_ready() once the stream is connected, possibly before this function returns, or else
-    // attempt_failed(). A `per_try_timeout` of zero means no limit.
+    // attempt_failed() or attempt_unlisted(). A `per_try_timeout` of zero means no limit.
     void start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endpoint, const StreamOptions& options,
                Duration per_try_timeout);
 
@@ -83,8 +83,12 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     void go_ahead();
     void on_per_try_timeout();
 
+    // Lets the call write, unless the request must first wait for an accept (accept_line.h).
+    void send_when_accepted();
+    void give_up_on_accept();
+
     // These implement http::ClientHandler.
-    void on_connected() override;
+    void on_connected() override { send_when_accepted(); }
     bool waits_for_busy_server() override;
     void on_response_head(http::ResponseHead& head) override;
     void on_response_body(std::span<const std::string_view> slices) override;
@@ -114,6 +118,8 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     http::ClientStream* stream_ = nullptr;
     MemberTimer<&Attempt::on_per_try_timeout> per_try_timer_{*this};
     MemberTimer<&Attempt::go_ahead> go_ahead_timer_{*this};
+    MemberTimer<&Attempt::send_when_accepted> accept_poll_{*this};
+    AcceptLine::Waiter accept_waiter_{accept_poll_};
     Instant began_{};
     Duration per_try_timeout_{};
     std::optional<Duration> latency_;  // until the response's head

@@ -11,8 +11,8 @@ namespace outrider::proxy {
 namespace {
 
 // If an upstream closes a keep-alive connection just as a request is sent, the outcome is unknown. Servers
-// close connections after some idle seconds, so a request with Request::no_implicit_retry takes a recently
-// used connection or a new one.
+// close connections after some idle seconds, so a request that cannot be resent takes a recently used
+// connection or a new one.
 constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 
 // A late attempt charges this to the budget, for the request state that no client connection accounts for.
@@ -105,7 +105,13 @@ std::size_t Call::retry_buffer_limit() const {
 
 // ---- attempts ---------------------------------------------------------------------------------------------
 
-StreamOptions Call::stream_options(bool fresh) const {
+bool Call::fits_retry_buffer() const {
+    const http::RequestHead& head = request_->head();
+    return head.framing == http::Framing::kNone ||
+           (head.framing == http::Framing::kLength && head.content_length <= retry_buffer_limit());
+}
+
+StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
     const filters::Context& context = request_->context;
     const config::ClusterSettings& cluster = request_->cluster();
     StreamOptions options;
@@ -117,10 +123,14 @@ StreamOptions Call::stream_options(bool fresh) const {
     options.read_timeout = request_->read_timeout(cluster);
     options.protocol = protocol_;
 
-    // A pinned client would lose its login with the old connection.
-    if (request_->no_implicit_retry && context.pin_id == 0) options.idle_max = kIdleMaxWithoutRetry;
-    if (fresh) options.idle_max = Duration(0);
     options.sent_once = request_->no_implicit_retry || !request_->retryable();
+
+    // A new connection is cheap only on this host. A pinned client would lose its login with the old one.
+    const bool avoids_idle_close =
+        request_->no_implicit_retry || (endpoint.local && (options.sent_once || !fits_retry_buffer()));
+    if (avoids_idle_close && context.pin_id == 0 && endpoint.may_connect())
+        options.idle_max = kIdleMaxWithoutRetry;
+    if (fresh) options.idle_max = Duration(0);
     if (can_pipeline()) options.pipeline_user = request_->pipeline_user();
     return options;
 }
@@ -220,7 +230,7 @@ void Call::try_endpoint(const Ref<Endpoint>& endpoint, bool fresh) {
     sink().on_progress(request_->sent ? Progress::kSent : Progress::kSending);
     debug("attempt {} goes to endpoint {} of cluster {}", history_.attempts, endpoint->address.id,
           cluster_->name());
-    attempt_.start(cluster_, endpoint, stream_options(fresh), per_try_timeout());
+    attempt_.start(cluster_, endpoint, stream_options(*endpoint, fresh), per_try_timeout());
 }
 
 // Aborting a request that cannot be repeated would gain nothing, and make its outcome unknown.
@@ -306,7 +316,7 @@ bool Call::admitted_by_sink() {
     if (held_by_pause() || within_hold()) {
         wait_for(Admission::kNoEndpoint);
     } else {
-        fail(refusal->failure, refusal->detail, refusal->retry_after);
+        fail_with(*refusal);
     }
     return false;
 }
@@ -414,7 +424,7 @@ void Call::unregister() {
 }
 
 // The sink may keep the call for a while, so all of the call's work stops first.
-void Call::fail(Failure failure, std::string_view detail, std::optional<Duration> retry_after) {
+void Call::fail_with(Failed failed) {
     unregister();
     stop_work(/*failed=*/false);
 
@@ -426,11 +436,9 @@ void Call::fail(Failure failure, std::string_view detail, std::optional<Duration
         return;
     }
 
-    debug("fails: {}", problem_for(failure).detail);
-    sink().on_failed({.failure = failure,
-                      .detail = std::string(detail),
-                      .retry_after = retry_after,
-                      .may_have_executed = request_->sent});
+    debug("fails: {}", problem_for(failed.failure).detail);
+    failed.may_have_executed = request_->sent;
+    sink().on_failed(failed);
 }
 
 }  // namespace outrider::proxy

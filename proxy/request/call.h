@@ -89,7 +89,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     // Stops the call, and reports `failure` to the sink. An empty `detail` selects the default text. If the
     // response has ended early and only the upload fails, the sink may get on_end() instead.
-    void fail(Failure failure, std::string_view detail = {}, std::optional<Duration> retry_after = {});
+    void fail(Failure failure, std::string_view detail = {}) { fail_with({failure, std::string(detail)}); }
 
     // Only the call's Attempt uses the remaining public functions.
     //
@@ -118,6 +118,10 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     // Reports that a sidecar of another service has refused the request. The attempt has already ended.
     void attempt_misdirected(std::string_view reason);
+
+    // Reports that the endpoint has no free connection, and may get no new one. The attempt has already
+    // ended.
+    void attempt_unlisted();
 
     WorkerContext& worker() const { return worker_; }
     Request& request() const { return *request_; }
@@ -162,7 +166,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
 
     void begin_attempt(AttemptOptions options = {});
     void try_endpoint(const Ref<Endpoint>& endpoint, bool fresh);
-    StreamOptions stream_options(bool fresh) const;
+    StreamOptions stream_options(const Endpoint& endpoint, bool fresh) const;
     std::optional<Ref<Endpoint>> pinned_endpoint() const {
         return hooks_ ? hooks_->pinned_endpoint() : std::nullopt;
     }
@@ -209,6 +213,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void finish_request();
 
     std::size_t retry_buffer_limit() const;
+    bool fits_retry_buffer() const;
     Duration per_try_timeout() const;
     bool can_pipeline() const;
 
@@ -218,7 +223,10 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
         request_->sent = history_.delivered != 0;
     }
 
+    // Works like fail(), and sets `may_have_executed` itself.
+    void fail_with(Failed failed);
     void attempt_refused(Failure why);
+    void hold_or_fail(const filters::AttemptResult& result, std::string_view reason, Failure failure);
     void resend_or_fail(const http::ClientFailure& failure, const filters::AttemptResult& result);
     // Returns true if the call does not pass this response on, as for a retry.
     bool discard_response(const http::ResponseHead& head);

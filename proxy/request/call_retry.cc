@@ -67,19 +67,38 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const filters::Att
     }
 
     const bool has_detail = failure.unprocessed || failure.frozen || failure.is_tls_error() ||
-                            failure.error == http::ClientError::kProtocol;
-    fail(error.failure, has_detail ? failure.reason : "");
+                            failure.error == http::ClientError::kProtocol || failure.stream_error;
+    Failed failed{error.failure, has_detail ? failure.reason : ""};
+
+    // gRPC clients retry UNAVAILABLE, which they would not get from a live server that has processed the
+    // call.
+    if (failure.stream_error) {
+        failed.code = grpc::code_for_reset(*failure.stream_error);
+    } else if (failure.error == http::ClientError::kProtocol && response_ == Response::kGrpc) {
+        failed.code = grpc::Code::kInternal;
+    }
+    fail_with(std::move(failed));
 }
 
 void Call::attempt_misdirected(std::string_view reason) {
     mark_not_delivered();
-    const filters::Step step = decide(
-        {.end = filters::AttemptEnd::kMisdirected, .delivery = filters::Delivery::kUnprocessed}, reason);
+    hold_or_fail({.end = filters::AttemptEnd::kMisdirected, .delivery = filters::Delivery::kUnprocessed},
+                 reason, Failure::kOnlyOtherService);
+}
+
+// As with a lack of descriptors, the endpoint is not at fault, and one of its connections may soon be free.
+void Call::attempt_unlisted() {
+    hold_or_fail({.end = filters::AttemptEnd::kNoResources, .delivery = filters::Delivery::kNotSent},
+                 "its DNS name no longer exists", Failure::kNoEndpoint);
+}
+
+void Call::hold_or_fail(const filters::AttemptResult& result, std::string_view reason, Failure failure) {
+    const filters::Step step = decide(result, reason);
     if (step.action != filters::Step::Action::kResend) {
-        fail(Failure::kOnlyOtherService);
+        fail(failure);
         return;
     }
-    last_connect_failure_ = Failure::kOnlyOtherService;
+    last_connect_failure_ = failure;
     start_hold();
     resend(step);
 }

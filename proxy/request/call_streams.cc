@@ -2,6 +2,7 @@
 #include "base/bytes.h"
 #include "base/expect.h"
 #include "base/http/field_names.h"
+#include "base/http/media_type.h"
 #include "base/http/service_field.h"
 #include "filters/limits/deadline.h"
 #include "proxy/request/call.h"
@@ -20,8 +21,7 @@ constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-s
 // A response with a length ends by itself, whatever its type.
 bool is_event_stream(const http::ResponseHead& head) {
     if (head.framing == http::Framing::kLength || head.framing == http::Framing::kNone) return false;
-    const std::string_view type = head.value_of(http::FieldId::kContentType);
-    return iequals(type.substr(0, type.find_first_of("; \t")), "text/event-stream");
+    return http::is_media_type(head.value_of(http::FieldId::kContentType), http::kEventStreamType);
 }
 
 // A client that names localhost or an IP address means this sidecar, and no public server knows that name.

@@ -82,9 +82,10 @@ filters::AttemptResult classify_response(const Request& request, const http::Res
                           proxy_error.find("; error=destination_unavailable") != std::string_view::npos;
 
     const http::FieldRef* const retry_after = head.find("Retry-After");
-    const bool not_executed =
-        request.owns_key() ? request.not_executed(head.status, retry_after != nullptr, grpc::code_of(head))
-                           : result.proxy_refusal;
+    const std::optional<grpc::Code> code = request.context.grpc ? grpc::code_of(head) : std::nullopt;
+    const bool not_executed = request.owns_key()
+                                  ? request.not_executed(head.status, retry_after != nullptr, code)
+                                  : result.proxy_refusal;
     if (not_executed) result.delivery = filters::Delivery::kUnprocessed;
 
     const http::FieldRef* const pushback =

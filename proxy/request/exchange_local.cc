@@ -4,7 +4,7 @@
 #include <cmath>
 
 #include "base/bytes.h"
-#include "base/contains.h"
+#include "proxy/request/cors.h"
 #include "proxy/request/exchange.h"
 #include "proxy/request/worker_context.h"
 
@@ -14,41 +14,6 @@ namespace {
 
 // The main thread learns of an outage from a request, so that request fails a moment before /ready does.
 constexpr Duration kReadinessLag = std::chrono::milliseconds(250);
-
-// True if the field carries a key, and a page of another origin can send the field only after a preflight.
-bool is_preflighted_key(const filters::Context& context, std::string_view name) {
-    if (iequals(name, "Idempotency-Key")) return true;
-    if (context.route == nullptr || !context.idempotency_settings() ||
-        !context.idempotency_settings()->key_in_field(name))
-        return false;
-    constexpr std::string_view kWithoutPreflight[] = {"accept",       "accept-language", "content-language",
-                                                      "content-type", "cookie",          "origin",
-                                                      "range",        "referer",         "user-agent"};
-    return !contains(kWithoutPreflight, to_lower(name));
-}
-
-// Lets a page read outrider's refusal of a request with a key. The application has allowed the page's origin
-// in its response to the preflight (Fetch standard, "CORS protocol").
-void allow_origin(filters::Context& context) {
-    std::string_view origin;
-    bool preflighted = false;
-    for (const http::FieldRef& field : context.edits.received_fields()) {
-        if (iequals(context.request->name(field), "Origin")) origin = context.request->value(field);
-        preflighted |= is_preflighted_key(context, context.request->name(field));
-    }
-
-    if (origin.empty() || !preflighted) return;
-    const auto add = [&context](std::string_view name, std::string_view value) {
-        // A browser rejects a duplicate of these fields, so the route's header rules take precedence.
-        const auto same = [name](const auto& rule) { return iequals(rule.first, name); };
-        if (context.route == nullptr || std::ranges::none_of(context.route->response_headers.add, same))
-            context.response_fields.add(name, value);
-    };
-    add("Access-Control-Allow-Origin", origin);
-    add("Access-Control-Allow-Credentials", "true");
-    context.response_fields.add("Access-Control-Expose-Headers", "Retry-After, X-Should-Retry");
-    context.response_fields.add("Vary", "Origin");
-}
 
 }  // namespace
 
@@ -86,7 +51,9 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
     if (context().grpc && status != 421) {
         std::string message(detail);
         if (request_->attempts == 0 && !settings.empty()) message += " (see " + std::string(settings) + ")";
-        fail_grpc(problem, status, message, failed.retry_after);
+        Problem coded = problem;
+        if (failed.code) coded.code = failed.code;
+        fail_grpc(coded, status, message, failed.retry_after);
         return;
     }
 

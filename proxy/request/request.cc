@@ -91,9 +91,10 @@ bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Cod
     // A forged webhook gets a status other than 2xx, and must not occupy the key of the genuine delivery.
     if (route->settings->idempotency->webhook()) return status / 100 != 2;
     const std::vector<std::string>& listed = route->settings->idempotency->not_executed;
-    if (!context.grpc) return idempotency::lists_status(listed, status, retry_after);
+    if (!context.grpc && idempotency::lists_status(listed, status, retry_after)) return true;
     // A server that does not speak gRPC sends no code, but its client reads one from these statuses.
-    if (!code && (status == 401 || status == 403 || status == 404)) code = grpc::code_seen_for(status);
+    if (context.grpc && !code && (status == 401 || status == 403 || status == 404))
+        code = grpc::code_seen_for(status);
     return code && contains(listed, grpc::kCodeNames[static_cast<std::size_t>(*code)]);
 }
 
@@ -156,8 +157,9 @@ PipelineUser Request::pipeline_user() const {
     PipelineUser user{chained_hash(chained_hash(seed, context.listener->name), context.caller)};
     const auto add = [&](std::string_view name, std::string_view value, bool personal) {
         const filters::FieldKind kind = filters::field_kind(name);
-        const bool is_credential =
-            kind == filters::FieldKind::kCredential || kind == filters::FieldKind::kVaryingCredential;
+        const bool is_credential = kind == filters::FieldKind::kCredential ||
+                                   kind == filters::FieldKind::kAccount ||
+                                   kind == filters::FieldKind::kVaryingCredential;
         if (!is_credential && !iequals(name, http::kCallerField)) return;
         user.digest = chained_hash(chained_hash(user.digest, name), value);
         if (personal && !value.empty()) user.anonymous = false;

@@ -44,7 +44,9 @@ struct Failed {
     // frees its idempotency key.
     bool may_have_executed = false;
 
-    std::optional<int> status{};  // overrides the default in problem.h
+    // These override the defaults in problem.h.
+    std::optional<int> status{};
+    std::optional<grpc::Code> code{};
 };
 
 // Says how long the slices of a body stay valid: until the current event ends, or only until

@@ -65,6 +65,13 @@ class WorkerContext {
         in_flight_.store(in_flight_.load(std::memory_order_relaxed) - 1, std::memory_order_relaxed);
     }
 
+    // Counts the requests with a key whose outcome a stop of the application could make unknown. Event
+    // streams do not count, because they may never end. Any thread may read the count.
+    std::int64_t keyed_requests() const { return keyed_requests_.load(std::memory_order_relaxed); }
+    void add_keyed_requests(int change) {
+        keyed_requests_.store(keyed_requests() + change, std::memory_order_relaxed);
+    }
+
     // Provides the storage in which CallLayer constructs a Call.
     struct CallMemory {
         alignas(Call) std::byte bytes[sizeof(Call)];
@@ -147,6 +154,7 @@ class WorkerContext {
     List<LeaderObserver> leader_observers_;
     Uploads uploads_{loop_};
     std::atomic<std::int64_t> in_flight_{0};
+    std::atomic<std::int64_t> keyed_requests_{0};
     std::atomic<Instant> application_fails_at_{Instant::max()};
     PathTable paths_;
 };

@@ -82,6 +82,19 @@ bool has_outgoing_route(const std::vector<config::ReachableCluster>& reachable,
     });
 }
 
+bool is_application(const config::Settings& settings, const config::ClusterSettings& cluster) {
+    return is_local(cluster) &&
+           (cluster.name == "app" || !contains(settings.clusters, "app", &config::ClusterSettings::name));
+}
+
+bool leads_to_application(const config::Settings& settings,
+                          const std::vector<config::ReachableCluster>& reachable,
+                          const config::ListenerSettings& listener) {
+    return std::ranges::any_of(reachable, [&](const config::ReachableCluster& one) {
+        return one.route->listener == listener.name && is_application(settings, *one.cluster);
+    });
+}
+
 std::set<const config::ClusterSettings*> clusters_that_close(
     const config::Settings& settings, const std::vector<config::ReachableCluster>& reachable,
     const std::string& listener) {

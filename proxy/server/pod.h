@@ -56,6 +56,15 @@ bool is_inbound(const config::ListenerSettings& listener);
 bool has_outgoing_route(const std::vector<config::ReachableCluster>& reachable,
                         const config::ListenerSettings& listener);
 
+// Returns true if the cluster is the command of `run -- COMMAND`: the local cluster "app", or any local one
+// if no cluster has that name.
+bool is_application(const config::Settings& settings, const config::ClusterSettings& cluster);
+
+// Returns true if a route of the listener leads to such a cluster.
+bool leads_to_application(const config::Settings& settings,
+                          const std::vector<config::ReachableCluster>& reachable,
+                          const config::ListenerSettings& listener);
+
 // A listener closes its port while the application is down, if all its routes lead to local clusters
 // with hold = "0s" and have no leader_guard. Returns those clusters, or an empty set if the listener
 // always stays open.

@@ -471,6 +471,10 @@ void Server::set_health_override(bool failing) {
     if (rollouts_) rollouts_->refresh();
 }
 
+bool Server::has_keyed_requests() const {
+    return std::ranges::any_of(workers_, [](const auto& worker) { return worker->keyed_requests() != 0; });
+}
+
 void Server::fail_queued_requests() {
     if (finishing_) return;
     for (auto& worker : workers_)
@@ -501,10 +505,14 @@ void Server::begin_drain(Drain::Scope scope) {
 }
 
 // A listener that the application may call keeps accepting, but its clients must not stay connected.
+// A wrapper waits for the last request with a key, so it closes every listener that could bring another.
 void Server::close_inbound() {
     for (const config::ListenerSettings& listener : snapshot_->settings.listeners) {
-        if (!is_inbound(listener)) continue;
-        const bool shared = has_outgoing_route(snapshot_->reachable, listener);
+        const bool inbound = notify_wrapper_
+                                 ? leads_to_application(snapshot_->settings, snapshot_->reachable, listener)
+                                 : is_inbound(listener);
+        if (!inbound) continue;
+        const bool shared = !notify_wrapper_ && has_outgoing_route(snapshot_->reachable, listener);
         for (auto& worker : workers_) {
             if (shared) {
                 worker->drain_connections(listener.name);

@@ -89,6 +89,9 @@ class Server {
     // is asked for. A drain then has neither delay nor timeout: the wrapper ends it with shutdown_now().
     void set_wrapper(std::function<void()> on_drain) { notify_wrapper_ = std::move(on_drain); }
 
+    // Returns true while any worker has WorkerContext::keyed_requests().
+    bool has_keyed_requests() const;
+
     // Fails the requests that now wait for an endpoint, which frees their idempotency keys.
     void fail_queued_requests();
 

@@ -10,6 +10,7 @@
 #include "base/list.h"
 #include "base/ref.h"
 #include "proxy/snapshot/snapshot.h"
+#include "proxy/upstream/accept_line.h"
 #include "proxy/upstream/downstream.h"
 #include "proxy/upstream/pipeline.h"
 #include "proxy/upstream/pipeline_speed.h"
@@ -22,6 +23,10 @@ class Endpoint final : public RefCounted {
   public:
     static constexpr std::size_t kRemoved = ~std::size_t{0};
     bool removed() const { return index == kRemoved; }
+
+    // These two say which connections may carry requests; see EndpointAddress::last_listed.
+    bool may_connect() const { return !address.last_listed; }
+    bool trusts_connection(Instant opened) const { return may_connect() || opened <= *address.last_listed; }
 
     EndpointAddress address;
     std::size_t index = kRemoved;   // in EndpointPicker::all()
@@ -38,6 +43,8 @@ class Endpoint final : public RefCounted {
 
     // Counts the health probes that had ended when this worker last requested one.
     std::uint32_t probes_ended = 0;
+
+    AcceptLine accept_line;
 
     // Each of the three pools keeps its state for this endpoint in one of the following structs. No other
     // class changes that state.

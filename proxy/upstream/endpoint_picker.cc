@@ -75,12 +75,17 @@ void EndpointPicker::rebuild_balancer() {
 
 void EndpointPicker::refresh_usable() {
     health_seen_ = health_->version();
-    const auto mark_usable = [this](auto accepts) {
+    const auto is_listed = [](const Ref<Endpoint>& endpoint) {
+        return endpoint->may_connect() && (!endpoint->address.health || endpoint->address.health->usable());
+    };
+    // The old connections of a name that has vanished are only a last resort.
+    const bool listed_only = std::ranges::any_of(endpoints_, is_listed);
+    const auto mark_usable = [this, listed_only](auto accepts) {
         usable_.assign((endpoints_.size() + kBitsPerWord - 1) / kBitsPerWord, 0);
         usable_count_ = 0;
         for (std::size_t i = 0; i < endpoints_.size(); ++i) {
             const std::shared_ptr<EndpointHealth>& health = endpoints_[i]->address.health;
-            if (health && !accepts(*health)) continue;
+            if ((health && !accepts(*health)) || (listed_only && !endpoints_[i]->may_connect())) continue;
             usable_[i / kBitsPerWord] |= std::uint64_t{1} << (i % kBitsPerWord);
             ++usable_count_;
         }

@@ -14,10 +14,11 @@ PooledConnection* newest_idle(Endpoint& endpoint, Downstream* owner) {
 
 }  // namespace
 
-http::ClientStream& Http1Pool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+http::ClientStream* Http1Pool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                                      const http::RequestHead& head, const StreamOptions& options) {
     Downstream* const owner = owner_for(*endpoint, options);
     PooledConnection* const idle = take_idle(*endpoint, owner, options);
+    if (idle == nullptr && !endpoint->may_connect()) return nullptr;
     PooledConnection& connection = idle != nullptr ? *idle : open(endpoint, owner, options.connect_timeout);
 
     // After a declined upgrade, the upstream may disagree with us on where the next request begins, so the
@@ -30,7 +31,7 @@ http::ClientStream& Http1Pool::begin(const Ref<Endpoint>& endpoint, http::Client
                               .upgrade_asked = head.upgrade,
                               .last = last,
                               .read_timeout = options.read_timeout});
-    return connection;
+    return &connection;
 }
 
 Downstream* Http1Pool::owner_for(const Endpoint& endpoint, const StreamOptions& options) const {
@@ -43,7 +44,8 @@ PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, co
     PooledConnection* idle = newest_idle(endpoint, owner);
 
     // An exiting upstream closes all its connections, and the loop may not have noticed yet.
-    while (idle != nullptr && options.sent_once && idle->end_arrived()) {
+    while (idle != nullptr &&
+           ((options.sent_once && idle->end_arrived()) || !endpoint.trusts_connection(idle->opened))) {
         idle->abandon();
         idle = newest_idle(endpoint, owner);
     }

@@ -23,7 +23,8 @@ class Http1Pool final : private http::ClientOwner {
 
     // Returns a stream on an idle connection, or on a new one that is still connecting. The cluster must have
     // admitted the request. The pool owns the stream, and `handler` gets its response or error.
-    http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+    // Returns null if the request needs a new connection, and Endpoint::may_connect() forbids that.
+    http::ClientStream* begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const http::RequestHead& head, const StreamOptions& options);
 
     // Gives up the connection's request. Closing the connection would not stop the endpoint's work. So with
@@ -91,6 +92,7 @@ class PooledConnection final : public http::ClientConnection {
     PoolLink<PooledConnection> link{*this};           // see Downstream::idle, Endpoint::Http1
     PoolLink<PooledConnection> reserved_link{*this};  // see ReservedIdle
     std::uint32_t generation = 0;                     // the endpoint's, when opened
+    const Instant opened = loop().now();
     bool has_responded = false;
 };
 

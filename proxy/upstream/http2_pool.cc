@@ -35,6 +35,7 @@ class Http2Upstream final : public http2::ClientConnection {
 
     bool belongs_to(const Http2Pool& pool) const { return &pool == &pool_; }
     Endpoint* endpoint() const { return endpoint_.get(); }
+    Instant opened() const { return opened_; }
 
     // Returns null unless the connection is pinned.
     const Downstream* owner() const { return owner_.get(); }
@@ -144,6 +145,7 @@ class Http2Upstream final : public http2::ClientConnection {
     const Ref<RefCounted> cluster_;  // keeps the pool alive
     const Ref<Endpoint> endpoint_;
     const Ref<Downstream> owner_;
+    const Instant opened_ = loop().now();
     PoolLink<Http2Upstream> link_{*this};
     List<Downstream::GoawayLink> clients_;  // get the server's GOAWAY
     Peers* list_ = nullptr;                 // holds link_, unless pinned
@@ -169,7 +171,7 @@ void Downstream::release_http2() {
 Http2Pool::Http2Pool(PoolContext& context) : context_(context) {}
 Http2Pool::~Http2Pool() = default;
 
-http::ClientStream& Http2Pool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+http::ClientStream* Http2Pool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                                      const StreamOptions& options) {
     Downstream* const owner = owner_for(options.client);
     Http2Upstream* connection = nullptr;
@@ -184,10 +186,12 @@ http::ClientStream& Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
             break;
         }
         // An exiting upstream closes all its connections, and the loop may not have noticed yet.
-        if (!idle || !options.sent_once || !connection->peer_gone(true)) break;
+        const bool closed = idle && options.sent_once && connection->peer_gone(true);
+        if (!closed && endpoint->trusts_connection(connection->opened())) break;
         connection->retire();
     }
 
+    if (connection == nullptr && !endpoint->may_connect()) return nullptr;
     if (connection == nullptr) connection = &open(endpoint, owner, options.connect_timeout);
     connection->assign_to(peers_of(*endpoint, options));
 
@@ -199,7 +203,7 @@ http::ClientStream& Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     http::ClientStream& stream = connection->begin_request(handler, options.read_timeout);
     connection->set_suspect(is_suspect(*endpoint));
     if (context_.retired || (owner != nullptr && owner->closed())) connection->retire();
-    return stream;
+    return &stream;
 }
 
 List<PoolLink<Http2Upstream>>* Http2Pool::peers_of(Endpoint& endpoint, const StreamOptions& options) const {
@@ -229,7 +233,9 @@ Http2Pool::Choice Http2Pool::choose(Endpoint& endpoint, const StreamOptions& opt
     // A displaced connection still counts here. Otherwise its slot would soon be taken and displaced again.
     const bool may_open =
         owner != nullptr ? has_slot(owner) : context_.slots_used + displaced_ < context_.slots_max;
-    return choice.best() != nullptr || may_open ? choice : choose_at_limit(endpoint, owner, fresh);
+    return choice.best() != nullptr || (may_open && endpoint.may_connect())
+               ? choice
+               : choose_at_limit(endpoint, owner, fresh);
 }
 
 Http2Pool::Choice Http2Pool::choose_at_limit(const Endpoint& endpoint, const Downstream* owner, bool fresh) {

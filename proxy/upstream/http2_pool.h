@@ -39,7 +39,8 @@ class Http2Pool {
 
     // Returns a stream on an existing connection or on a new one. The cluster must have admitted the request.
     // The connection owns the stream, and `handler` gets its response or error.
-    http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+    // Returns null if the request needs a new connection, and Endpoint::may_connect() forbids that.
+    http::ClientStream* begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const StreamOptions& options);
 
     // Returns a usable endpoint other than `avoid` to which the pinned client has a connection, or null.

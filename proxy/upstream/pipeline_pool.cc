@@ -35,6 +35,7 @@ class UpstreamPipeline final : public PipelineDriver {
     Budget* budget = nullptr;
     PipelineMetrics metrics;  // from its opening configuration
     PipelineUser user;        // of the requests in flight
+    const Instant opened = loop().now();
     bool proved = false;
 
   private:
@@ -126,7 +127,7 @@ UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, PipelineUs
     for (UpstreamPipeline* const connection : endpoint->pipelines.connections) {
         const Refusal refusal = connection->refusal();
         if (refusal != Refusal::kEnded) ++active;
-        if (refusal != Refusal::kNone) continue;
+        if (refusal != Refusal::kNone || !endpoint->trusts_connection(connection->opened)) continue;
         if (connection->depth() != 0 && connection->user != user) {
             other_user = true;
         } else if (best == nullptr || connection->depth() < best->depth()) {
@@ -144,7 +145,7 @@ bool PipelinePool::may_open(const Endpoint& endpoint, std::size_t active) const 
     // An endpoint that had fallen back to pooled connections gets one connection to prove itself.
     const std::size_t max = endpoint.pipelines.support.unfit() ? 1 : context_.settings.channel.connections;
     // The last slot is reserved for requests that cannot be pipelined.
-    return active < max && context_.slots_used + 1 < context_.slots_max &&
+    return endpoint.may_connect() && active < max && context_.slots_used + 1 < context_.slots_max &&
            context_.loop.now() >= endpoint.pipelines.open_after;
 }
 

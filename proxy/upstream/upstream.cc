@@ -216,7 +216,7 @@ bool WorkerCluster::has_other(const Endpoint& endpoint) {
     return usable > 1 || (usable == 1 && !picker_.is_usable(endpoint));
 }
 
-http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+http::ClientStream* WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                                          const http::RequestHead& head, const StreamOptions& options,
                                          PipelineGroup& group) {
     ++endpoint->requests;
@@ -227,7 +227,7 @@ http::ClientStream& WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::Cl
     if (options.pipeline_user) {
         if (http::ClientStream* const stream =
                 pipelines_.begin(endpoint, handler, head, *options.pipeline_user, group))
-            return *stream;
+            return stream;
     }
 
     return http1_.begin(endpoint, handler, head, options);

@@ -144,7 +144,8 @@ class WorkerCluster final : public ClusterCapacity {
     // Starts an admitted attempt, and returns its stream, which may still be connecting. A pool owns the
     // stream, and `handler` gets its response or error. If this function sets `group`, the caller must call
     // record_speed() when the attempt ends.
-    http::ClientStream& begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
+    // Returns null if the request needs a new connection, and Endpoint::may_connect() forbids that.
+    http::ClientStream* begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
                               const http::RequestHead& head, const StreamOptions& options,
                               PipelineGroup& group);
 

@@ -32,14 +32,5 @@ TEST(PathPattern, TheRoutesSpellingKeepsIdsAndWhatIsBelowAPrefix) {
     EXPECT_EQ(spelling_of_route("", "/a/", "/A"), "/a/");
 }
 
-TEST(PathPattern, ARedirectIsComparedFromItsEnd) {
-    EXPECT_EQ(spelling_of_redirect("/A/b", "https://host/api/a/b?q=/"), "/a/b");
-    EXPECT_EQ(spelling_of_redirect("/a/b", "b/"), "/a/b/");
-    EXPECT_EQ(spelling_of_redirect("/a/B/", "../b#c"), "/a/b");
-    for (const char* elsewhere :
-         {"", "/", "/a/", "/a/b/7", "/a/xb/", "/a/b//", "/c/b/", "/b/", "../c/b/", "http://h/b/"})
-        EXPECT_EQ(spelling_of_redirect("/a/b", elsewhere), "/a/b") << elsewhere;
-}
-
 }  // namespace
 }  // namespace outrider::path_pattern_test

@@ -136,12 +136,9 @@ bool may_be_refused(const Readings& readings) {
     return readings.size() > 128;
 }
 
-// The text after the first ',' serves as a pattern, and as a Location.
+// The text after the first ',' serves as a pattern.
 void check_spellings(std::string_view text) {
     const std::string_view path = outrider::take_until(text, ',');
-    const std::string wanted = outrider::spelling_of_redirect(path, text);
-    require(outrider::iequals(outrider::without_last_slash(wanted), outrider::without_last_slash(path)),
-            "a redirect changes only the spelling");
     if (!text.starts_with('/') || !outrider::path_matches("", text, path, outrider::kAnySpelling)) return;
     require(outrider::path_matches("", text, outrider::spelling_of_route("", text, path)),
             "a route matches its own spelling");

@@ -376,14 +376,15 @@ Result<KeyPage> LocalEngine::list(const KeyQuery& query) {
     return page;
 }
 
-Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, std::vector<Reply>& replies) {
+Result<Resolved> LocalEngine::resolve(const Digest& key, const Resolution& resolution,
+                                      std::vector<Reply>& replies) {
     // A pack that is being written may have the key.
     if (archiver_) archiver_->finish_writing();
     const Instant now = env_.clock();
 
     // After a failure, a key may be in both the table and the archive. The archive's copy is removed first,
     // so that an error leaves the key unchanged.
-    if (archive_ && resolution == Resolution::kForceNotExecuted &&
+    if (archive_ && resolution.outcome == Resolution::kForceNotExecuted &&
         rounds_->table().would_resolve(key, resolution, now).resolved == Resolved::kResolved) {
         if (const Result<void> forgotten = archive_->forget(key, now); !forgotten) return forgotten.error();
     }
@@ -404,12 +405,12 @@ Result<Resolved> LocalEngine::resolve(const Digest& key, Resolution resolution, 
     return resolved;
 }
 
-Result<Resolved> LocalEngine::resolve_archived(const Digest& key, Resolution resolution) {
+Result<Resolved> LocalEngine::resolve_archived(const Digest& key, const Resolution& resolution) {
     const Instant now = env_.clock();
     const auto archived = archive_->find(key, now);
     if (!archived) return archived.error();
     if (archived->empty()) return Resolved::kAbsent;
-    if (resolution != Resolution::kForceNotExecuted) return Resolved::kNotUnknown;
+    if (resolution.outcome != Resolution::kForceNotExecuted) return Resolved::kNotUnknown;
 
     rounds_->propose_forgetting(key);
     Result<void> written = commit();

@@ -101,7 +101,7 @@ class LocalEngine {
 
     // Applies an operator's resolution in a round of its own, and appends the replies for the key's waiters
     // to `replies`. Fails on a disk error, and the key is then unchanged.
-    Result<Resolved> resolve(const Digest& key, Resolution resolution, std::vector<Reply>& replies);
+    Result<Resolved> resolve(const Digest& key, const Resolution& resolution, std::vector<Reply>& replies);
 
     StoreStatus status() const;
 
@@ -146,7 +146,7 @@ class LocalEngine {
     Result<void> commit();
 
     KeyView view_of(const ArchivedKey& key, Instant now) const;
-    Result<Resolved> resolve_archived(const Digest& key, Resolution resolution);
+    Result<Resolved> resolve_archived(const Digest& key, const Resolution& resolution);
 
     // Returns why new keys are refused, or an empty string.
     std::string_view why_full() const;

@@ -200,13 +200,13 @@ void LocalRounds::apply_settle(Ticket ticket, SettleCommand command) {
     if (effects.wake) wake(command.key);
 }
 
-Resolved LocalRounds::propose(const Digest& key, Resolution resolution) {
+Resolved LocalRounds::propose(const Digest& key, const Resolution& resolution) {
     const ResolveEffects effects = table_.would_resolve(key, resolution, now_);
     if (effects.persist) write(*effects.persist, table_.find(key)->owner.generation);
     return effects.resolved;
 }
 
-void LocalRounds::resolve(const Digest& key, Resolution resolution) {
+void LocalRounds::resolve(const Digest& key, const Resolution& resolution) {
     const Resolved resolved = table_.resolve(key, resolution, now_).resolved;
     require(resolved == Resolved::kResolved, "a key must not change between a proposal and its resolution");
     wake(key);

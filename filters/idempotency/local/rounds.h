@@ -151,13 +151,13 @@ class LocalRounds {
 
     // Returns what an operator's resolution would do, and for kResolved adds its record. The key changes only
     // in resolve(), so a failed write leaves the key as it was.
-    Resolved propose(const Digest& key, Resolution resolution);
+    Resolved propose(const Digest& key, const Resolution& resolution);
 
     // Adds the record that frees an archived key, whose earlier records may still be in the log.
     void propose_forgetting(const Digest& key) { write(ForgottenRecord{key}, {}); }
 
     // Applies a proposal that was kResolved, directly after committed(). This begins another round.
-    void resolve(const Digest& key, Resolution resolution);
+    void resolve(const Digest& key, const Resolution& resolution);
 
     // Starts a round without commands, in place of begin() and apply(). The round retries the failed records
     // that are due. It also moves about `move_bytes` of the oldest keys to the log's end, so that the first

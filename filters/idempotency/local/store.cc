@@ -97,7 +97,7 @@ void LocalStore::list(const KeyQuery& query, std::function<void(Result<KeyPage>)
     });
 }
 
-void LocalStore::resolve(const Digest& key, Resolution resolution,
+void LocalStore::resolve(const Digest& key, const Resolution& resolution,
                          std::function<void(Result<Resolved>)> done) {
     submit([this, key, resolution, done = std::move(done)](LocalEngine& engine, std::vector<Reply>& replies) {
         main_.post([done, resolved = engine.resolve(key, resolution, replies)] { done(resolved); });

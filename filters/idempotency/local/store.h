@@ -57,7 +57,7 @@ class LocalStore final : public Store {
     std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreMetrics& metrics) override;
     void inspect(const Digest& key, std::function<void(Result<KeyView>)> done) override;
     void list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) override;
-    void resolve(const Digest& key, Resolution resolution,
+    void resolve(const Digest& key, const Resolution& resolution,
                  std::function<void(Result<Resolved>)> done) override;
     void status(std::function<void(StoreStatus)> done) override;
 

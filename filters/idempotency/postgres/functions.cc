@@ -19,7 +19,7 @@ enum : std::uint8_t {
     kId,
     kRoute,
     kClientKey,
-    kRequestId,
+    kRequest,
     kState,
     kCause,
     kStatus,
@@ -85,7 +85,7 @@ KeyView view_of(const Row& row) {
     std::copy(id.begin(), id.end(), view.id.bytes.begin());
     view.label = {.route = std::string(row.bytes(view_column::kRoute)),
                   .key = std::string(row.bytes(view_column::kClientKey)),
-                  .request_id = std::string(row.bytes(view_column::kRequestId))};
+                  .request = std::string(row.bytes(view_column::kRequest))};
 
     view.phase = parse_state(row.bytes(view_column::kState)).value_or(KeyPhase::kAbsent);
     if (view.phase == KeyPhase::kUnknown) view.why = reason_of(row.bytes(view_column::kCause));
@@ -112,7 +112,7 @@ Statement call_claim(const Claim& claim) {
                         claim.policy.on_unknown == OnUnknown::kFence ? Flush::kNo : Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value);
-    statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request_id);
+    statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
     statement.bytes(sql_name_of(claim.policy.on_unknown));
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
     statement.boolean(claim.policy.window_from_response).go_last();
@@ -124,6 +124,7 @@ std::optional<ClaimReply> read_claim(const Rows& rows, const Digest& key) {
     const Row row = rows[0];
     const std::string_view result = row.bytes(claim_column::kResult);
     const auto status = static_cast<std::uint16_t>(row.number(claim_column::kStatus));
+    const bool owner_may_report = row.bytes(claim_column::kCause) == "unreported";
 
     if (result == "claimed") {
         return Claimed{.generation = {row.number(claim_column::kGeneration)},
@@ -134,14 +135,15 @@ std::optional<ClaimReply> read_claim(const Rows& rows, const Digest& key) {
     if (result == "busy") return InFlight{.key = key, .only_locked = true};
     if (result == "unknown") {
         return Unknown{.why = reason_of(row.bytes(claim_column::kCause)),
-                       .window_left = std::chrono::microseconds(row.number(claim_column::kExpiresIn))};
+                       .window_left = std::chrono::microseconds(row.number(claim_column::kExpiresIn)),
+                       .owner_may_report = owner_may_report};
     }
     if (result == "replay") {
         StoredResponse response{.headers = std::string(row.bytes(claim_column::kHeaders)),
                                 .body = std::string(row.bytes(claim_column::kBody))};
         return Replay{status, std::make_shared<const StoredResponse>(std::move(response))};
     }
-    if (result == "done") return DoneWithoutResponse{status};
+    if (result == "done") return DoneWithoutResponse{status, owner_may_report};
     if (result == "mismatch") return Mismatch{};
     if (result == "other_credentials") return OtherCredentials{};
     return std::nullopt;
@@ -181,7 +183,7 @@ Statement call_settle(const Settlement& settlement) {
         statement.optional_bytes(std::nullopt).optional_bytes(std::nullopt);
     }
     statement.boolean(completion.rejected).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
-    statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request_id);
+    statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
 
     const Duration window_left = policy.window_from_response
                                      ? policy.window
@@ -245,11 +247,18 @@ Result<KeyPage> read_list(const Rows& rows) {
     return page;
 }
 
-Statement call_resolve(const Digest& key, Resolution resolution) {
+Statement call_resolve(const Digest& key, const Resolution& resolution) {
+    if (const auto& response = resolution.completion.response) {
+        return Statement("SELECT outrider.resolve_with($1, $2, $3, $4)", Flush::kYes)
+            .bytes(key.raw())
+            .integer(resolution.completion.status)
+            .bytes(response->headers)
+            .bytes(response->body);
+    }
     return Statement("SELECT outrider.resolve($1, $2, $3)", Flush::kYes)
         .bytes(key.raw())
-        .boolean(resolution == Resolution::kExecuted)
-        .boolean(resolution == Resolution::kForceNotExecuted);
+        .boolean(resolution.outcome == Resolution::kExecuted)
+        .boolean(resolution.outcome == Resolution::kForceNotExecuted);
 }
 
 Result<Resolved> read_resolve(const Rows& rows) {

@@ -45,7 +45,7 @@ Statement call_list(const KeyQuery& query, const std::optional<Digest>& after);
 Result<KeyPage> read_list(const Rows& rows);
 
 // Applies an operator's resolution. The reader fails if another transaction has locked the key.
-Statement call_resolve(const Digest& key, Resolution resolution);
+Statement call_resolve(const Digest& key, const Resolution& resolution);
 Result<Resolved> read_resolve(const Rows& rows);
 
 // Holds what the store's status needs from the server.

@@ -164,7 +164,7 @@ class PostgresStore final : public Store, private Connection::Listener {
         }
         ask(call_list(query, after), read_list, std::move(done));
     }
-    void resolve(const Digest& key, Resolution resolution,
+    void resolve(const Digest& key, const Resolution& resolution,
                  std::function<void(Result<Resolved>)> done) override {
         ask(call_resolve(key, resolution), read_resolve, std::move(done));
     }

@@ -84,7 +84,7 @@ DO $$ BEGIN
         -- Clients choose some of these bytes, and text would refuse those that are not in its encoding.
         route       bytea NOT NULL,
         client_key  bytea NOT NULL,
-        request_id  bytea NOT NULL,
+        request_id  bytea NOT NULL,        -- ID HTTP|gRPC METHOD PATH SERVICE
         headers     bytea,                 -- NULL if not replayable
         body        bytea
     ) WITH (vacuum_truncate = false,       -- truncation locks the table
@@ -253,6 +253,7 @@ END $$;
 --   replay     with status, headers and body
 --   done       with status, which is 0 if it is not known
 --   mismatch, other_credentials
+-- The cause of unknown or done is "unreported" if only the lease has passed, so that a response may yet come.
 CREATE OR REPLACE FUNCTION outrider.claim(
     id bytea, fingerprint bytea, operation bytea, token bigint, route bytea, client_key bytea,
     request_id bytea, on_unknown text, lease bigint, attempt bigint, key_window bigint, from_response boolean,
@@ -311,6 +312,9 @@ BEGIN
                     status := old.status;
                     headers := old.headers;
                     body := old.body;
+                END IF;
+                IF result IN ('unknown', 'done') AND old.state = 'in_flight' AND now < old.attempt_end THEN
+                    cause := 'unreported';
                 END IF;
                 IF result IS NOT NULL THEN RETURN; END IF;
             END IF;
@@ -441,13 +445,17 @@ BEGIN
 
     -- A key that is done without a status still takes its owner's response. Under a fence a success needs a
     -- mark, and a 5xx is not stored, because its replay would hide a booking. A rejection frees the operation
-    -- only if nothing can have taken effect.
+    -- only if nothing can have taken effect. The owner's response replaces that of a mark, unless the owner's
+    -- is missing, or is an error with another status.
     IF report = 'completed' THEN
         UPDATE outrider.keys k
             SET state = 'done', status = status, headers = headers, body = body,
                 expires = CASE WHEN k.from_response THEN now ELSE k.claimed END + k.key_window,
                 rejected = rejected AND NOT (k.reexecution OR k.marked OR k.state = 'done')
-            WHERE k.id = id AND k.token = token AND generation IN (0, k.generation) AND k.status = 0
+            WHERE k.id = id AND k.token = token AND generation IN (0, k.generation)
+              AND CASE WHEN k.status = 0 THEN true
+                       ELSE k.state <> 'done' AND headers IS NOT NULL AND (status < 400 OR status = k.status)
+                  END
               AND (k.expires > now) IS TRUE  -- avoids keys_by_expiry
               AND (k.fence IS NULL OR (status < 500 AND (k.state = 'done' OR
                                        CASE WHEN succeeded THEN k.marked ELSE NOT k.early END)))
@@ -481,7 +489,7 @@ BEGIN
         -- The handler may have committed the mark alone, for example before it returned a 503.
         UPDATE outrider.keys k SET state = 'unknown', cause = 'early' WHERE k.id = id;
         RETURN 'early';
-    ELSIF old.fence IS NOT NULL AND succeeded THEN
+    ELSIF old.fence IS NOT NULL AND succeeded AND NOT old.marked THEN
         UPDATE outrider.keys k SET state = 'unknown', cause = 'unmarked' WHERE k.id = id;
         RETURN 'unmarked';
     ELSIF old.fence IS NOT NULL THEN
@@ -729,6 +737,20 @@ BEGIN
     RETURN 'resolved';
 END $$;
 
+-- Settles an unknown key as executed, and stores the response for its retries. Returns what resolve() does.
+CREATE OR REPLACE FUNCTION outrider.resolve_with(id bytea, status integer, headers bytea, body bytea)
+RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+#variable_conflict use_variable
+DECLARE
+    result constant text := outrider.resolve(id, executed => true, force => false);
+BEGIN
+    IF result = 'resolved' THEN
+        UPDATE outrider.keys k SET status = status, headers = headers, body = body WHERE k.id = id;
+    END IF;
+    RETURN result;
+END $$;
+
 -- For the application
 -- -----------------------------------------------------------------------------------------------------------
 
@@ -773,12 +795,71 @@ BEGIN
         USING ERRCODE = 'OR001', HINT = 'Let the transaction roll back, and respond with a 5xx.';
 END $$;
 
+-- Returns the stored head for the header fields of a mark. It leaves out each field that is not valid (RFC
+-- 9110 section 5), or that only a proxy may set. The first two lines tell a sidecar to add CORS fields.
+CREATE OR REPLACE FUNCTION outrider.head_of(fields jsonb) RETURNS bytea LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    head text := E'\r\nIdempotent-Replayed: supplied\r\n';
+    default_type text := E'Content-Type: application/json\r\n';
+    name text COLLATE "C";
+    value text COLLATE "C";
+BEGIN
+    IF jsonb_typeof(fields) <> 'object' THEN
+        RAISE WARNING 'outrider.mark: the header fields are left out; pass them as a JSON object';
+        fields := NULL;
+    END IF;
+    FOR name, value IN SELECT * FROM jsonb_each_text(fields) LIMIT 100 LOOP
+        IF jsonb_typeof(fields -> name) IN ('string', 'number', 'boolean')
+           AND name ~ '^[-!#$%&''*+.^_`|~0-9A-Za-z]+$' AND value ~ '^[ -~]*$'
+           AND length(head) + length(name) + length(value) <= 8192
+           AND lower(name) !~ '^(outrider|proxy|grpc)-'
+           AND lower(name) NOT IN ('connection', 'content-length', 'idempotent-replayed', 'keep-alive', 'te',
+                                   'trailer', 'transfer-encoding', 'upgrade') THEN
+            head := head || name || ': ' || trim(value) || E'\r\n';
+            IF lower(name) = 'content-type' THEN default_type := ''; END IF;
+        ELSE
+            RAISE WARNING 'outrider.mark: the header field % is invalid or reserved, and is left out',
+                          to_json(left(name, 64));
+        END IF;
+    END LOOP;
+    RETURN convert_to(head || default_type, 'UTF8');
+END $$;
+
+-- Like mark(claim), and commits the response with the booking. A retry gets that response if the
+-- application's own one is lost, or is an error with another status. `fields` is a JSON object such as
+-- {"Location": "/payments/7"}. The response is not encrypted.
+--
+-- A response that cannot be stored never fails the booking. None is stored after an early mark, for gRPC,
+-- above 256 KiB, or with an invalid status.
+CREATE OR REPLACE FUNCTION outrider.mark(claim text, status integer, body bytea, fields jsonb DEFAULT NULL)
+RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+#variable_conflict use_variable
+BEGIN
+    PERFORM outrider.mark(claim);
+    IF body IS NULL OR status IN (204, 304) THEN body := ''; END IF;
+    IF (status BETWEEN 200 AND 599 AND length(body) <= 256 * 1024) IS NOT TRUE THEN
+        RAISE WARNING 'outrider.mark: the response is not stored; '
+                      'it needs a status from 200 to 599, and a body of at most 256 KiB';
+        RETURN;
+    END IF;
+    UPDATE outrider.keys k SET status = status, headers = outrider.head_of(fields), body = body
+        WHERE k.id = decode(left(claim, 64), 'hex') AND NOT k.early
+          AND split_part(encode(k.request_id, 'escape'), ' ', 2) <> 'gRPC';
+END $$;
+
+-- The client gets a body of text in UTF-8.
+CREATE OR REPLACE FUNCTION outrider.mark(claim text, status integer, body text, fields jsonb DEFAULT NULL)
+RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp
+    AS $$ SELECT outrider.mark(claim, status, convert_to(body, 'UTF8'), fields) $$;
+
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA outrider FROM PUBLIC;
 GRANT USAGE ON SCHEMA outrider TO PUBLIC;
 -- A mark needs the secret of a claim, which only the application receives.
-GRANT EXECUTE ON FUNCTION outrider.mark(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION outrider.mark(text), outrider.mark(text, integer, bytea, jsonb),
+                          outrider.mark(text, integer, text, jsonb) TO PUBLIC;
 
--- A role that was granted the functions of 0.3 also needs those of content mode.
+-- A role that was granted the functions of an earlier release also needs the newer ones.
 DO $$ DECLARE
     sidecar regrole;
 BEGIN
@@ -786,7 +867,8 @@ BEGIN
         SELECT acl.grantee FROM pg_proc p, aclexplode(p.proacl) acl
             WHERE p.pronamespace = 'outrider'::regnamespace AND p.proname = 'claim' AND acl.grantee <> 0
     LOOP
-        EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.claim_content, outrider.overtake TO %s', sidecar);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.claim_content, outrider.overtake, '
+                       'outrider.resolve_with TO %s', sidecar);
     END LOOP;
 END $$;
 

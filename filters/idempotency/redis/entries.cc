@@ -25,7 +25,7 @@ constexpr std::array kFlags{&KeyState::reexecution, &KeyState::reported, &KeySta
                             &KeyState::window_from_response};
 constexpr std::array kTimes{&KeyState::claimed, &KeyState::lease_end, &KeyState::attempt_end,
                             &KeyState::expires};
-enum Part : std::uint8_t { kRoute, kClientKey, kRequestId, kHeaders, kBody, kParts };
+enum Part : std::uint8_t { kRoute, kClientKey, kRequest, kHeaders, kBody, kParts };
 
 std::string name(std::string_view prefix, std::size_t tag, std::string_view kind, std::string_view id = {}) {
     const std::array braced{'{', kHexLower[tag / 256], kHexLower[tag / 16 % 16], kHexLower[tag % 16], '}'};
@@ -100,12 +100,12 @@ std::optional<Parsed> parse(const redisReply& value, const redisReply& life) {
     auto& sizes = parsed.sizes;
     for (std::uint64_t& size : sizes)
         size = take<std::uint32_t>(in);
-    if (!is_valid(key) || sizes[kRoute] + sizes[kClientKey] + sizes[kRequestId] > in.size())
+    if (!is_valid(key) || sizes[kRoute] + sizes[kClientKey] + sizes[kRequest] > in.size())
         return std::nullopt;
 
     const std::string_view route = take_bytes(in, sizes[kRoute]);
     const std::string_view client_key = take_bytes(in, sizes[kClientKey]);
-    key.label = PackedLabel(route, client_key, take_bytes(in, sizes[kRequestId]));
+    key.label = PackedLabel(route, client_key, take_bytes(in, sizes[kRequest]));
     parsed.response = in;
     return parsed;
 }
@@ -174,7 +174,7 @@ std::optional<RedisKey> RedisNames::parse_key(std::string_view name) const {
 std::string encode_redis_key(const KeyState& key) {
     using redis_entry::put;
     std::array<std::string_view, redis_entry::kParts> parts{key.label.route(), key.label.key(),
-                                                            key.label.request_id()};
+                                                            key.label.request()};
     if (key.response != nullptr) {
         parts[redis_entry::kHeaders] = key.response->headers;
         parts[redis_entry::kBody] = key.response->body;

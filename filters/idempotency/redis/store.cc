@@ -88,7 +88,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
         when_connected([this, query, done] { search_.list(query, counting_errors(done)); });
     }
 
-    void resolve(const Digest& key, Resolution resolution,
+    void resolve(const Digest& key, const Resolution& resolution,
                  std::function<void(Result<Resolved>)> done) override {
         find(key, [this, resolution, done](const Result<PeekedKey>& found) {
             if (!found) {
@@ -160,7 +160,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
         when_connected([this, key, done] { search_.find(key, counting_errors(done)); });
     }
 
-    void resolve_found(const PeekedKey& key, Resolution resolution,
+    void resolve_found(const PeekedKey& key, const Resolution& resolution,
                        const std::function<void(Result<Resolved>)>& done) {
         const auto finish = [done](const RedisTransactionResult& result) {
             if (const auto* failed = std::get_if<RedisAnswer>(&result)) {

@@ -27,7 +27,9 @@ ClaimReply reply_to_duplicate(const ClaimResult& result, const Digest& id, const
     if (std::holds_alternative<Mismatch>(result)) return Mismatch{};
     if (std::holds_alternative<OtherCredentials>(result)) return OtherCredentials{};
     if (const auto* unknown = std::get_if<OutcomeUnknown>(&result))
-        return Unknown{.why = unknown->why, .window_left = unknown->until - kRedisNow};
+        return Unknown{.why = unknown->why,
+                       .window_left = unknown->until - kRedisNow,
+                       .owner_may_report = unknown->owner_may_report};
     const KeyPhase phase = phase_at(key, kRedisNow);
     if (phase == KeyPhase::kDone) return DoneWithoutResponse{.status = key.status};
     const Instant changes_at = phase == KeyPhase::kInFlight ? key.lease_end : key.attempt_end;
@@ -36,7 +38,7 @@ ClaimReply reply_to_duplicate(const ClaimResult& result, const Digest& id, const
 
 }  // namespace
 
-RedisTransaction::Input RedisTransaction::resolution_of(const PeekedKey& key, Resolution resolution) {
+RedisTransaction::Input RedisTransaction::resolution_of(const PeekedKey& key, const Resolution& resolution) {
     const KeyedRequest request{.key = key.view.id,
                                .fingerprint = key.state.fingerprint,
                                .operation = key.state.operation,
@@ -248,7 +250,7 @@ RedisTransaction::Step RedisTransaction::abort() {
     return write_key(SettleReply(settled));
 }
 
-RedisTransaction::Step RedisTransaction::resolve_as(Resolution resolution) {
+RedisTransaction::Step RedisTransaction::resolve_as(const Resolution& resolution) {
     // The operator knows nothing about a request that has claimed the key meanwhile.
     if (!key_is_absent() && key_.owner != owner()) return Resolved::kNotUnknown;
 

@@ -53,7 +53,7 @@ class RedisTransaction {
 
     // Returns the input that resolves a key for an operator. The outcome is kNotUnknown if another request
     // has claimed the key since `key` was read.
-    static Input resolution_of(const PeekedKey& key, Resolution resolution);
+    static Input resolution_of(const PeekedKey& key, const Resolution& resolution);
 
     // The text of names.prefix must outlive the transaction.
     RedisTransaction(const RedisNames& names, Input input);
@@ -100,7 +100,7 @@ class RedisTransaction {
     Step complete(const Completion& completion);
     Step release();
     Step abort();
-    Step resolve_as(Resolution resolution);
+    Step resolve_as(const Resolution& resolution);
 
     // Returns the state that this claim gave the key, age_ ago.
     KeyState claimed_key() const;

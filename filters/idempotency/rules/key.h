@@ -132,8 +132,8 @@ Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std
 // credentials, and no rule depends on it.
 struct KeyLabel {
     std::string route;
-    std::string key;  // as sent; see join_key()
-    std::string request_id;
+    std::string key;      // as sent; see join_key()
+    std::string request;  // see RequestName in label.h
     friend bool operator==(const KeyLabel&, const KeyLabel&) = default;
 };
 

@@ -8,16 +8,18 @@
 #include <string>
 #include <utility>
 
+#include "base/bytes.h"
+
 namespace outrider::idempotency {
 namespace {
 
 using PartSizes = std::array<std::uint16_t, 3>;
 
-PartSizes part_sizes(std::string_view route, std::string_view key, std::string_view request_id) {
+PartSizes part_sizes(std::string_view route, std::string_view key, std::string_view request) {
     const auto cut = [](std::string_view part) {
         return static_cast<std::uint16_t>(std::min(part.size(), PackedLabel::kPartMax));
     };
-    return {cut(route), cut(key), cut(request_id)};
+    return {cut(route), cut(key), cut(request)};
 }
 
 std::size_t sum_of_first(const PartSizes& sizes, std::size_t count) {
@@ -26,15 +28,30 @@ std::size_t sum_of_first(const PartSizes& sizes, std::size_t count) {
 
 }  // namespace
 
-PackedLabel::PackedLabel(std::string_view route, std::string_view key, std::string_view request_id) {
-    const PartSizes sizes = part_sizes(route, key, request_id);
+std::string to_text(const RequestName& name) {
+    std::string text(name.id);
+    text.append(name.grpc ? " gRPC " : " HTTP ").append(name.method).append(" ");
+    text.append(name.path.substr(0, RequestName::kPathMax)).append(" ").append(name.service);
+    return text;
+}
+
+RequestName parse_request_name(std::string_view text) {
+    return {.id = take_until(text, ' '),
+            .grpc = take_until(text, ' ') == "gRPC",
+            .method = take_until(text, ' '),
+            .path = take_until(text, ' '),
+            .service = text};
+}
+
+PackedLabel::PackedLabel(std::string_view route, std::string_view key, std::string_view request) {
+    const PartSizes sizes = part_sizes(route, key, request);
     const std::size_t text_bytes = sum_of_first(sizes, sizes.size());
     if (text_bytes == 0) return;
     std::shared_ptr<char[]> block = std::make_shared<char[]>(sizeof sizes + text_bytes);
     std::memcpy(block.get(), sizes.data(), sizeof sizes);
     char* at = std::copy_n(route.data(), sizes[0], block.get() + sizeof sizes);
     at = std::copy_n(key.data(), sizes[1], at);
-    std::copy_n(request_id.data(), sizes[2], at);
+    std::copy_n(request.data(), sizes[2], at);
     block_ = std::move(block);
 }
 
@@ -46,12 +63,11 @@ std::string_view PackedLabel::part(std::size_t index) const {
 }
 
 KeyLabel PackedLabel::unpacked() const {
-    return {std::string(route()), std::string(key()), std::string(request_id())};
+    return {std::string(route()), std::string(key()), std::string(request())};
 }
 
-std::size_t PackedLabel::bytes_for(std::string_view route, std::string_view key,
-                                   std::string_view request_id) {
-    const PartSizes sizes = part_sizes(route, key, request_id);
+std::size_t PackedLabel::bytes_for(std::string_view route, std::string_view key, std::string_view request) {
+    const PartSizes sizes = part_sizes(route, key, request);
     const std::size_t text_bytes = sum_of_first(sizes, sizes.size());
     // The shared pointer's control block and the allocator's header take this much.
     constexpr std::size_t kOverheadBytes = 6 * sizeof(void*);

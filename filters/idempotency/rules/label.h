@@ -10,19 +10,40 @@
 
 namespace outrider::idempotency {
 
+// Names the request that has claimed a key. Its text is "ID HTTP METHOD PATH SERVICE", with "gRPC" as the
+// second word for gRPC and gRPC-Web. Only the service may contain spaces.
+//
+// Version 0.4 stores only the id, and passes a longer text on unchanged. So both versions can share a store.
+struct RequestName {
+    static constexpr std::size_t kPathMax = 128;
+
+    std::string_view id{};
+    bool grpc = false;
+    std::string_view method{};
+    std::string_view path{};  // without the query
+    std::string_view service{};
+    friend bool operator==(const RequestName&, const RequestName&) = default;
+};
+
+// Returns the text for KeyLabel::request. The path is cut at kPathMax bytes.
+std::string to_text(const RequestName& name);
+
+// Returns views into `text`. Each text is valid, and a missing part is empty.
+RequestName parse_request_name(std::string_view text);
+
 class PackedLabel {
   public:
-    // A longer route, key or request id is cut to this many bytes.
+    // A longer route, key or request is cut to this many bytes.
     static constexpr std::size_t kPartMax = 1024;
 
     PackedLabel() = default;
-    PackedLabel(std::string_view route, std::string_view key, std::string_view request_id);
-    explicit PackedLabel(const KeyLabel& label) : PackedLabel(label.route, label.key, label.request_id) {}
+    PackedLabel(std::string_view route, std::string_view key, std::string_view request);
+    explicit PackedLabel(const KeyLabel& label) : PackedLabel(label.route, label.key, label.request) {}
 
     // These views are valid while any copy of the label lives.
     std::string_view route() const { return part(0); }
     std::string_view key() const { return part(1); }
-    std::string_view request_id() const { return part(2); }
+    std::string_view request() const { return part(2); }
 
     KeyLabel unpacked() const;
 
@@ -31,10 +52,10 @@ class PackedLabel {
     bool has_key(std::string_view text) const { return !text.empty() && key() == text.substr(0, kPartMax); }
 
     // Returns the memory that the label allocates. An empty label allocates none.
-    std::size_t bytes() const { return bytes_for(route(), key(), request_id()); }
+    std::size_t bytes() const { return bytes_for(route(), key(), request()); }
 
     // Returns what bytes() would be for a label with these parts.
-    static std::size_t bytes_for(std::string_view route, std::string_view key, std::string_view request_id);
+    static std::size_t bytes_for(std::string_view route, std::string_view key, std::string_view request);
 
   private:
     std::string_view part(std::size_t index) const;

@@ -1,4 +1,6 @@
 // Decides from a response's HTTP status whether its request may have taken effect.
+//
+// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <span>

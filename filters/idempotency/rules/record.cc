@@ -61,7 +61,7 @@ struct Writer {
         number(stored.attempt_end.unix_micros);
         number(stored.window_end.unix_micros);
         for (const std::string_view part :
-             {stored.label.route(), stored.label.key(), stored.label.request_id()}) {
+             {stored.label.route(), stored.label.key(), stored.label.request()}) {
             number(static_cast<std::uint16_t>(part.size()));
             out += part;
         }

@@ -8,7 +8,7 @@
 // little-endian, and times are microseconds since 1970. "stored" stands for the fields that four types share.
 //   stored    key 32, fingerprint 32, generation 8, claimed 8, expires 8, flags 1 (1: rejected, 2: always
 //             set, 4: of a person, 8: overtaken), operation 32, attempt_end 8, window_end 8, and the
-//             label's route, key and request id, each as size 2 and bytes
+//             label's route, key and request, each as size 2 and bytes
 //   33  in flight          stored, token 8
 //   34  done               stored, status 2, size of headers 4, headers, size of body 4, body
 //   35  done, no response  stored, status 2 (0: resolved by an operator)

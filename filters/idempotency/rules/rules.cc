@@ -32,7 +32,9 @@ ClaimResult evaluate(const KeyState& key, KeyPhase phase, const Arrival& arrival
         // The re-execution waits for the end of the earlier attempt.
         if (policy.on_unknown == OnUnknown::kReexecute)
             return evaluate_in_flight(arrival, policy, key.attempt_end);
-        return OutcomeUnknown{why_unknown(key), key.expires};
+        return OutcomeUnknown{.why = why_unknown(key),
+                              .until = key.expires,
+                              .owner_may_report = !key.reported && arrival.now < key.attempt_end};
     }
     if (key.response == nullptr) return Conflict{ConflictReason::kDoneNotReplayable, key.status};
     return Replay{key.status, key.response};
@@ -198,14 +200,14 @@ bool lapse(KeyState& key, Instant now) {
     return true;
 }
 
-Resolved resolve(KeyState& key, Resolution resolution, Instant now) {
+Resolved resolve(KeyState& key, const Resolution& resolution, Instant now) {
     const KeyPhase phase = phase_at(key, now);
     if (phase == KeyPhase::kAbsent) return Resolved::kAbsent;
-    const bool forced = phase == KeyPhase::kDone && resolution == Resolution::kForceNotExecuted;
+    const bool forced = phase == KeyPhase::kDone && resolution.outcome == Resolution::kForceNotExecuted;
     if (phase != KeyPhase::kUnknown && !forced) return Resolved::kNotUnknown;
 
-    if (resolution == Resolution::kExecuted) {
-        make_done(key, {});
+    if (resolution.outcome == Resolution::kExecuted) {
+        make_done(key, resolution.completion);
         return Resolved::kResolved;
     }
 

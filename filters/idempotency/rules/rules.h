@@ -259,6 +259,9 @@ struct Conflict {
 
     // With kDoneNotReplayable this is the first response's status, or 0 if that is not known.
     std::uint16_t status = 0;
+
+    // This is as in OutcomeUnknown, for a key that only its mark has made done.
+    bool owner_may_report = false;
 };
 
 // Respond with 422: the key was used for a different request.
@@ -268,6 +271,9 @@ struct Mismatch {};
 struct OutcomeUnknown {
     UnknownReason why{};
     Instant until{};  // when the key expires
+
+    // Only the lease has passed, and attempt_end has not come. The owner may have lost the store for a while.
+    bool owner_may_report = false;
 };
 
 // Respond with 409: another key holds the operation. The request was sent before, by another caller or to
@@ -378,12 +384,21 @@ OwnerStep aborted(KeyState& key, const Owner& owner, Instant now);
 bool lapse(KeyState& key, Instant now);
 
 // What an operator has found out about an unknown key.
-enum class Resolution : std::uint8_t {
-    kExecuted,     // the key becomes done
-    kNotExecuted,  // the key becomes absent
-    // This acts like kNotExecuted, but also frees a key that is done. For example, the key may store an error
-    // from a faulty version of the application.
-    kForceNotExecuted,
+struct Resolution {
+    enum Outcome : std::uint8_t {
+        kExecuted,     // the key becomes done
+        kNotExecuted,  // the key becomes absent
+        // This acts like kNotExecuted, but also frees a key that is done. For example, the key may store an
+        // error from a faulty version of the application.
+        kForceNotExecuted,
+    };
+
+    Resolution(Outcome found, Completion given = {}) : outcome(found), completion(std::move(given)) {}
+
+    Outcome outcome;
+
+    // With kExecuted, retries get this response. Without one, the status is 0.
+    Completion completion;
 };
 
 // Only kResolved changes the key.
@@ -396,6 +411,6 @@ enum class Resolved : std::uint8_t {
 
 // Applies an operator's resolution. After kResolved the caller persists the key's new state or its absence,
 // and wakes the waiters.
-Resolved resolve(KeyState& key, Resolution resolution, Instant now);
+Resolved resolve(KeyState& key, const Resolution& resolution, Instant now);
 
 }  // namespace outrider::idempotency

@@ -69,7 +69,7 @@ ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const Idempotenc
 
     const Generation next{last_generation_.value + 1};
     const KeyLabel& label = arrival.request.label;
-    const std::uint64_t label_bytes = PackedLabel::bytes_for(label.route, label.key, label.request_id);
+    const std::uint64_t label_bytes = PackedLabel::bytes_for(label.route, label.key, label.request);
     if (!accepts(arrival.request) || !make_room(entry, label_bytes + limits_.reserve.value, arrival.now)) {
         const Instant room_at = std::max(arrival.now, next_due().value_or(arrival.now));
         return {.persist = std::nullopt, .result = StoreFull{room_at}};
@@ -91,15 +91,18 @@ OwnerEffects IdempotencyTable::completed(const Digest& key, const Owner& owner, 
                                          Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr || entry->second.state.expired(now)) return {};
-    if (completion.response != nullptr) {
-        const std::uint64_t size = response_bytes(*completion.response);
-        if (!make_room(entry, entry->second.state.label.bytes() + size, now, /*for_response=*/true))
-            completion.response.reset();
-    }
+    fit_response(*entry, completion, now);
 
     untrack(*entry);
     return settle(*entry, owner,
                   outrider::idempotency::completed(entry->second.state, owner, std::move(completion), now));
+}
+
+// Makes room for the response of `completion`, or else drops that response.
+void IdempotencyTable::fit_response(const Entry& entry, Completion& completion, Instant now) {
+    if (completion.response == nullptr) return;
+    const std::uint64_t size = entry.second.state.label.bytes() + response_bytes(*completion.response);
+    if (!make_room(&entry, size, now, /*for_response=*/true)) completion.response.reset();
 }
 
 OwnerEffects IdempotencyTable::released(const Digest& key, const Owner& owner, Instant now) {
@@ -159,7 +162,8 @@ bool IdempotencyTable::renewed(const Digest& key, const Owner& owner, Duration l
     return extended;
 }
 
-ResolveEffects IdempotencyTable::would_resolve(const Digest& key, Resolution resolution, Instant now) const {
+ResolveEffects IdempotencyTable::would_resolve(const Digest& key, const Resolution& resolution,
+                                               Instant now) const {
     const KeyState* const found = find(key);
     KeyState state = found != nullptr ? *found : KeyState{};
     const Resolved resolved = outrider::idempotency::resolve(state, resolution, now);
@@ -168,14 +172,16 @@ ResolveEffects IdempotencyTable::would_resolve(const Digest& key, Resolution res
     return {record_of(key, state, anchor_), resolved};
 }
 
-ResolveEffects IdempotencyTable::resolve(const Digest& key, Resolution resolution, Instant now) {
+ResolveEffects IdempotencyTable::resolve(const Digest& key, const Resolution& resolution, Instant now) {
     ResolveEffects effects = would_resolve(key, resolution, now);
     if (effects.resolved != Resolved::kResolved) return effects;
 
     Entry& entry = *lookup(key);
+    Resolution fitted = resolution;
+    fit_response(entry, fitted.completion, now);
     note_dead_response(entry.second);
     untrack(entry);
-    outrider::idempotency::resolve(entry.second.state, resolution, now);
+    outrider::idempotency::resolve(entry.second.state, fitted, now);
     reinsert(entry);
     return effects;
 }

@@ -167,10 +167,10 @@ class IdempotencyTable {
     bool renewed(const Digest& key, const Owner& owner, Duration lease, Instant now);
 
     // Returns what resolve() would return, so that the caller can write the record first.
-    ResolveEffects would_resolve(const Digest& key, Resolution resolution, Instant now) const;
+    ResolveEffects would_resolve(const Digest& key, const Resolution& resolution, Instant now) const;
 
     // Applies an operator's resolution. Only kResolved changes the key and has a record.
-    ResolveEffects resolve(const Digest& key, Resolution resolution, Instant now);
+    ResolveEffects resolve(const Digest& key, const Resolution& resolution, Instant now);
 
     // Expires at most `steps_max` leases and windows. More are due if next_due() <= now.
     Advanced advance(Instant now, std::size_t steps_max);
@@ -357,6 +357,7 @@ class IdempotencyTable {
     // impossible. The entry is live, or null for a new key.
     bool make_room(const Entry* entry, std::uint64_t needed, Instant now, bool for_response = false);
 
+    void fit_response(const Entry& entry, Completion& completion, Instant now);
     void evict_oldest_response();
 
     // Returns false if no key may be evicted.

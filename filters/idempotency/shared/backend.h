@@ -77,11 +77,13 @@ struct InFlight {
 struct Unknown {
     UnknownReason why{};
     Duration window_left{};
+    bool owner_may_report = false;  // see OutcomeUnknown
 };
 
 // The first request completed, but its response is not stored.
 struct DoneWithoutResponse {
-    std::uint16_t status = 0;  // 0 if not known
+    std::uint16_t status = 0;       // 0 if not known
+    bool owner_may_report = false;  // see Conflict
 };
 
 using ClaimReply = std::variant<CommandFailed, Claimed, InFlight, Mismatch, Unknown, DoneWithoutResponse,

@@ -71,5 +71,35 @@ TEST(Credentials, MeanTheSameWithALastNewline) {
     EXPECT_TRUE(parse_secret(std::string(256, 'k') + "\n"));
 }
 
+TEST(Credentials, AnAccountTellsCallersApartButNamesNoPerson) {
+    for (const char* name : {"Stripe-Account",
+                             "X-Merchant-Id",
+                             "X-MerchantId",
+                             "x_customer_id",
+                             "X-Org",
+                             "OpenAI-Organization",
+                             "X-Partner",
+                             "X-MS-CLIENT-PRINCIPAL-ID",
+                             "X-Company",
+                             "X-Workspace",
+                             "X-Project",
+                             "X-Team",
+                             "X-Shopify-Shop-Domain",
+                             "Store",
+                             "X-Seller",
+                             "X-Userinfo",
+                             "X-Client-Id",
+                             "SSL-Client-DN",
+                             "X-MerchantCode",
+                             "X-Subaccount-Id",
+                             "X-OrgName"}) {
+        EXPECT_TRUE(names_account(name)) << name;
+        EXPECT_FALSE(identifies_caller(name)) << name;
+    }
+    for (const char* name : {"Origin", "X-Restore", "X-Steam", "X-Client-Version", "X-Merchant-Request-Id",
+                             "X-Partner-Timestamp", "X-Shop-Nonce", "X-Shopify-Webhook-Id"})
+        EXPECT_FALSE(names_account(name)) << name;
+}
+
 }  // namespace
 }  // namespace outrider::config::credentials_test

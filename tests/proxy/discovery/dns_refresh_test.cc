@@ -73,6 +73,7 @@ TEST(DnsRefresh, AMissingNameIsResolvedEachSecondAndLosesItsFailedEndpointsFirst
     EXPECT_TRUE(refresh.on_missing(t0 + 6s));
     EXPECT_EQ(refresh.endpoints(), std::vector{kTwo[1]});
     EXPECT_EQ(refresh.next(), t0 + 7s);
+    EXPECT_TRUE(refresh.on_missing(t0 + 10s));
     EXPECT_FALSE(refresh.on_missing(t0 + 34s));
     EXPECT_TRUE(refresh.on_missing(t0 + 35s));
     EXPECT_TRUE(refresh.endpoints().empty());
@@ -85,6 +86,20 @@ TEST(DnsRefresh, RotationAndRepetitionChangeNothing) {
     EXPECT_TRUE(refresh.on_resolved(t0, kTwo, 5s));
     EXPECT_FALSE(refresh.on_resolved(t0, {kTwo[1], kTwo[0], kTwo[1]}, 5s));
     EXPECT_TRUE(refresh.on_resolved(t0, {kTwo[1]}, 5s));
+}
+
+TEST(DnsRefresh, OnlyANameThatIsMissingForFiveSecondsGetsNoNewConnections) {
+    DnsRefresh refresh;
+    refresh.on_resolved(t0, kTwo, 600s);
+    refresh.on_failure(t0 + 5s);
+    refresh.on_failure(t0 + 15s);
+    EXPECT_FALSE(refresh.on_missing(t0 + 20s));
+    EXPECT_FALSE(refresh.on_missing(t0 + 24s));
+    EXPECT_FALSE(refresh.last_listed());
+    EXPECT_TRUE(refresh.on_missing(t0 + 25s));
+    EXPECT_EQ(refresh.last_listed(), t0);
+    EXPECT_TRUE(refresh.on_resolved(t0 + 26s, kTwo, 600s));
+    EXPECT_FALSE(refresh.last_listed());
 }
 
 }  // namespace

@@ -24,7 +24,7 @@ class KeyStore final : public idempotency::Store {
     // Only the admin endpoint calls these functions, and the simulated sidecar has none.
     void inspect(const idempotency::Digest&, std::function<void(Result<idempotency::KeyView>)>) override {}
     void list(const idempotency::KeyQuery&, std::function<void(Result<idempotency::KeyPage>)>) override {}
-    void resolve(const idempotency::Digest&, idempotency::Resolution,
+    void resolve(const idempotency::Digest&, const idempotency::Resolution&,
                  std::function<void(Result<idempotency::Resolved>)>) override {}
     void status(std::function<void(idempotency::StoreStatus)>) override {}
 

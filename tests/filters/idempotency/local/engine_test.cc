@@ -337,7 +337,7 @@ TEST_F(LocalEngineTest, ResolutionsSurviveAPowerFailure) {
 TEST_F(LocalEngineTest, AResolutionThatCannotBeWrittenIsAnErrorAndLeavesTheKeyUnknown) {
     start();
     std::uint64_t key = 0;
-    for (const Resolution resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
+    for (const Resolution::Outcome resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
         claim(++key);
         store_.pass_time(30s);
         disk_.faults.sync_error = 1;

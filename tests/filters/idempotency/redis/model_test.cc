@@ -264,8 +264,8 @@ class Comparison {
     }
 
     void resolves(std::size_t number) {
-        const Resolution resolution = std::array{Resolution::kExecuted, Resolution::kNotExecuted,
-                                                 Resolution::kForceNotExecuted}[random_.below(3)];
+        const Resolution::Outcome resolution = std::array{Resolution::kExecuted, Resolution::kNotExecuted,
+                                                          Resolution::kForceNotExecuted}[random_.below(3)];
         const Resolved expected = table_.resolve(digest_of(number), resolution, now_).resolved;
         ASSERT_EQ(redis_.resolve(place_of(number), resolution), expected);
         count("resolve", static_cast<std::size_t>(expected));

@@ -401,7 +401,7 @@ class World {
 
     void operator_resolves() {
         const Digest key = digest_of(random_.below(kKeys));
-        const Resolution resolution =
+        const Resolution::Outcome resolution =
             random_.below(3) == 0 ? Resolution::kExecuted : Resolution::kNotExecuted;
         ResolveEffects effects = table_->resolve(key, resolution, now());
         seen_.too_early += effects.resolved == Resolved::kTooEarly;

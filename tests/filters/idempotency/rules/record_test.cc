@@ -316,5 +316,13 @@ TEST(IdempotencyRestart, ReleasedAndForgottenAreAbsent) {
     EXPECT_EQ(state_after_restart(ForgottenRecord{digest_of(1)}, kAnchor, t0).phase, KeyPhase::kAbsent);
 }
 
+TEST(RequestName, SurvivesItsTextAndReadsThatOfAnOlderVersion) {
+    const RequestName name{
+        .id = "f00d", .grpc = true, .method = "POST", .path = "/a/b", .service = "my shop"};
+    EXPECT_EQ(to_text(name), "f00d gRPC POST /a/b my shop");
+    EXPECT_EQ(parse_request_name(to_text(name)), name);
+    EXPECT_EQ(parse_request_name("f00d"), RequestName{.id = "f00d"});
+}
+
 }  // namespace
 }  // namespace outrider::idempotency::idempotency_record_test

@@ -244,7 +244,7 @@ TEST_F(IdempotencyCase, AWindowMayCountFromTheResponse) {
 
 // "… or an operator's decision ends"
 TEST_F(IdempotencyCase, AnOperatorResolvesOnlyUnknownKeys) {
-    for (const Resolution resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
+    for (const Resolution::Outcome resolution : {Resolution::kExecuted, Resolution::kNotExecuted}) {
         key = {};
         EXPECT_EQ(resolve(key, resolution, t0), Resolved::kAbsent);
         arrive_at(0s);
