@@ -1,16 +1,17 @@
-// Bounds the memory and the upstream sockets that all requests of the process use together, however many
-// connections carry those requests.
+// Counts the memory and the upstream sockets of all connections and requests of the process.
+// docs/explanations/limits.md explains the rules.
 //
-// Each loop has a Budget, and the budgets of all workers count against one Budget::Shared. As usage grows,
-// the least important uses are declined first (Budget::Level).
+// Each loop has a Budget, and the budgets of all workers count against one Budget::Shared. Whoever holds
+// bytes counts them with a Charge, which never fails. Only new work asks whether there is room.
 //
 // Invariants:
 //   * only the loop's thread changes a Budget. Any thread may call bytes() and sockets()
 //   * a worker publishes its usage in steps, so an ordinary request writes no shared cache line. The total
 //     that a worker sees is therefore wrong by at most 1/64 of the limit
-//   * the budget has no callbacks. After a failed reservation, the caller decides which request fails
+//   * the budget has no callbacks. Requests are evicted between events (proxy/server/evictor.h)
 #pragma once
 
+#include <algorithm>
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
@@ -23,20 +24,16 @@ namespace outrider {
 
 class Budget {
   public:
-    // Each value is a threshold, in sixteenths of the limit. Its comment says what is allowed up to there.
+    // Each value is a threshold of memory, in eighths of the limit. Its comment says what happens above it.
     enum class Level : std::uint8_t {
-        // HTTP/2 streams keep their full receive windows, even while many of them are paused.
-        kFullWindows = 4,
-        // Bodies are copied for retries, and HTTP/2 windows grow.
-        kOptional = 8,
-        // Requests that make no progress may stay.
-        kStalled = 12,
-        // A connection that has a request in flight may start another.
-        kNewStream = 13,
-        // An open HTTP/2 stream may buffer more bytes.
-        kStream = 14,
-        // A body may be buffered whole.
-        kBody = 16,
+        // HTTP/2 windows stop growing, and become narrow where many streams are paused.
+        kNarrowWindows = 2,
+        // The costliest requests that wait for their clients are ended.
+        kEviction = 6,
+        // Nobody could be ended. A connection gets no second request, and no body is kept for a resend.
+        kNearlyFull = 7,
+        // All new requests are refused.
+        kFull = 8,
     };
 
     // Holds the limits and the totals of the whole process.
@@ -44,7 +41,8 @@ class Budget {
         Shared(std::uint64_t memory_bytes, unsigned worker_count)
             : bytes_max(static_cast<std::int64_t>(memory_bytes)), workers(worker_count) {}
 
-        const std::int64_t bytes_max;
+        // The limit falls while the local stores grow.
+        std::atomic<std::int64_t> bytes_max;
         const unsigned workers;
 
         // Limits client connections and upstream sockets together.
@@ -52,7 +50,11 @@ class Budget {
 
         // These are the sums that the workers have published. `sockets` counts only upstream sockets.
         std::atomic<std::int64_t> bytes{0};
+        std::atomic<std::int64_t> retry_bytes{0};
         std::atomic<std::int64_t> sockets{0};
+
+        // Approximates the highest value of `bytes` since the owner last lowered this one.
+        std::atomic<std::int64_t> peak_bytes{0};
 
         // The latest shortage ends at this time; see record_shortage().
         std::atomic<Instant> shortage_until{Instant::min()};
@@ -66,36 +68,41 @@ class Budget {
     // Makes this budget count against `shared`, which must outlive every Charge. Call this before any use.
     void join(Shared& shared) { shared_ = &shared; }
 
-    // Counts `bytes` as used. Returns false, and counts nothing, if the total would exceed `level`.
-    bool reserve(std::size_t bytes, Level level) {
-        if (!bytes_fit(static_cast<std::int64_t>(bytes), level)) return false;
-        add_bytes(static_cast<std::int64_t>(bytes));
-        return true;
-    }
-
-    // Gives back bytes that were counted earlier.
-    void release(std::size_t bytes) { add_bytes(-static_cast<std::int64_t>(bytes)); }
-
     // These two count a change that has already happened, even above the limit. `change` may be negative.
     void add_bytes(std::int64_t change) {
-        if (bytes_.add(change)) bytes_.publish(shared_->bytes, step_for(shared_->bytes_max));
+        if (bytes_.add(change)) [[unlikely]]
+            publish_bytes();
     }
     void add_sockets(std::int64_t change) {
         if (sockets_.add(change)) sockets_.publish(shared_->sockets, step_for(load(shared_->sockets_max)));
     }
 
-    // Returns whether the memory in use exceeds `level`. Unlike above(), this function ignores the sockets.
-    bool memory_above(Level level) const { return !bytes_fit(0, level); }
-
-    // Returns true if the upstream sockets exceed `level`, or if the memory would do so with `more_bytes`.
+    // Returns true if the memory in use, with `more_bytes`, exceeds `level`.
     bool above(Level level, std::size_t more_bytes = 0) const {
-        const std::int64_t sockets_left = load(shared_->sockets_max) - load(shared_->client_connections);
-        return !bytes_fit(static_cast<std::int64_t>(more_bytes), level) ||
-               sockets_.total(shared_->sockets) > threshold(sockets_left, level);
+        const std::int64_t total = bytes_.total(shared_->bytes) + static_cast<std::int64_t>(more_bytes);
+        return 8 * total > bytes_max() * static_cast<std::int64_t>(level);
+    }
+
+    // Returns true if upstream sockets have taken three quarters of the descriptors that clients leave.
+    bool sockets_scarce() const { return sockets_above(/*sixteenths=*/12); }
+
+    // Returns true if a connection that has a request in flight may start another.
+    bool admits_parallel_request(std::size_t more_bytes = 0) const {
+        return !above(Level::kNearlyFull, more_bytes) && !sockets_above(/*sixteenths=*/13);
+    }
+
+    // Bodies that are kept only for a resend share an eighth of the limit, so that they displace no request.
+    // Returns false, and counts nothing, if an increase does not fit. These bytes also need a Charge.
+    bool add_retry_bytes(std::int64_t change) {
+        if (change > 0 && (retry_bytes_.total(shared_->retry_bytes) + change > bytes_max() / 8 ||
+                           above(Level::kNearlyFull)))
+            return false;
+        if (retry_bytes_.add(change)) retry_bytes_.publish(shared_->retry_bytes, step_for(bytes_max()));
+        return true;
     }
 
     // Records that a client was refused for lack of resources. Clients may have good reasons to read slowly,
-    // so slow readers are evicted only during a shortage.
+    // so their minimum rate applies only during a shortage.
     void record_shortage(Instant now) {
         shared_->shortage_until.store(now + kShortageLasts, std::memory_order_relaxed);
     }
@@ -106,7 +113,10 @@ class Budget {
     }
 
     // Returns the limit of memory for all workers together.
-    std::int64_t bytes_max() const { return shared_->bytes_max; }
+    std::int64_t bytes_max() const { return load(shared_->bytes_max); }
+
+    // Returns one worker's equal part of that limit.
+    std::size_t worker_share() const { return static_cast<std::size_t>(bytes_max()) / shared_->workers; }
 
     // These two return this worker's exact usage.
     std::int64_t bytes() const { return bytes_.own(); }
@@ -145,17 +155,24 @@ class Budget {
     static std::int64_t load(const std::atomic<std::int64_t>& value) {
         return value.load(std::memory_order_relaxed);
     }
-    static std::int64_t threshold(std::int64_t limit, Level level) {
-        return limit * static_cast<std::int64_t>(level) / 16;
+    std::int64_t step_for(std::int64_t limit) const {
+        constexpr std::int64_t kStepMax = 128 * 1024;
+        return std::min(limit / 64 / shared_->workers, kStepMax);
     }
-    std::int64_t step_for(std::int64_t limit) const { return limit / 64 / shared_->workers; }
-    bool bytes_fit(std::int64_t more, Level level) const {
-        return bytes_.total(shared_->bytes) + more <= threshold(shared_->bytes_max, level);
+    [[gnu::noinline]] void publish_bytes() {
+        bytes_.publish(shared_->bytes, step_for(bytes_max()));
+        const std::int64_t total = load(shared_->bytes);
+        if (total > load(shared_->peak_bytes)) shared_->peak_bytes.store(total, std::memory_order_relaxed);
+    }
+    bool sockets_above(std::int64_t sixteenths) const {
+        const std::int64_t left = load(shared_->sockets_max) - load(shared_->client_connections);
+        return sockets_.total(shared_->sockets) > left * sixteenths / 16;
     }
 
     Shared unshared_{std::uint64_t{512} << 20, 1};
     Shared* shared_ = &unshared_;
     Meter bytes_;
+    Meter retry_bytes_;
     Meter sockets_;
 };
 
@@ -168,18 +185,6 @@ class Charge {
     Charge& operator=(const Charge&) = delete;
     ~Charge() { clear(); }
 
-    // Changes the amount to `bytes`. Returns false, and changes nothing, if an increase does not fit `level`.
-    bool try_set(Budget& budget, std::size_t bytes, Budget::Level level) {
-        if (bytes <= bytes_) {
-            budget.release(bytes_ - bytes);
-        } else if (!budget.reserve(bytes - bytes_, level)) {
-            return false;
-        }
-        budget_ = &budget;
-        bytes_ = bytes;
-        return true;
-    }
-
     // Changes the amount to `bytes`, even above the limit.
     void set(Budget& budget, std::size_t bytes) {
         budget.add_bytes(static_cast<std::int64_t>(bytes) - static_cast<std::int64_t>(bytes_));
@@ -188,7 +193,7 @@ class Charge {
     }
 
     void clear() {
-        if (bytes_ != 0) budget_->release(std::exchange(bytes_, 0));
+        if (bytes_ != 0) budget_->add_bytes(-static_cast<std::int64_t>(std::exchange(bytes_, 0)));
     }
     std::size_t bytes() const { return bytes_; }
 

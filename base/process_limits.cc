@@ -95,8 +95,11 @@ unsigned processor_count() {
     // The kernel refuses a set that is smaller than its own, and one cpu_set_t holds only 1024 CPUs.
     std::array<cpu_set_t, kProcessorsMax / CPU_SETSIZE> sets{};
     if (::sched_getaffinity(0, sizeof sets, sets.data()) != 0) return 1;
-    const auto usable = static_cast<unsigned>(std::max(1, CPU_COUNT_S(sizeof sets, sets.data())));
-    return std::min(usable, read_cgroup_limits(read_text).processors.value_or(usable));
+    return static_cast<unsigned>(std::max(1, CPU_COUNT_S(sizeof sets, sets.data())));
+}
+
+std::optional<unsigned> processor_quota() {
+    return read_cgroup_limits(read_text).processors;
 }
 
 std::optional<Bytes> memory_limit() {

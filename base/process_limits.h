@@ -24,8 +24,11 @@ using ReadFile = std::function<std::string(const std::string& path)>;
 // Reads the limits from /proc and /sys/fs/cgroup through `read`, which a test can replace.
 CgroupLimits read_cgroup_limits(const ReadFile& read);
 
-// Returns the CPUs that both the affinity and the quota allow, at least 1.
+// Returns the CPUs that the affinity allows, at least 1.
 unsigned processor_count();
+
+// Returns the CPU limit of the control groups, rounded up, or nullopt if there is none.
+std::optional<unsigned> processor_quota();
 
 // Returns the memory limit of the control groups, or nullopt if there is none. The limit is read once, so
 // that all defaults of a process follow the same value.

@@ -21,8 +21,6 @@
 #include "cli/common/admin_client.h"
 #include "cli/ctl/run.h"
 #include "config/text/source.h"
-#include "filters/idempotency/rules/label.h"
-#include "filters/idempotency/rules/not_executed.h"
 
 namespace outrider::cli {
 
@@ -41,12 +39,12 @@ struct KeySelection {
     std::string status;  // such as "500" or "5xx"
 
     bool matches(const KeyEntry& entry) const {
+        constexpr std::size_t kStoredPathMax = 128;  // an entry's path is cut there
+        const std::string code = std::to_string(entry.value("status", 0));
         return (service.empty() || entry.value("service", "") == service) &&
                (method.empty() || iequals(entry.value("method", ""), method)) &&
-               path_matches(path.substr(0, idempotency::RequestName::kPathMax), "",
-                            entry.value("path", "")) &&
-               (status.empty() ||
-                idempotency::lists_status({&status, 1}, entry.value("status", 0), /*retry_after=*/false));
+               path_matches(path.substr(0, kStoredPathMax), "", entry.value("path", "")) &&
+               (status.empty() || status == code || status == code.substr(0, 1) + "xx");
     }
 };
 

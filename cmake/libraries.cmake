@@ -102,7 +102,7 @@ if(OUTRIDER_PACKAGE OR OUTRIDER_STATIC)
 endif()
 
 if(OUTRIDER_STATIC)
-  add_link_options(-static)
+  add_link_options(-static-pie)
   # This archive's name is not the library's.
   find_library(simdjson_archive simdjson_static REQUIRED)
   set_property(TARGET PkgConfig::SIMDJSON PROPERTY INTERFACE_LINK_LIBRARIES ${simdjson_archive})

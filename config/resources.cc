@@ -17,12 +17,14 @@ Bytes share(Bytes preset, std::optional<Bytes> limit, std::uint64_t parts) {
 
 }  // namespace
 
-unsigned worker_count(const RuntimeSettings& runtime, unsigned processors) {
-    return runtime.workers != 0 ? runtime.workers : std::min(processors, kWorkersMax);
+unsigned worker_count(const RuntimeSettings& runtime, unsigned processors, std::optional<unsigned> quota) {
+    return runtime.workers != 0 ? runtime.workers : std::min({processors, quota.value_or(2), kWorkersMax});
 }
 
-Bytes budget_bytes_max(unsigned workers, std::optional<Bytes> memory_limit) {
-    return share(Bytes{128 * kMiB * workers}, memory_limit, /*parts=*/4);
+Bytes budget_bytes_max(std::optional<Bytes> memory_limit, Bytes stores) {
+    if (!memory_limit) return Bytes{kGiB};
+    const std::uint64_t quarter = memory_limit->value / 4;
+    return Bytes{3 * quarter - std::min(stores.value, 2 * quarter)};
 }
 
 Bytes access_log_bytes_max(std::optional<Bytes> memory_limit) {

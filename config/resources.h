@@ -1,9 +1,9 @@
 // Derives default bounds from the number of CPUs and the memory limit of the process. In each function,
 // `memory_limit` is empty if the process has no limit.
 //
-// Under a memory limit a sidecar gives half to its local stores, a quarter to requests, an eighth to the log
-// segment that it reads at its start, and a 32nd to the access log. The rest is for connections and the
-// allocator. A limit never raises a default.
+// Under a memory limit, local stores and requests share three quarters, of which the stores may take two. An
+// eighth is for the log segment that a sidecar reads at its start, and a 32nd for the access log. The rest is
+// for the program and the allocator.
 #pragma once
 
 #include <optional>
@@ -14,12 +14,13 @@
 
 namespace outrider::config {
 
-// Returns runtime.workers, or if that is 0, one worker for each processor, up to kWorkersMax.
-unsigned worker_count(const RuntimeSettings& runtime, unsigned processors);
+// Returns runtime.workers if that is set. Otherwise the result is the CPU `quota`, or 2 without a quota, and
+// at most `processors`. A sidecar on a large machine does not own its cores, and workers split the limits.
+unsigned worker_count(const RuntimeSettings& runtime, unsigned processors, std::optional<unsigned> quota);
 
-// Returns how much memory the requests of all workers may hold together (base/budget.h). Without a memory
-// limit, that is 128 MiB for each worker.
-Bytes budget_bytes_max(unsigned workers, std::optional<Bytes> memory_limit);
+// Returns how much memory connections and requests may hold (base/budget.h) while the local stores hold
+// `stores`. That is at least a quarter of the limit, and 1 GiB without a limit.
+Bytes budget_bytes_max(std::optional<Bytes> memory_limit, Bytes stores);
 
 // Returns how many bytes of the access log may wait for a slow reader: 64 MiB without a memory limit.
 Bytes access_log_bytes_max(std::optional<Bytes> memory_limit);

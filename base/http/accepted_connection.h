@@ -3,12 +3,20 @@
 #pragma once
 
 #include <optional>
+#include <string>
+#include <vector>
 
+#include "base/http/eviction.h"
 #include "base/http/server_stream.h"
 #include "base/list.h"
 #include "base/uv/tcp_stream.h"
 
 namespace outrider::http {
+
+// The budget charges this much for a connection with its socket, and adds these amounts for TLS and HTTP/2.
+inline constexpr std::size_t kConnectionBytes = 4 * 1024;
+inline constexpr std::size_t kTlsBytes = 24 * 1024;
+inline constexpr std::size_t kHttp2Bytes = 24 * 1024;
 
 // The owner keeps its connections in a List.
 class AcceptedConnection : public Linked {
@@ -24,6 +32,13 @@ class AcceptedConnection : public Linked {
     // Returns since when all requests in flight have been stalled (RequestHandler::stalled_since). Returns
     // nullopt if there is no request, or if one is not stalled. HTTP/1.1 reports only a single request.
     virtual std::optional<Instant> stalled_since() = 0;
+
+    // Appends the connection, and each of its HTTP/2 streams, if it waits for the client.
+    virtual void add_eviction_candidates(std::vector<EvictionCandidate>& candidates) = 0;
+
+    // Ends a candidate, whose memory is free by the event's end. No other call of this connection may be
+    // running. Returns the request's route, which may be empty, or nullopt if no request was lost.
+    virtual std::optional<std::string> evict(std::int32_t stream) = 0;
 
     // Returns the number of open streams.
     virtual unsigned in_flight() const = 0;

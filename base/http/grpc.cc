@@ -225,6 +225,10 @@ Message take_message(std::string_view& input, std::size_t size_max) {
     return {Message::Kind::kWhole, bytes};
 }
 
+std::size_t first_frame_size(std::string_view body) {
+    return body.size() < kPrefixSize ? 0 : kPrefixSize + size_in_prefix(body);
+}
+
 bool ends_between_messages(std::string_view body) {
     return body.empty() || !last_frame(body).empty();
 }

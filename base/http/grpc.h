@@ -109,6 +109,9 @@ struct Message {
 // above `size_max` bytes is kTooLarge. The prefix alone decides kTooLarge and kCompressed.
 Message take_message(std::string_view& input, std::size_t size_max);
 
+// Returns the declared size of the first message with its prefix, or 0 while that prefix is incomplete.
+std::size_t first_frame_size(std::string_view body);
+
 // Returns true if `body` is empty, or consists of whole messages.
 bool ends_between_messages(std::string_view body);
 

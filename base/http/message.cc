@@ -163,6 +163,9 @@ bool imitates_known_field(std::string_view name) {
     const auto folds = [](char c) { return c != '-' && cgi_folded(c) == '-'; };
     if (std::none_of(name.begin(), name.end(), folds)) return false;
 
+    // gunicorn takes these two for the CGI variables, and so would serve another path than the routed one.
+    if (iequals(name, "SCRIPT_NAME") || iequals(name, "PATH_INFO")) return true;
+
     // This copy needs no heap. The rest of a longer name does not matter: only prefixes can match it.
     std::array<char, 2 * kKnownSizeMax> folded{};
     name = name.substr(0, folded.size());

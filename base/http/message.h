@@ -60,6 +60,7 @@ bool is_forwarding_field(std::string_view name);
 
 // Returns true if `name` differs only in punctuation from a field with an id or a forwarding field.
 // Applications confuse the two (base/cgi_name.h), so a client could spoof what only a trusted proxy may set.
+// The same holds for the CGI variables SCRIPT_NAME and PATH_INFO.
 bool imitates_known_field(std::string_view name);
 
 // Locates one field of a head, by offsets into Head::bytes.

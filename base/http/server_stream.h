@@ -25,6 +25,16 @@ namespace outrider::http {
 // proxy one request.
 inline constexpr std::size_t kStreamBytes = 8 * 1024;
 
+// Returns the charge for a stream whose head and trailers have `field_bytes`.
+inline std::size_t stream_bytes(std::size_t field_bytes) {
+    constexpr std::size_t kUsualHeadMax = 4096;
+    return kStreamBytes + (field_bytes > kUsualHeadMax ? field_bytes - kUsualHeadMax : 0);
+}
+
+// This is the reason of the 503 for a request that is evicted before its response.
+inline constexpr const char* kEvictedReason =
+    "the request is still arriving, and the proxy is short of memory";
+
 // Says why a response can no longer be delivered.
 enum class AbortReason : std::uint8_t {
     kClientGone,  // the client closed its connection
@@ -83,6 +93,14 @@ class RequestHandler {
     // evicted under overload.
     virtual std::optional<Instant> stalled_since() const { return std::nullopt; }
 
+    // Describes the handler's part of a request, for the choice of requests to evict.
+    struct Holding {
+        std::size_t bytes = 0;          // of buffered bodies
+        bool waits_for_memory = false;  // and has paused the body
+        std::string_view route{};
+    };
+    virtual Holding holding() const { return {}; }
+
     // Returns true while this request counts against a limit that keeps other requests out. Its client may
     // then pause only briefly (ServerLimits::pause_max).
     virtual bool blocks_other_requests() const { return false; }
@@ -109,7 +127,10 @@ class ServerStream {
 
     Instant began() const { return began_; }
 
-    // These two ask the stream's handler.
+    // These three ask the stream's handler.
+    RequestHandler::Holding holding() const {
+        return handler_ != nullptr ? handler_->holding() : RequestHandler::Holding{};
+    }
     std::optional<Instant> stalled_since() const {
         return handler_ != nullptr ? handler_->stalled_since() : std::nullopt;
     }

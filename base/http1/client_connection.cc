@@ -30,7 +30,7 @@ void ClientConnection::open(const uv::SocketAddress& to, Duration connect_timeou
 void ClientConnection::bind(ClientHandler& handler, const RequestOptions& options) {
     require(handler_ == nullptr && state_ != State::kClosing, "a connection serves one exchange at a time");
     handler_ = &handler;
-    bound_turn_ = loop().turn();
+    bound_poll_ = loop().poll_id();
     ++uses_;
     is_head_request_ = options.head;
     upgrade_asked_ = options.upgrade_asked;
@@ -199,7 +199,7 @@ void ClientConnection::on_read(std::string_view data) {
         return;
     }
 
-    if (bound_turn_ == loop().turn() && reused()) {
+    if (bound_poll_ == loop().poll_id() && reused()) {
         // These bytes arrived before the request was written, so they cannot be its response.
         fail(ClientError::kReset, "the upstream sent data before the request");
         return;

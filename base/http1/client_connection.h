@@ -198,8 +198,8 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     Duration idle_timeout_{};
     Instant idle_since_{};
 
-    // Holds the number of the loop's turn in which bind() last ran.
-    std::uint64_t bound_turn_ = 0;
+    // Identifies the loop's poll after which bind() last ran.
+    std::uint64_t bound_poll_ = 0;
 
     std::uint32_t uses_ = 0;
     std::size_t informational_bytes_ = 0;

@@ -241,6 +241,10 @@ Http1Parser::Http1Parser(Side side, const ParserLimits& limits, ParserScratch& s
 
 Http1Parser::~Http1Parser() = default;
 
+std::size_t Http1Parser::partial_bytes() const {
+    return partial_->bytes.capacity() + partial_->fields.capacity() * sizeof(FieldRef);
+}
+
 void Http1Parser::reset(bool response_to_head) {
     partial_.reset();
     state_ = State::kStart;

@@ -129,6 +129,9 @@ class Http1Parser {
     // Returns true until the head is complete or has failed, also before its first byte.
     bool in_head() const { return state_ <= State::kHead; }
 
+    // Returns the memory that holds an unfinished head or trailers.
+    std::size_t buffered_bytes() const { return partial_ ? partial_bytes() : 0; }
+
   private:
     friend struct Http1Callbacks;
     enum class State : std::uint8_t { kStart, kRequestLine, kHead, kHeadDone, kBody, kDone, kFailed };
@@ -137,6 +140,7 @@ class Http1Parser {
 
     static bool is_bodiless_status(int status) { return status < 200 || status == 204 || status == 304; }
 
+    std::size_t partial_bytes() const;
     Step skip_leading_crlf(std::string_view& input);
     void begin_message();
     Step parse_head(std::string_view input);

@@ -246,10 +246,12 @@ void Http1Parser::read_connection(Head& head, const FieldFacts& facts) {
     if (!head.upgrade) return;
 
     // The h2c upgrade is obsolete (RFC 9113 section 3.1). Requests inside its tunnel would bypass all routes.
+    // The same holds for TLS (RFC 2817), which Apache HttpClient offers with every GET.
     for (const FieldRef& f : head.all()) {
         if (f.id != FieldId::kUpgrade) continue;
         for_each_list_element(head.value(f), [&](std::string_view token) {
-            if (iequals(token.substr(0, 2), "h2")) head.upgrade = false;
+            if (iequals(token.substr(0, 2), "h2") || iequals(token.substr(0, 4), "TLS/"))
+                head.upgrade = false;
         });
     }
 }

@@ -37,6 +37,8 @@ void ServerConnection::renew_limits() {
 Result<void> ServerConnection::start(int fd) {
     if (auto adopted = adopt(fd); !adopted) return adopted;
     secure(limits_->tls);
+    fixed_charge_.set(loop().budget(),
+                      kConnectionBytes + (limits_->tls.mode != tls::Mode::kOff ? kTlsBytes : 0));
     peer_ip_ = peer().ip();
     phase_began_ = loop().now();
     start_reading();
@@ -157,6 +159,7 @@ void ServerConnection::process(std::string_view input) {
     }
 
     parsing_ = Parsing::kInactive;
+    count_input();
     if (closing()) return;
     advance_queue();
     tunnel_input_ended();
@@ -249,7 +252,7 @@ void ServerConnection::begin_stream() {
     body_read_disabled_ = false;
     window_ = RateWindow::kNone;
     stream.handler_ = &handler_.new_handler(*this, stream);
-    if (!stream.is_front_) stream.count_memory();
+    stream.count_memory();
     if (may_start(stream)) {
         stream.started_ = true;
         stream.handler_->on_request();
@@ -272,7 +275,7 @@ bool ServerConnection::may_start(const Http1ServerStream& stream) {
     }
 
     // HTTP/1.1 cannot refuse one stream, so the request waits for an earlier response.
-    if (!loop().budget().above(Budget::Level::kNewStream)) return true;
+    if (loop().budget().admits_parallel_request()) return true;
     loop().budget().record_shortage(loop().now());
     return false;
 }
@@ -437,10 +440,10 @@ void ServerConnection::advance_queue() {
             break;
         }
         front_->is_front_ = true;
-        front_->charge_.clear();
         if (!front_->held_.empty()) {
             write_copy(front_->held_);
             std::string().swap(front_->held_);
+            front_->count_memory();
             if (!front_->response_finished_) front_->handler_->on_response_drained();
         }
         start_waiting_request();

@@ -130,7 +130,7 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
     // The room that reserve() last returned begins at this offset of held_.
     std::size_t held_reserve_offset_ = 0;
 
-    // Counts the stream's memory in the loop's budget, until the stream reaches the front of the queue.
+    // Counts the stream's memory in the loop's budget.
     Charge charge_;
 
     bool is_front_ = false;  // writes to the socket
@@ -199,6 +199,8 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
         return stream_count_ == 1 ? front_->stalled_since() : std::nullopt;
     }
 
+    void add_eviction_candidates(std::vector<EvictionCandidate>& candidates) override;
+    std::optional<std::string> evict(std::int32_t stream) override;
     unsigned in_flight() const override { return stream_count_; }
     void drain() override;
 
@@ -309,6 +311,13 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     // Returns true if a FIN would make the client take the unfinished response for a complete one.
     bool truncation_undetectable() const;
 
+    // These functions serve the memory budget (server_memory.cc).
+    void count_input() {
+        const std::size_t bytes = parser_.buffered_bytes() + (pending_ ? pending_->capacity() : 0);
+        if (bytes != input_charge_.bytes()) input_charge_.set(loop().budget(), bytes);
+    }
+    std::optional<Duration> input_wait();
+
     // These functions enforce the deadlines (server_deadlines.cc).
     void schedule_deadline_check();
     void begin_window(Instant now);
@@ -356,6 +365,8 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     Http1ServerStream* back_ = nullptr;
     std::unique_ptr<std::string> pending_;  // input not yet parsed
     std::string peer_ip_;
+    Charge fixed_charge_;
+    Charge input_charge_;
 
     // The current head, or the current idle period, began at this time.
     Instant phase_began_{};

@@ -46,9 +46,8 @@ void Http1ServerStream::recycle() {
     keep_alive_ = true;
 }
 
-// max_connections bounds the first request of each connection, and the budget bounds those behind it.
 void Http1ServerStream::count_memory() {
-    charge_.set(connection_->loop().budget(), kStreamBytes + request_.bytes_size + held_.size());
+    charge_.set(connection_->loop().budget(), stream_bytes(request_.bytes_size) + held_.size());
 }
 
 char* Http1ServerStream::reserve(std::size_t size) {

@@ -9,6 +9,8 @@ constexpr Duration kPingWait = std::chrono::seconds(1);  // between the two GOAW
 // Closing with unread input sends a reset, which may destroy our last bytes. So we wait for the client's FIN.
 constexpr Duration kLingerMin = std::chrono::milliseconds(250);
 constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
+// A connection with streams may be evicted once its socket or an unfinished head has stopped them this long.
+constexpr Duration kStuckAfter = std::chrono::seconds(1);
 }  // namespace
 
 http::AcceptedConnection* ServerHandler::switch_to_http2(http::ServerConnection& from,
@@ -28,6 +30,8 @@ void ServerConnection::start(http::ServerConnection& from, std::string_view earl
         return;
     }
 
+    fixed_charge_.set(loop().budget(),
+                      http::kConnectionBytes + http::kHttp2Bytes + (secured() ? http::kTlsBytes : 0));
     keep_alive();  // streams may idle for hours
     announce_streams_max(owner_.limits()->streams_max);
     begin();
@@ -46,6 +50,8 @@ void ServerConnection::on_read(std::string_view data) {
 }
 
 void ServerConnection::on_parsed() {
+    // nghttp2 does not tell how much it holds of an unfinished field, so such a head counts as a full one.
+    head_charge_.set(loop().budget(), frames_.head_began() ? head_limits().head_bytes_max : 0);
     if (!apply_flood_action(frames_.judge(take_useful_frames()), Violation::kFrameFlood))
         end_with(ErrorCode::kEnhanceYourCalm, Violation::kFrameFlood);
 }
@@ -83,7 +89,7 @@ Stream* ServerConnection::accept_stream() {
     if (open_streams() + (slots_ ? slots_->count : 0) >= streams_max()) return nullptr;
 
     // With HPACK one read can hold many large heads, and they are charged only when they are dispatched.
-    if (open_streams() != 0 && loop().budget().above(Budget::Level::kNewStream, decoded_bytes())) {
+    if (open_streams() != 0 && !loop().budget().admits_parallel_request(decoded_bytes())) {
         loop().budget().record_shortage(loop().now());
         return nullptr;
     }
@@ -131,6 +137,47 @@ bool ServerConnection::has_stream_that_may_stall() {
         if (static_cast<const ServerStream&>(stream).may_stall(loop().now())) return true;
     }
     return false;
+}
+
+void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandidate>& candidates) {
+    if (closing()) return;
+    const Instant now = loop().now();
+    bool has_request = false;
+    for (Stream& stream : streams()) {
+        has_request |= stream.wire().state.head_dispatched;
+        if (const auto candidate = static_cast<ServerStream&>(stream).eviction_candidate(now))
+            candidates.push_back(*candidate);
+    }
+
+    const bool output_waits = output_memory() != 0 && unsent() != 0;
+    const Duration stuck =
+        std::max(output_waits ? output_wait() : Duration(0), now - frames_.head_began().value_or(now));
+    if (has_request && stuck < kStuckAfter) return;
+    candidates.push_back({.connection = this,
+                          .fixed_bytes = fixed_charge_.bytes(),
+                          .buffered_bytes = head_charge_.bytes() + (output_waits ? output_memory() : 0),
+                          .waited = open_streams() != 0 ? stuck : std::max(stuck, now - idle_since_)});
+}
+
+std::optional<std::string> ServerConnection::evict(std::int32_t id) {
+    if (closing()) return std::nullopt;
+    if (id == 0) {
+        const bool has_request = open_streams() != 0 || unsent() != 0;
+        kill(has_request ? http::AbortReason::kReadTimeout : http::AbortReason::kShutdown);
+        fixed_charge_.clear();
+        head_charge_.clear();
+        return has_request ? std::optional(std::string()) : std::nullopt;
+    }
+
+    for (Stream& each : streams()) {
+        if (each.wire().state.id != id) continue;
+        auto& stream = static_cast<ServerStream&>(each);
+        std::string route(stream.holding().route);
+        stream.evict();
+        dispatch_pending();
+        return route;
+    }
+    return std::nullopt;
 }
 
 // ---- deadlines --------------------------------------------------------------------------------------------
@@ -267,7 +314,7 @@ void ServerConnection::on_ended() {
     loop().cancel(deadline_check_);
     if (violation()) owner_.on_violation(*violation());
     if (abort_reason_ || (violation() && blocked())) {
-        close(/*reset=*/blocked());
+        close(/*reset=*/blocked() || abort_reason_ == http::AbortReason::kReadTimeout);
         return;
     }
 

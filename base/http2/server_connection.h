@@ -6,8 +6,8 @@
 //     (RFC 9113 section 8.7)
 //   * a request that is reset in the read that brought it never starts
 //   * the owner's new limits apply at once, since the connection may never be idle
-//   * streams count in the loop's Budget. A connection's only stream is never refused or ended for its bytes,
-//     since the same request would be served in HTTP/1.1
+//   * a lack of memory ends streams, but neither stops nor closes a connection that makes progress. It may
+//     carry all customers of a front proxy
 #pragma once
 
 #include "base/http/accepted_connection.h"
@@ -58,6 +58,8 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     const uv::TcpStream& transport() const override { return *this; }
     std::optional<Instant> idle_since() const override;
     std::optional<Instant> stalled_since() override;
+    void add_eviction_candidates(std::vector<http::EvictionCandidate>& candidates) override;
+    std::optional<std::string> evict(std::int32_t id) override;
     unsigned in_flight() const override { return open_streams(); }
     void drain() override;
     void kill(http::AbortReason reason) override;
@@ -118,6 +120,8 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
 
     ServerHandler& owner_;
     std::string peer_ip_;
+    Charge fixed_charge_;
+    Charge head_charge_;  // of an unfinished head
     FrameMonitor frames_;
     EarlyResets resets_;
     RateMonitor socket_rate_;

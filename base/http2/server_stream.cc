@@ -9,7 +9,6 @@ namespace {
 constexpr std::size_t kPooledHeadMax = 4096;
 // The end of an early response waits this long for a client that has stopped sending.
 constexpr Duration kHeldEndSilence = std::chrono::seconds(1);
-constexpr BadHead kNoMemory{503, "too many bytes of requests wait for their upstreams"};
 }  // namespace
 
 void ServerStream::open(ServerConnection& connection, std::uint32_t number) {
@@ -61,7 +60,7 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
 
     // accept_stream() has checked the budget already. Since then, earlier streams of the same read have
     // started and taken memory and sockets, so the check is repeated.
-    if (connection_->open_streams() > 1 && budget.above(Budget::Level::kNewStream)) {
+    if (connection_->open_streams() > 1 && !budget.admits_parallel_request()) {
         budget.record_shortage(began_);
         owner.on_violation(Violation::kRefusedStream);
         reset(ErrorCode::kRefusedStream);
@@ -74,7 +73,7 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
 
     // The head counts in the budget, because HPACK lets a client send a large head in a few bytes.
     if (!bad) state_.field_bytes = owner.scratch().request.bytes_size;
-    if (!count_memory()) bad = kNoMemory;
+    count_memory(/*output_bytes=*/0);
     request_ = bad ? http::RequestHead() : owner.scratch().request;
     request_.http2 = true;
     storage_.keep(request_);
@@ -103,6 +102,15 @@ void ServerStream::on_stream_body(std::span<const std::string_view> slices, std:
         reject(413, "body larger than the limit");
         return;
     }
+
+    // A paused upload waits for the application, and so is never evicted. But its client may ignore the
+    // narrow window.
+    if (window_held() && withheld_bytes() > InitialWindow::kNarrow &&
+        connection_->loop().budget().above(Budget::Level::kNearlyFull)) {
+        connection_->loop().budget().record_shortage(connection_->loop().now());
+        evict();
+        return;
+    }
     connection_->watch(watched_);
     call_handler([&](http::RequestHandler& handler) { handler.on_request_body(slices); });
 }
@@ -113,7 +121,13 @@ void ServerStream::on_stream_end(std::span<const http::Field> trailers) {
     request_complete_ = true;
     for (const http::Field& f : trailers)
         state_.field_bytes += f.name.size() + f.value.size();
-    if (!trailers.empty()) check_memory();
+    if (!trailers.empty()) {
+        count_memory(unsent_bytes());
+        // With HPACK, a few bytes can give each open stream large trailers.
+        if (connection_->loop().budget().above(Budget::Level::kFull)) {
+            abort_with(http::AbortReason::kBodyTimeout);
+        }
+    }
     if (wire().state.muted) return;
 
     if (state_.end_held_since) {
@@ -173,10 +187,11 @@ http::HeadWriter ServerStream::begin_head(int status, std::string_view, http::Fr
     require(!response_started_, "a response starts once");
     response_started_ = true;
     status_ = status;
+    state_.output_since = connection_->loop().now();
     state_.bodiless = body == http::Framing::kNone || request_.method == http::Method::kHead ||
                       status == 204 || status == 304;
 
-    // Stops counting the withheld bytes of a complete request, which no handler resumes.
+    // No handler resumes a complete request, which would go on counting as paused.
     if (request_complete_) read_enable_request();
     return begin_status(status, fields_bound);
 }
@@ -194,8 +209,12 @@ void ServerStream::end_head(http::HeadWriter& head, http::Framing body, std::uin
 
 void ServerStream::write_body(std::span<const std::string_view> slices, bool) {
     if (state_.bodiless || response_finished_) return;
-    if (unsent_bytes() == 0) reader_rate_.suspend();
+    if (unsent_bytes() == 0) {
+        reader_rate_.suspend();
+        state_.output_since = connection_->loop().now();
+    }
     response_bytes_ += send_body(slices);
+    if (send_blocked()) count_memory(wire().body_out.size());
     connection_->watch(watched_);
 }
 
@@ -271,7 +290,7 @@ void ServerStream::on_stream_closed(ErrorCode) {
 Instant ServerStream::check(Instant now) {
     watched_.leave_list();
     if (stream_closed()) return Instant::max();
-    check_memory();
+    count_memory(shrink_output());
     if (end_sent() && response_finished_) return check_linger(now);
     if (send_blocked() && !state_.blocked_notified) {
         state_.blocked_notified = true;
@@ -292,27 +311,44 @@ Instant ServerStream::check_held_end(Instant now) {
     return Instant::max();
 }
 
-bool ServerStream::count_memory() {
-    // The growth of a window was charged when it was granted.
-    const std::size_t withheld = withheld_bytes() - std::min(withheld_bytes(), window_growth());
-    const std::size_t bytes = http::kStreamBytes + withheld + shrink_output() +
-                              std::max(state_.field_bytes, kPooledHeadMax) - kPooledHeadMax;
-    Budget& budget = connection_->loop().budget();
-    // A connection's only stream is never refused. After set(), try_set() has nothing to add and succeeds.
-    if (connection_->open_streams() == 1) charge_.set(budget, bytes);
-    if (charge_.try_set(budget, bytes, Budget::Level::kStream)) return true;
-    budget.record_shortage(connection_->loop().now());
-    connection_->owner().on_violation(Violation::kNoMemory);
-    return false;
+void ServerStream::count_memory(std::size_t output_bytes) {
+    charge_.set(connection_->loop().budget(), http::stream_bytes(state_.field_bytes) + output_bytes);
 }
 
-void ServerStream::check_memory() {
-    if (count_memory()) return;
-    if (response_started_) {
+std::optional<http::EvictionCandidate> ServerStream::eviction_candidate(Instant now) {
+    if (!wire().state.head_dispatched) return std::nullopt;
+    const http::RequestHandler::Holding held = holding();
+    http::EvictionCandidate candidate{
+        .connection = connection_,
+        .stream = id(),
+        .fixed_bytes = http::kStreamBytes + wire().window_charge.bytes(),
+        .buffered_bytes = std::max(charge_.bytes(), http::kStreamBytes) - http::kStreamBytes + held.bytes};
+
+    const bool has_output = unsent_bytes() != 0 || response_finished_;
+    if (has_output && (connection_->blocked() || !connection_->window_is_open(*this))) {
+        candidate.waited = now - state_.output_since;
+        // The paused upstream's socket soon holds at least this much.
+        if (send_blocked() && !response_finished_) candidate.buffered_bytes += uv::TcpStream::kRead;
+        return candidate;
+    }
+
+    const bool awaits_body = state_.receiving && !window_held() && !state_.awaits_continue;
+    if (!awaits_body && !held.waits_for_memory) return std::nullopt;
+    candidate.waited = now - began_;
+    if (state_.disabled.request_idle && held.bytes == 0)
+        candidate.waited = std::min(candidate.waited, http::kSilentStreamWait);
+    return candidate;
+}
+
+void ServerStream::evict() {
+    connection_->owner().on_violation(Violation::kNoMemory);
+    if (response_started_ || !state_.receiving) {
         abort_with(http::AbortReason::kReadTimeout);
         return;
     }
-    reject(kNoMemory.status, kNoMemory.reason);
+    state_.evicted = true;
+    reject(503, http::kEvictedReason);
+    charge_.clear();  // check_linger() ends the stream
 }
 
 Instant ServerStream::check_body(Instant now) {
@@ -362,7 +398,7 @@ Instant ServerStream::check_linger(Instant now) {
     if (!state_.linger) state_.linger.emplace(now);
     const Instant end =
         state_.linger->deadline(connection_->rate_rule(&http::ServerLimits::body_rate_min).rate_min);
-    const bool full = connection_->loop().budget().above(Budget::Level::kStalled);
+    const bool full = state_.evicted || connection_->loop().budget().above(Budget::Level::kEviction);
     if (now < end && !wire().state.grpc && !state_.awaits_continue && !full) return end;
     reset(ErrorCode::kNoError);
     return Instant::max();

@@ -6,6 +6,7 @@
 #pragma once
 
 #include "base/budget.h"
+#include "base/http/eviction.h"
 #include "base/http/linger.h"
 #include "base/http/server_stream.h"
 #include "base/http2/bounds.h"
@@ -38,6 +39,12 @@ class ServerStream final : public http::ServerStream, public Stream {
     // Enforces the limits on time and memory, which may call the handler or reset the stream. Returns the
     // time of the next check, or Instant::max() if none is needed.
     Instant check(Instant now);
+
+    // Returns nullopt unless the stream waits for its client.
+    std::optional<http::EvictionCandidate> eviction_candidate(Instant now);
+
+    // Responds with 503 if the request is incomplete and has no response. Otherwise it resets the stream.
+    void evict();
 
     std::string_view peer_ip() const override;
     const uv::TcpStream& transport() const override;
@@ -76,11 +83,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     void reject(int status, const char* reason);
     void abort_with(http::AbortReason reason);
 
-    // Charges the stream's memory to the budget. Returns false if the budget has no room.
-    bool count_memory();
-
-    // Ends the request if its memory does not fit the budget.
-    void check_memory();
+    void count_memory(std::size_t output_bytes);
 
     // This function and the next three are parts of check(), and have the same kind of result.
     Instant check_body(Instant now);
@@ -93,6 +96,7 @@ class ServerStream final : public http::ServerStream, public Stream {
         std::uint64_t body_bytes_max = 0;  // 0 = none
         std::size_t field_bytes = 0;       // of head and trailers
         std::uint32_t number = 0;
+        Instant output_since{};  // of the oldest unsent bytes
         std::optional<http::AbortReason> aborted;
         std::optional<http::Linger> linger;  // after an early response
 
@@ -104,6 +108,7 @@ class ServerStream final : public http::ServerStream, public Stream {
         bool awaits_continue = false;
         bool keeps_receiving = false;
         bool bodiless = false;
+        bool evicted = false;
         bool in_callback = false;
         bool blocked_notified = false;
     };

@@ -20,7 +20,7 @@ constexpr std::size_t kQueuedFramesMax = 4000;
 // streams can use all of it before the peer learns of narrow windows.
 std::int32_t grown_connection_window(const Budget& budget) {
     constexpr std::int64_t kWindowMax = std::int64_t{8} * kStreamWindowMax;
-    const std::int64_t affordable = budget.bytes_max() / 8;
+    const std::int64_t affordable = budget.bytes_max() / 24;
     return static_cast<std::int32_t>(std::clamp<std::int64_t>(affordable, kConnectionWindow, kWindowMax));
 }
 
@@ -177,8 +177,11 @@ void Session::grow_window(Stream& stream, std::uint32_t wanted) {
     Stream::Wire& wire = stream.wire();
     // A step that does not double the window is not worth a frame.
     for (; wanted / 2 >= wire.state.window.size(); wanted /= 2) {
-        if (!wire.window_charge.try_set(loop().budget(), wanted - kStreamWindow, Budget::Level::kOptional))
-            continue;
+        // The smallest step stays possible, so that a large message can leave a narrow window.
+        const Budget::Level level =
+            wanted <= 2 * kStreamWindow ? Budget::Level::kEviction : Budget::Level::kNarrowWindows;
+        if (loop().budget().above(level, wanted - wire.state.window.size())) continue;
+        wire.window_charge.set(loop().budget(), wanted - kStreamWindow);
         wire.state.window.grow_to(wanted);
         nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, wire.state.id,
                                               static_cast<std::int32_t>(wanted));
@@ -218,13 +221,8 @@ void Session::count_window(Stream& stream) {
     std::uint64_t bytes = wire.state.window.growth();
     if (bytes == 0) return;
 
-    // A complete message needs no more than its own size. Its forwarded bytes count too, because they may
-    // still wait in the queue of an upstream's socket.
-    const std::uint64_t withheld = wire.state.withheld;
-    if (wire.state.end_received) bytes = std::min(bytes, wire.state.window.total_forwarded() + withheld);
-
-    // A response's withheld bytes are queued at the downstream connection, which already charges for them.
-    if (side_ == Side::kClient) bytes -= std::min(bytes, withheld);
+    // Whoever buffers the bytes that have arrived counts them.
+    bytes = wire.state.end_received ? 0 : bytes - std::min<std::uint64_t>(bytes, wire.state.withheld);
     wire.window_charge.set(loop().budget(), bytes);
 }
 
@@ -253,7 +251,6 @@ void Session::submit(Stream& stream) {
     }
 }
 
-// Dispatches the events of each pending stream, and submits its output to nghttp2.
 void Session::dispatch_pending() {
     if (dispatching_) return;
     dispatching_ = true;

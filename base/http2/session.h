@@ -70,7 +70,7 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void on_window_released() { --held_streams_; }
 
     // Returns true while the budget cannot afford a full window for each stream.
-    bool memory_is_short() { return loop().budget().memory_above(Budget::Level::kFullWindows); }
+    bool memory_is_short() { return loop().budget().above(Budget::Level::kNarrowWindows); }
 
     // Returns true if the peer's windows, for the connection and for the stream, allow the stream to send.
     bool window_is_open(Stream& stream) const;
@@ -120,6 +120,9 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
 
     // Flushes the output now, instead of at the turn's end. It does nothing within a stream's event.
     void flush();
+
+    // Dispatches the events of each pending stream, and submits its output to nghttp2.
+    void dispatch_pending();
 
     // Calls flush() at the end of this turn of the loop.
     void send_later() { loop().add_turn_end(*this); }
@@ -178,7 +181,6 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     };
 
     void on_turn_end() override { flush(); }
-    void dispatch_pending();
     void submit(Stream& stream);
     void grow_window(Stream& stream, std::uint32_t wanted);
     void adjust_initial_window();

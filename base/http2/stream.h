@@ -174,9 +174,6 @@ class Stream : public Linked {
     bool window_held() const { return wire_.state.window_held; }
     std::size_t withheld_bytes() const { return wire_.state.withheld; }
 
-    // Returns by how many bytes the window has grown. A server's budget was charged for them at that time.
-    std::size_t window_growth() const { return wire_.state.window.growth(); }
-
   private:
     Wire wire_;
 };

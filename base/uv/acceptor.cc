@@ -23,8 +23,7 @@
 namespace outrider::uv {
 
 namespace {
-constexpr int kBacklog = 4096;          // the kernel's somaxconn bounds it
-constexpr int kUnsentMax = 256 * 1024;  // unsent kernel bytes per connection
+constexpr int kBacklog = 4096;  // the kernel's somaxconn bounds it
 // Keepalive closes a connection after 60 s of silence and three unacknowledged probes.
 constexpr int kClientIdleSeconds = 60;
 constexpr int kProbeSeconds = 10;
@@ -137,8 +136,7 @@ void set_client_options(int fd) {
     const int on = 1;
     // Accepted sockets inherit this limit. Otherwise the kernel buffers up to tcp_wmem's maximum (4 MiB) for
     // each client that does not read. 600 such clients put a 24 GiB machine under TCP memory pressure.
-    const int unsent_max = kUnsentMax;
-    ::setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_max, sizeof unsent_max);
+    ::setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentMax, sizeof kUnsentMax);
     // Keepalive is inherited too. It detects an idle client that vanished without a FIN.
     ::setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
     ::setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &kClientIdleSeconds, sizeof kClientIdleSeconds);

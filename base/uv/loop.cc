@@ -72,6 +72,7 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
     // libuv runs this callback right before each poll, so it ends the turn.
     uv_prepare_start(&prepare_, [](uv_prepare_t* handle) {
         auto& loop = *static_cast<Loop*>(handle->data);
+        loop.evict_if_needed();
         // A stream that the hooks blocked or broke is notified afterwards, and may add hooks again.
         while (!loop.turn_ends_.empty() || !loop.outbox_.streams.empty() || !loop.to_delete_.empty())
             loop.run_turn_ends();

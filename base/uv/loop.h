@@ -2,8 +2,8 @@
 // its connections share. A loop runs entirely on the thread that calls run(). Other threads may call only
 // post() and stop().
 //
-// A "turn" is one iteration of the loop, with one poll. An "event" is one callback from libuv, such as a read
-// or a timer. Every event runs inside a Loop::Event.
+// A "turn" is one iteration of the loop, with one poll, or with several if each has 1,024 events. An "event"
+// is one callback from libuv, such as a read or a timer. Every event runs inside a Loop::Event.
 //
 // The "write batch" gathers consecutive writes of one stream for a single system call. So a new head, and a
 // body that is still in the read buffer, are sent together without a copy. The batch is flushed when another
@@ -132,6 +132,10 @@ class Loop {
     // turn's poll returned.
     std::uint64_t turn() const { return turn_; }
 
+    // Returns a number that changes with each poll. Only libuv's cached time reveals a further poll in a
+    // turn.
+    std::uint64_t poll_id() const { return turn_ + uv_now(&loop_); }
+
     TimerWheel& timers() { return timers_; }
 
     // Sets the timer's deadline to now() + `after`, and replaces any earlier deadline.
@@ -172,6 +176,10 @@ class Loop {
 
     // Counts the memory and the sockets that the requests of this loop hold.
     Budget& budget() { return budget_; }
+
+    // `evict` runs after each read and each turn that leaves the budget above Budget::Level::kEviction. It
+    // runs outside any event, so it may end any request.
+    void set_evictor(std::function<void()> evict) { evict_ = std::move(evict); }
 
     // Marks the scope of one event. Scopes may nest. When the outermost scope ends, the loop frees the
     // deferred objects, flushes the write batch and notifies the streams.
@@ -228,8 +236,13 @@ class Loop {
     void run_tasks();
     void run_turn_ends();
     void arm_timer();
+    void evict_if_needed() {
+        if (budget_.above(Budget::Level::kEviction) && evict_) [[unlikely]]
+            evict_();
+    }
 
     Budget budget_;
+    std::function<void()> evict_;
     uv_loop_t loop_{};
     uv_timer_t timer_{};
     uv_prepare_t prepare_{};

@@ -20,6 +20,24 @@
 #include "base/uv/secure_stream.h"
 
 namespace outrider::uv {
+namespace {
+
+// A measurement is a system call, so this much output may go without one.
+constexpr std::uint64_t kUnmeasuredOutputMax = 8 * 1024;
+
+// The kernel's buffers are measured again soon while they change, and rarely while they do not.
+constexpr Duration kMeasureSoon = std::chrono::milliseconds(50);
+constexpr Duration kMeasureRarely = std::chrono::seconds(1);
+
+// Returns zeros if the kernel does not tell.
+std::array<std::uint32_t, SK_MEMINFO_VARS> socket_memory(int fd) {
+    std::array<std::uint32_t, SK_MEMINFO_VARS> memory{};
+    socklen_t size = sizeof memory;
+    ::getsockopt(fd, SOL_SOCKET, SO_MEMINFO, memory.data(), &size);
+    return memory;
+}
+
+}  // namespace
 
 // Holds the part of a write that the kernel did not take, in one allocation with libuv's request.
 struct TcpStream::QueuedWrite {
@@ -95,6 +113,7 @@ int TcpStream::dial(const SocketAddress& to) {
         return error;
     }
     if (to.is_unix()) return notify_connected();
+    ::setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentMax, sizeof kUnsentMax);
 
     auto* request = new uv_connect_t;
     request->data = this;
@@ -179,6 +198,9 @@ void TcpStream::socket_connected() {
 void TcpStream::start_reading() {
     if (reading_ || closing_ || !has_handle_) return;
     reading_ = true;
+    paused_ = false;
+    kernel_input_ = 0;
+    count_memory();
     if (!tls_ || !tls_->handshaking()) poll_input(true);
 }
 
@@ -196,12 +218,18 @@ void TcpStream::poll_input(bool on) {
             buffer->len = stream->receives_large_body_ ? stream->large_read_limit() : kRead;
             if (stream->tls_ && stream->tls_->holds_output()) buffer->len = Secure::kHandshakeRead;
         },
-        &TcpStream::read_done);
+        [](uv_stream_t* handle, ssize_t size, const uv_buf_t* buffer) {
+            read_done(handle, size, buffer);
+            static_cast<Loop*>(handle->loop->data)->evict_if_needed();
+        });
 }
 
 void TcpStream::stop_reading() {
     if (!reading_) return;
     reading_ = false;
+    paused_ = true;
+    measure_kernel_memory();
+    loop_.schedule(measure_timer_, kMeasureSoon);
     if (!tls_ || !tls_->handshaking()) poll_input(false);
 }
 
@@ -389,6 +417,7 @@ void TcpStream::send_now(std::span<uv_buf_t> pieces, std::size_t bytes) {
         if (result > 0) sent = static_cast<std::size_t>(result);
     }
     if (sent < bytes) queue_unsent(pieces, sent, bytes);
+    if (bytes_written_ - measured_at_ > kUnmeasuredOutputMax) measure_kernel_memory();
 }
 
 // Copies `pieces`, which have `bytes` in all, into libuv's write queue. The first `skip` bytes
@@ -436,14 +465,32 @@ void TcpStream::queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::
     loop_.notify_later(*this);
 }
 
-// Back-pressure usually keeps the queue within two reads. But an HTTP/2 upstream may deliver a whole window
-// for a client that has stopped reading, and then close its stream. So the excess counts in the budget.
 void TcpStream::set_queued(std::size_t bytes) {
-    const auto excess = [](std::size_t all) {
-        return static_cast<std::int64_t>(all - std::min(all, 2 * kLargeRead));
-    };
-    if (!is_client_) loop_.budget().add_bytes(excess(bytes) - excess(queued_));
     queued_ = bytes;
+    count_memory();
+}
+
+void TcpStream::count_memory() {
+    memory_.set(loop_.budget(), closing_ ? 0 : input_memory() + output_memory());
+}
+
+[[gnu::noinline]] void TcpStream::measure_kernel_memory() {
+    const std::size_t before = memory_.bytes();
+    const auto memory = socket_memory(fd());
+    measured_at_ = bytes_written_;
+    kernel_input_ = paused_ ? memory[SK_MEMINFO_RMEM_ALLOC] : 0;
+    // A Unix socket reports its output only in the second value.
+    kernel_output_ = std::max(memory[SK_MEMINFO_WMEM_QUEUED], memory[SK_MEMINFO_WMEM_ALLOC]);
+    count_memory();
+
+    if (output_memory() == 0) {
+        backlog_.reset();
+    } else if (!backlog_ || bytes_written_ - backlog_->written >= output_memory()) {
+        // The peer has read all that was waiting when the last backlog began.
+        backlog_ = Backlog{.since = loop_.now(), .written = bytes_written_};
+    }
+    if (paused_ || backlog_)
+        loop_.schedule(measure_timer_, memory_.bytes() != before ? kMeasureSoon : kMeasureRarely);
 }
 
 void TcpStream::notify_owner() {
@@ -495,6 +542,8 @@ void TcpStream::close(bool reset) {
     loop_.forget(*this);
     closing_ = true;
     reading_ = false;
+    loop_.cancel(measure_timer_);
+    memory_.clear();
     if (!has_handle_) {
         init_handle();  // on_closed() needs a handle
     }
@@ -512,9 +561,7 @@ void TcpStream::close(bool reset) {
 
 std::size_t TcpStream::read_limit_for_sink() const {
     if (blocked()) return kRead;
-    std::array<std::uint32_t, SK_MEMINFO_VARS> memory{};
-    socklen_t size = sizeof memory;
-    if (::getsockopt(fd(), SOL_SOCKET, SO_MEMINFO, memory.data(), &size) != 0) return kRead;
+    const auto memory = socket_memory(fd());
     const std::uint32_t room =
         memory[SK_MEMINFO_SNDBUF] - std::min(memory[SK_MEMINFO_SNDBUF], memory[SK_MEMINFO_WMEM_QUEUED]);
     // The kernel's own bookkeeping takes a part of its room.

@@ -9,12 +9,14 @@
 //   * data handed to on_read() is valid until on_read()'s event ends
 //   * if the producer pauses at on_blocked(), a stream queues at most the output of one read
 //   * on_blocked() and on_drained() alternate
+//   * queued writes and the kernel's buffers count in the loop's budget, until close()
 //   * after secure() the owner still reads and writes plain text, but the byte counts refer to ciphertext
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -22,6 +24,7 @@
 #include <sys/socket.h>
 #include <uv.h>
 
+#include "base/member_timer.h"
 #include "base/result.h"
 #include "base/tls/session.h"
 #include "base/uv/loop.h"
@@ -151,6 +154,14 @@ class TcpStream {
     // makes a system call, so do not call it for every request.
     std::size_t unsent() const;
 
+    // These two return the memory that waiting bytes hold. cgroup v2 charges a container for the kernel's
+    // buffers, so those are included. They were measured at most a second ago.
+    std::size_t input_memory() const { return kernel_input_; }
+    std::size_t output_memory() const { return queued_ + kernel_output_; }
+
+    // Returns for how long the peer has left output waiting. Reading a little does not reset that time.
+    Duration output_wait() const { return backlog_ ? loop_.now() - backlog_->since : Duration(0); }
+
     // Returns the total size of the output that was sent, queued or deferred. The write batch does
     // not count yet.
     std::uint64_t bytes_written() const { return bytes_written_; }
@@ -255,6 +266,8 @@ class TcpStream {
     void send_now(std::span<uv_buf_t> pieces, std::size_t bytes);
     void queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes);
     void set_queued(std::size_t bytes);
+    void measure_kernel_memory();
+    void count_memory();
 
     // Tells the owner of a write error, or of a change of blocked(). The loop calls this at the end of an
     // event.
@@ -270,6 +283,19 @@ class TcpStream {
     std::unique_ptr<Timer> peer_watch_;   // see watch_peer()
     std::size_t queued_ = 0;
     std::uint64_t bytes_written_ = 0;
+
+    // Records when output began to wait, and bytes_written() at that time.
+    struct Backlog {
+        Instant since;
+        std::uint64_t written;
+    };
+    std::optional<Backlog> backlog_;
+    Charge memory_;
+    MemberTimer<&TcpStream::measure_kernel_memory> measure_timer_{*this};
+    std::uint64_t measured_at_ = 0;  // a value of bytes_written_
+    std::uint32_t kernel_input_ = 0;
+    std::uint32_t kernel_output_ = 0;
+
     Instant deadline_ = Instant::max();  // see send_before()
     std::uint64_t deadline_turn_ = 0;
     int write_error_ = 0;
@@ -278,6 +304,7 @@ class TcpStream {
     bool has_handle_ = false;
     bool is_client_ = false;  // connect() was called
     bool reading_ = false;
+    bool paused_ = false;  // by stop_reading()
     bool closing_ = false;
     bool shutdown_wanted_ = false;
     bool blocked_notified_ = false;

@@ -278,7 +278,9 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
                     "the path, as in [`ranges`](#ranges). `source` is the client's address."});
     v.field("connect_timeout", s.connect_timeout, {1ms, 24h},
             {.doc = "The time limit for opening a connection. After that the request goes to another "
-                    "endpoint, or waits for one (`limits.hold`). Linux resends a lost SYN after 1 s: with a "
+                    "endpoint, or waits for one (`limits.hold`). The last endpoint is tried again, until no "
+                    "connect has succeeded and no response has come for 5 s. "
+                    "Linux resends a lost SYN after 1 s: with a "
                     "shorter timeout, one lost packet looks like a dead endpoint. A request [waits "
                     "longer](../explanations/http2.md#to-upstreams) for a busy HTTP/2 server."});
     v.field(

@@ -51,7 +51,7 @@ inline void describe(FieldVisitor& v, NodeSettings& s) {
 inline constexpr unsigned kWorkersMax = 256;
 
 struct RuntimeSettings {
-    // May be 0, for one worker on each core. worker_count() in config/resources.h gives the real number.
+    // May be 0, for the default. worker_count() in config/resources.h gives the real number.
     unsigned workers = 0;
 
     std::uint32_t max_connections = 20000;
@@ -59,11 +59,12 @@ struct RuntimeSettings {
 };
 
 inline void describe(FieldVisitor& v, RuntimeSettings& s) {
-    v.field("workers", s.workers, {0, kWorkersMax},
-            {.restart = true,
-             .doc = "Worker threads; 0 is one for each core that the process may use, a container's CPU "
-                    "limit included, and at most 256. Each has its own listeners and upstream connections: "
-                    "more workers use more cores and hold more pooled connections."});
+    v.field(
+        "workers", s.workers, {0, kWorkersMax},
+        {.restart = true,
+         .doc = "Worker threads. 0 is one for each core of a container's CPU limit, and at most two without "
+                "such a limit. More workers use more cores, hold more pooled connections, and each get a "
+                "smaller part of `limits.max_connections` and `concurrency`."});
     v.field("max_connections", s.max_connections, {1, 1'000'000},
             {.doc = "Client connections of the whole process. Above it, the connection that has been idle "
                     "longest is closed for a new one, or else one whose uploads have stalled; otherwise the "

@@ -32,6 +32,7 @@ inline constexpr const char* kTrafficBudget = "traffic budget ";
 inline constexpr const char* kTrafficRetries = "traffic retries ";
 inline constexpr const char* kTrafficHandshakes = "traffic handshakes ";
 inline constexpr const char* kTrafficShed = "traffic shed";
+inline constexpr const char* kTrafficEvicted = "traffic evicted";
 inline constexpr const char* kTrafficOverdue = "traffic overdue";
 inline constexpr const char* kTrafficMore = "traffic more";
 

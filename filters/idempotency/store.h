@@ -231,6 +231,9 @@ class Store {
     // for them. Any thread may call it.
     virtual std::uint64_t backlog() const { return 0; }
 
+    // Returns the bytes of keys and responses in the memory of this process. Any thread may call it.
+    virtual std::uint64_t local_memory() const { return 0; }
+
     // Replaces the passwords of the store's settings for all later logins. Open connections stay, so a wrong
     // password fails no request while they last. The main thread calls this.
     virtual void set_passwords(const Passwords& /*passwords*/) {}

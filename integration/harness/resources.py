@@ -1,6 +1,7 @@
 """Limits and measures the memory and the descriptors of a sidecar."""
 import pathlib
 import re
+import resource
 import subprocess
 
 import pytest
@@ -28,3 +29,8 @@ def peak_memory(sidecar):
 def open_files(limit):
     """Returns a prefix that runs a program under this limit of open files."""
     return ["sh", "-c", f'ulimit -n {limit} && exec "$@"', "sh"]
+
+
+def raise_open_files():
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

@@ -438,7 +438,7 @@ def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):
 def test_the_application_may_mark_and_nothing_else(owner, sidecar, app):
     functions = "FROM pg_proc WHERE pronamespace = 'outrider'::regnamespace"
     assert query(owner, f"SELECT proname {functions} AND has_function_privilege('app', oid, 'EXECUTE')") == [
-        ("mark",)]
+        ("mark",)] * 3
     assert query(owner, f"SELECT DISTINCT proconfig[1] {functions} AND prosecdef") == [
         ("search_path=pg_catalog, pg_temp",)]
     for statement in ("SELECT fence FROM outrider.keys", "DELETE FROM outrider.keys",

@@ -92,7 +92,7 @@ def send_through(program, app, store, key):
 
 @each_architecture
 def test_the_tarball_has_a_static_program(program, version, tmp_path):
-    assert "statically linked" in output_of("file", tmp_path / "outrider")
+    assert "static-pie linked" in output_of("file", tmp_path / "outrider")
     assert output_of(*program, "--version").strip() == version
     assert output_of(*program, "validate", "-c", tmp_path / "examples/smallest.toml") == "OK\n"
     assert (tmp_path / "deploy/outrider.1").stat().st_size > 0

@@ -310,6 +310,7 @@ def test_content_mode_ignores_every_trace_field_that_a_batch_ignores(subject):
     with endpoints(accepts) as (app,):
         sidecar = subject.serve(app.port, more=STORE, match={"path": "/write"},
                                 idempotency={"store": "keys", "mode": "content", "cookies": ["s"]})
+        app.defer_accepts()
         with clock.stopped():
             for name in re.findall(r"`(.+?)`", "".join(rows)):
                 ask(sidecar, post(b"a", fields=[("Cookie", "s=alice"), (name.replace("*", "Id"), "1")]))

@@ -1,19 +1,21 @@
 """One budget bounds the memory and the sockets of requests, however few connections carry them
-(docs/explanations/limits.md, "The budget"). Stalled uploads end first, then new streams are refused."""
+(docs/explanations/limits.md, "The budget"). Slow clients lose first, then new streams are refused."""
 import contextlib
 import os
+import signal
 import socket
 import threading
 
 import pytest
 
-from harness import frames as f, grpc_peers
+from harness import clock, frames as f, grpc_peers
 from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
+from harness.keyed import assert_replay, listed, post, post_bytes, problem_of
 from harness.resilience import echo
-from harness.resources import MIB, memory_limit, open_files, peak_memory
+from harness.resources import MIB, memory_limit, open_files, peak_memory, raise_open_files
 from harness.sidecar import Sidecar, app, cluster, is_closed, is_sanitized, request_bytes, route, wait_until
 
 GRPC = [("content-type", "application/grpc")]
@@ -59,8 +61,8 @@ def assert_all_is_released(sidecar, clients):
 
 
 @pytest.mark.parametrize("workers", [1, 2])
-def test_without_a_limit_each_worker_adds_128_mib(start, workers):
-    assert metric(start(workers=workers), "budget_max_bytes") == workers * 128 * MIB
+def test_without_a_limit_the_budget_is_1_gib(start, workers):
+    assert metric(start(workers=workers), "budget_max_bytes") == 1024 * MIB
 
 
 @pytest.mark.needs("namespaces")
@@ -72,19 +74,19 @@ def test_retry_copies_of_unfinished_uploads_stay_within_the_budget(start, stack,
         for _ in range(6_000_000 // size):
             client.upload(client.request("/silent", *head, end=False), bytes(size), end=False)
         client.fence()
-    assert metric(sidecar, "budget_max_bytes") == 8 * MIB
-    assert 4 * MIB < metric(sidecar, "budget_bytes") <= 8 * MIB
+    assert metric(sidecar, "budget_max_bytes") == 24 * MIB
+    assert 3 * MIB < metric(sidecar, "budget_bytes") <= 18 * MIB
     assert is_sanitized() or peak_memory(sidecar) - before < 10 * MIB, "the bodies are 23 MiB"
     assert_all_is_released(sidecar, clients)
 
 
 @pytest.mark.needs("namespaces")
 def test_streams_that_wait_for_their_upstream_stay_and_new_ones_are_refused(start, stack, tmp_path):
-    sidecar = start(prefix=memory_limit(tmp_path, 16))
+    sidecar = start(prefix=memory_limit(tmp_path, 5))
     greedy, single = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
     streams = open_streams(greedy, 500, "/wait")
     assert {stream.reset for stream in streams} == {None, f.REFUSED_STREAM}
-    assert 400 < metric(sidecar, "http2_streams") < 420, "8 KiB each, in 13/16 of 4 MiB"
+    assert 400 < metric(sidecar, "http2_streams") < 420, "8 KiB each, in 7/8 of 3.75 MiB"
     assert single.get().status == sidecar.get().status == 200
     assert single.get("/keyed", "POST", [("idempotency-key", "keys-still-have-room")]).status == 200
     assert not any(stream.heads for stream in streams)
@@ -92,21 +94,139 @@ def test_streams_that_wait_for_their_upstream_stay_and_new_ones_are_refused(star
 
 
 @pytest.mark.needs("namespaces")
-def test_stalled_calls_end_when_memory_is_short_and_a_steady_upload_stays(start, stack, tmp_path):
-    sidecar = start(prefix=memory_limit(tmp_path, 16), workers=2, inbound={"min_body_rate": "0"})
-    steady, *others = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(3))
+def test_a_flood_of_silent_calls_ends_and_an_upload_at_the_other_worker_stays(start, stack, tmp_path):
+    sidecar = start(prefix=memory_limit(tmp_path, 5), workers=2)
+    steady, greedy = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
     upload = steady.request("/", "POST", end=False)
-    stalled = [open_streams(client, 250, "/wait", "POST", GRPC, end=False) for client in others]
-    wait_until(lambda: steady.upload(upload, b"x", end=False)
-               or metric(sidecar, "budget_bytes") <= 3 * MIB + 64 * 1024
-               and metric(sidecar, "stalled_requests_evicted_total"), 30, interval=0.1)
-    for client in others:
-        client.fence()
-    codes = [stream.heads[0][b"grpc-status"] for stream in stalled[0] + stalled[1] if stream.heads]
+    stalled = open_streams(greedy, 400, "/wait", "POST", GRPC, end=False)
+    wait_until(lambda: metric(sidecar, "budget_bytes") <= 3 * MIB)
+    greedy.fence()
+    codes = [stream.heads[0][b"grpc-status"] for stream in stalled if stream.heads]
     assert set(codes) == {b"14"} and len(codes) < 100, "only as many end as must"
     steady.upload(upload, b"!")
     assert steady.response(upload).status == 200
-    sidecar.wait_for_log("bodies have stalled")
+    sidecar.wait_for_log("memory is running out")
+    assert "requests from 127.0.0.1 on route wait" in str(sidecar.json("/overview")["alerts"])
+
+
+PAGE = bytes(200_000)
+
+
+def shop(exchange):
+    if exchange.request.target == b"/socket":
+        exchange.send(b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+        return
+    exchange.read_body()
+    with contextlib.suppress(OSError):
+        exchange.reply(body=PAGE if exchange.request.target == b"/page" else b"receipt")
+
+
+@pytest.fixture
+def limited(stack, tmp_path):
+    """Returns a sidecar with keys on all paths. Its budget has 6 MiB, and so reserves one body of 1 MiB."""
+    upstream = stack.enter_context(app(script=shop))
+    body = (route("all", cluster="app", timeout="10m", idempotency={"store": "keys"})
+            + cluster("app", upstream.port) + '[store.keys]\nkind = "memory"\n')
+    return stack.enter_context(Sidecar(body, prefix=memory_limit(tmp_path, 8), drain={"timeout": "100ms"},
+                                       inbound={"header_timeout": "10m"}))
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("data", [
+    b"GET / HTTP/1.1\r\nCookie: " + b"a" * 31_000, post_bytes("a", body=bytes(60_000))[:-1],
+    post_bytes("a", "/page"), request_bytes("/page")], ids=["head", "body", "replay", "download"])
+def test_slow_connections_end_and_those_that_buffer_nothing_stay(limited, stack, data):
+    tunnel, idle, payer = (stack.enter_context(limited.client()) for _ in range(3))
+    tunnel.send(request_bytes("/socket", fields=[("Connection", "Upgrade"), ("Upgrade", "websocket")]))
+    assert tunnel.wire.response_head().status == 101
+    payment = post_bytes("payment")
+    payer.send(payment[:-1])
+    for _ in range(200):
+        slow = stack.enter_context(socket.socket())
+        slow.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
+        slow.connect(("127.0.0.1", limited.port))
+        slow.sendall(data)
+        assert idle.request(request_bytes()).status == 200
+    wait_until(lambda: metric(limited, "stalled_requests_evicted_total")
+               and metric(limited, "budget_bytes") <= 4.5 * MIB)
+    first = payer.request(payment[-1:], b"POST")
+    assert first.status == 200 and not is_closed(tunnel.sock)
+    assert_replay(post(limited, "payment"), first)
+
+
+@pytest.mark.needs("namespaces")
+def test_unread_replays_end_but_their_connection_still_carries_payments(limited, stack):
+    front = stack.enter_context(FrameClient(limited.port, stream_window=1000))
+    streams = open_streams(front, 100, "/page", "POST", [("idempotency-key", "a")])
+    front.until(lambda: all(stream.heads or stream.over for stream in streams))
+    assert metric(limited, "budget_bytes") <= 4.5 * MIB, "the replays are 19 MiB"
+    open_streams(front, 10, "/page")
+    front.until(lambda: f.CANCEL in {stream.reset for stream in streams})
+    assert front.get("/pay", "POST", [("idempotency-key", "b")]).status == 200
+    assert_all_is_released(limited, [front])
+
+
+def begin_large_bodies(sidecar, stack, count):
+    """Returns clients that have sent only their heads. The first has the reservation."""
+    clients = [stack.enter_context(sidecar.client()) for _ in range(count)]
+    for number, client in enumerate(clients):
+        client.send(post_bytes(f"large-{number}", body=None, fields=[("Content-Length", MIB)]))
+        wait_until(lambda: len(sidecar.json("/requests")["requests"]) == number + 1)
+    return clients
+
+
+@pytest.mark.needs("namespaces")
+def test_large_bodies_take_turns_without_a_claim_and_small_ones_pass(limited, stack):
+    with clock.stopped():
+        first, gone, last = begin_large_bodies(limited, stack, 3)
+        waits = sorted(one["waits_for"] for one in limited.json("/requests")["requests"])
+        assert waits == ["memory", "memory", "request body"] and not listed(limited)
+    assert post(limited, "small").status == 200
+    gone.close()
+    for client in first, last:
+        assert client.request(bytes(MIB), b"POST").status == 200
+    assert_all_is_released(limited, [first, last])
+
+
+@pytest.mark.needs("namespaces")
+def test_while_others_wait_a_body_has_ten_seconds_and_nobody_waits_more_than_thirty(limited, stack):
+    with clock.stopped():
+        clients = begin_large_bodies(limited, stack, 12)
+        clock.advance(9.5)
+        assert not is_closed(clients[0].sock)
+        waits = [one["waits_for"] for one in limited.json("/requests")["requests"]]
+        assert waits.count("request body") == 2, "behind a slow body, reservations take half of the budget"
+        clock.advance(1)
+        assert clients[0].response().status == 503
+        clock.advance(19)
+        assert not is_closed(clients[-1].sock)
+        clock.advance(1)
+        refusal = clients[-1].response()
+        assert problem_of(refusal, 503, "busy") and refusal.one("retry-after")
+
+
+@pytest.mark.needs("namespaces")
+def test_a_filling_store_shrinks_the_budget_and_its_alert_names_the_path(limited):
+    for key in range(25):
+        assert post(limited, str(key), "/page").status == 200
+    wait_until(lambda: metric(limited, "budget_max_bytes") < 2.5 * MIB)
+    wait_until(lambda: clock.advance(1) or "POST /page on route all stored about 5013 KB"
+               in str(limited.json("/overview")["alerts"]))
+
+
+@pytest.mark.realtime
+def test_a_response_counts_in_a_turn_with_thousands_of_events(start, stack):
+    """libuv then polls several times in one turn. So a response may arrive in the turn of its request."""
+    raise_open_files()
+    sidecar = start(inbound={"header_timeout": "10m"})
+    payer, *crowd = (stack.enter_context(sidecar.client()) for _ in range(3000))
+    assert crowd[-1].request(request_bytes()).status == payer.request(request_bytes()).status == 200
+    sidecar.signal(signal.SIGSTOP)
+    payer.send(post_bytes())
+    for client in crowd:
+        client.send(b"GET / HTTP/1.1\r\nCookie: " + b"a" * 10_000)
+    sidecar.signal(signal.SIGCONT)
+    assert payer.response().status == 200
 
 
 def test_streams_cannot_take_all_files(start, stack):
@@ -154,7 +274,7 @@ def test_pipelined_requests_cannot_take_all_files_and_none_fails(stack):
 def test_pipelined_requests_count_as_memory(start, stack):
     sidecar = start()
     client = pipeline(sidecar, stack, 9, "/wait")
-    wait_until(lambda: metric(sidecar, "budget_bytes") // 8192 == 8, what="8 KiB for each but the first")
+    wait_until(lambda: metric(sidecar, "budget_bytes") // 8192 == 9, what="8 KiB for each")
     assert_all_is_released(sidecar, [client])
 
 

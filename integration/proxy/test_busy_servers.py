@@ -92,7 +92,7 @@ def test_a_burst_of_large_calls_succeeds(stack, tmp_path, through):
 
     target = stack.enter_context(GrpcServer(script, options=[("grpc.http2.bdp_probe", 0)]))
     if through == "outrider":
-        target = start(stack, target, prefix=memory_limit(tmp_path, 128))
+        target = start(stack, target, prefix=memory_limit(tmp_path, 43))
     method = stack.enter_context(channel(target.port)).unary_unary("/t.T/M")
     running = [method.future(bytes(200_000), timeout=2 * DEADLINE) for _ in range(calls)]
     if through == "outrider":
@@ -107,7 +107,7 @@ def test_a_burst_of_large_calls_succeeds(stack, tmp_path, through):
 @pytest.mark.needs("namespaces")
 def test_narrow_windows_stop_no_stream_and_widen_after_the_burst(stack, tmp_path):
     server = stack.enter_context(Http2Upstream())
-    sidecar = start(stack, server, prefix=memory_limit(tmp_path, 64))
+    sidecar = start(stack, server, prefix=memory_limit(tmp_path, 21))
     client, bystander = (stack.enter_context(f.FrameClient(sidecar.port)) for _ in range(2))
     # The sidecar owes this stream less than half of a full window, but more than a narrow one.
     early = client.request("/", "POST", end=False)
@@ -136,13 +136,14 @@ def test_narrow_windows_stop_no_stream_and_widen_after_the_burst(stack, tmp_path
     assert scrape(sidecar).sum("outrider_http2_trouble_total") == 0
 
 
-def test_a_server_gets_narrow_windows_while_its_responses_wait(stack):
+@pytest.mark.needs("namespaces")
+def test_a_server_gets_narrow_windows_while_its_responses_wait(stack, tmp_path):
     def script(stream):
         stream.head()
         stream.connection.send(f.data(stream.id, bytes(60_000)))
 
     server = stack.enter_context(Http2Upstream(script))
-    sidecar = start(stack, server)
+    sidecar = start(stack, server, prefix=memory_limit(tmp_path, 170))
     client = stack.enter_context(f.FrameClient(sidecar.port, stream_window=0))
     for _ in range(550):  # a quarter of the budget
         stream = client.streams[client.request()]

@@ -13,6 +13,7 @@ from harness import clock, frames as f, not_applicable
 from harness.exposition import scrape
 from harness.frames import ENHANCE_YOUR_CALM, FrameClient
 from harness.resilience import Gate, echo, wait_until_idle
+from harness.resources import memory_limit
 from harness.sidecar import Sidecar, cluster, is_sanitized, route, wait_until
 from harness.upstream import ScriptedUpstream
 
@@ -43,19 +44,33 @@ class Scene:
         return wait_until(lambda: self.counted("outrider_http2_trouble_total", kind=kind), 20, kind)
 
 
-@pytest.fixture(scope="module")
-def pair():
+@contextlib.contextmanager
+def running_pair(**options):
     with ScriptedUpstream() as upstream:
         body = (route("own", match={"path": "/own"}, respond={"body": "ok"})
                 + route("wait", match={"path": "/wait"}, cluster="app", timeout="2m", fault={"delay": "1m"})
                 + route("keyed", match={"path": "/keyed"}, cluster="app", idempotency={"store": "keys"})
                 + route(cluster="app") + cluster("app", upstream.port) + '[store.keys]\nkind = "memory"\n')
-        with Sidecar(body, runtime={"max_connections": 200}) as sidecar:
+        with Sidecar(body, runtime={"max_connections": 200}, **options) as sidecar:
             yield sidecar, upstream
 
 
+@pytest.fixture(scope="module")
+def pair():
+    with running_pair() as running:
+        yield running
+
+
 @pytest.fixture
-def scene(pair, report, request):
+def limited_pair(tmp_path):
+    """Its budget has 126 MiB."""
+    with running_pair(prefix=memory_limit(tmp_path, 168)) as running:
+        yield running
+
+
+@pytest.fixture
+def scene(report, request):
+    pair = request.getfixturevalue(getattr(request, "param", "pair"))
     one, done, times = Scene(*pair), threading.Event(), []
     one.upstream.clear(echo)
     one.limit()
@@ -210,6 +225,8 @@ def test_a_large_head_gets_431_and_a_bomb_ends_the_connection(scene, fits, large
     assert scene.saw("large_head")
 
 
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("scene", ["limited_pair"], indirect=True)
 def test_large_heads_count_as_waiting_bytes(scene):
     repeated = f.block(f.head("/wait")) + b"\xbe" * 8
     for _ in range(40):
@@ -300,6 +317,8 @@ def test_a_response_that_waits_for_its_last_byte_keeps_neither_body_nor_head():
                "bodies are 90 MB, heads 48 MB"
 
 
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("scene", ["limited_pair"], indirect=True)
 def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scene):
     scene.upstream.script = lambda exchange: exchange.reply(body=bytes(20000))
     clients = [scene.client() for _ in range(18)]

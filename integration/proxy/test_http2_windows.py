@@ -14,7 +14,7 @@ from harness.sidecar import request_bytes, wait_until
 
 ROUND_TRIP = 1.0
 FIRST_STEP, LARGEST = 16 * f.WINDOW, 8 << 20
-BUDGET = 128 << 20  # of a sidecar with one worker
+BUDGET = 1 << 30  # without a memory limit
 
 
 @pytest.fixture(scope="module")
@@ -59,13 +59,13 @@ def test_only_an_upload_that_uses_its_window_gets_a_larger_one(serve):
         wait_until(lambda: client.fence() or client.streams[following].window > 2 * FIRST_STEP)
 
 
-def test_a_grown_window_lets_a_client_send_at_most_an_eighth_of_the_budget_at_once(serve):
+def test_a_grown_window_lets_a_client_send_at_most_a_24th_of_the_budget_at_once(serve):
     """New streams can use the connection's whole window before the client learns of narrow windows."""
     with Http2Upstream() as upstream, far_client(serve(upstream.port)) as client:
         upload(client, 60_000)
         connection = client.streams[0]
         wait_until(lambda: client.fence() or connection.window > LARGEST)
-        assert connection.window <= BUDGET / 8
+        assert connection.window <= BUDGET / 24
 
 
 def budget_used(sidecar):
@@ -85,7 +85,6 @@ def test_a_complete_upload_returns_its_grown_window_to_the_budget_before_the_res
 
 
 def test_a_complete_upload_counts_in_the_budget_while_its_upstream_does_not_read(running):
-    """The upstream speaks HTTP/1.1, so only the client's stream counts these bytes."""
     with socket.create_server(("127.0.0.1", 0)) as upstream:
         sidecar = running.serve(upstream.getsockname()[1])
         with far_client(sidecar) as client:
@@ -117,17 +116,17 @@ def test_a_download_gets_a_larger_window(serve):
             assert len(client.response().body) == 960_000
 
 
-def test_windows_stop_growing_at_half_of_the_budget_and_grow_again_when_streams_end(serve):
+def test_windows_stop_growing_at_a_quarter_of_the_budget_and_grow_again_when_streams_end(serve):
     def grows():
         stream = upload(client, 60_000)
         wait_until(lambda: client.fence() or client.streams[stream].window > f.WINDOW - 60_000)
         streams.append(stream)
-        return client.streams[stream].window > f.WINDOW
+        return client.streams[stream].window > 2 * f.WINDOW
 
     streams = []
     with Http2Upstream() as upstream, far_client(serve(upstream.port)) as client:
         while grows():
-            assert len(streams) < 100, "the windows of one worker exceed half of its 128 MiB"
-        assert len(streams) > 32
+            assert len(streams) < 280, "the windows exceed a quarter of the budget"
+        assert len(streams) > 128
         client.send(b"".join(f.reset(stream) for stream in streams))
         wait_until(grows)

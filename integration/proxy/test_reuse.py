@@ -350,8 +350,17 @@ def test_requests_that_a_follower_forwards_share_no_connection_to_the_applicatio
     ("POST", 1, [("Authorization", "NTLM TlRMTVNTUAABAAAA")], 1)])
 def test_only_a_request_that_can_be_resent_takes_a_long_idle_connection(serve, method, size, fields,
                                                                         connections):
-    with ScriptedUpstream() as app, serve(app.port).client() as client, clock.stopped():
+    with ScriptedUpstream() as app, serve(app.port).client() as client, contextlib.ExitStack() as stack:
+        if not fields:  # a request with a login waits for a timer
+            stack.enter_context(clock.stopped())
         for idle, expected in (0, 1), (0.9, 1), (1.1, connections):
             clock.advance(idle)
             assert ask(client, fields=fields, method=method, body=b"x" * size).status == 200
             assert len(app.connections) == expected
+
+
+def test_an_offered_upgrade_to_tls_costs_no_connection(serve):
+    with ScriptedUpstream() as app, serve(app.port).client() as client:
+        for _ in range(3):
+            assert ask(client, fields=[("Upgrade", "TLS/1.2"), ("Connection", "Upgrade")]).status == 200
+        assert len(app.connections) == 1 and app.heads[-1].one("upgrade") is None

@@ -12,7 +12,8 @@ from harness.clock import DEADLINE
 from harness.dns_server import DnsServer
 from harness.http2_upstream import Http2Upstream
 from harness.exposition import scrape
-from harness.sidecar import Load, Sidecar, app, apps, ask, cluster, namespace_or_skip, route, wait_until
+from harness.sidecar import (Load, Sidecar, app, apps, ask, cluster, namespace_or_skip, request_bytes, route,
+                             wait_until)
 from harness.upstream import ScriptedUpstream
 
 
@@ -557,7 +558,10 @@ def test_requests_follow_a_name_within_five_seconds_whatever_its_ttl(namespace):
 def test_a_name_that_is_gone_keeps_only_the_connections_from_before_its_last_answer(namespace, protocol):
     # A client with a login has its own connection in both protocols.
     def pay(client):
-        return ask(client, method="POST", body=b"", fields=[("Authorization", "NTLM TlRMTVNTUAAB")]).status
+        client.send(request_bytes(method="POST", body=b"", fields=[("Authorization", "NTLM TlRMTVNTUAAB")]))
+        clock.settle()
+        clock.advance(0.005)  # such a request waits for a timer
+        return client.response().status
 
     zone = {("a.ledger", "A"): (600, ["127.0.0.1"])}
     app = ScriptedUpstream() if protocol == "http1" else Http2Upstream(lambda s: s.head(200, end=True))
@@ -651,3 +655,14 @@ def test_a_reload_to_a_name_keeps_the_old_endpoints_until_it_resolves(namespace)
                 load.wait_for_responses(20)
             load.assert_no_failures()
             assert spread(sidecar, 4) == {"two": 4}
+
+
+def test_only_a_route_can_set_the_cgi_variables_of_the_path():
+    with app() as upstream:
+        mounted = route("mounted", match={"path": "/shop"}, cluster="app",
+                        headers={"request": {"set": {"SCRIPT_NAME": "/shop"}}})
+        with Sidecar(mounted + route(cluster="app") + cluster("app", upstream.port)) as sidecar:
+            for target, expected in ("/", None), ("/shop", b"/shop"):
+                assert sidecar.get(target, fields=[("Script_Name", "/a"), ("PATH_INFO", "/b")]).status == 200
+                head = upstream.heads[-1]
+                assert (head.one("script_name"), head.one("path_info")) == (expected, None)

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/uv/acceptor.h"
+#include "proxy/admin/store_alerts.h"
 #include "proxy/admin/traffic_alerts.h"
 #include "proxy/server/server.h"
 
@@ -220,8 +221,13 @@ void Overview::sample() {
 
 std::vector<Alert> Overview::alerts() {
     const WallTime now = server_.loop().wall();
-    std::vector<Alert> found = find_alerts(server_, traffic_alerts_, stores_.reports(), now);
+    std::vector<StoreReport> stores = stores_.reports();
+    for (StoreReport& store : stores)
+        store.largest_paths = largest_paths(store.name, server_.snapshot().settings, traffic_.paths);
+    std::vector<Alert> found = find_alerts(server_, traffic_alerts_, stores, now);
     if (std::optional<Alert> overdue = overdue_alert(traffic_.paths)) found.push_back(std::move(*overdue));
+    if (std::optional<Alert> evicted = eviction_alert(traffic_.evictions))
+        found.push_back(std::move(*evicted));
     if (quorum_probe_) {
         if (std::optional<Alert> nodes = quorum_probe_->alert(server_.loop().now()))
             found.push_back(std::move(*nodes));

@@ -1,7 +1,12 @@
 #include "proxy/admin/store_alerts.h"
 
+#include <algorithm>
 #include <cstdint>
+#include <functional>
+#include <set>
 #include <string>
+
+#include <fmt/format.h>
 
 #include "base/bytes.h"
 #include "proxy/admin/alerts.h"
@@ -45,13 +50,15 @@ void check_room(std::vector<Alert>& out, const StoreReport& store) {
         out.push_back({.id = "window " + store.name,
                        .what = "Store " + store.name + " is full, and keeps keys for only " +
                                rough_duration(*status.keys_kept_for),
-                       .action = "A later retry is executed again. " + advice});
+                       .action = "A later retry is executed again. " + advice,
+                       .details = store.largest_paths});
     }
     if (status.responses_kept_for) {
         out.push_back({.id = "responses " + store.name,
                        .what = "Store " + store.name + " is full, and keeps responses for only " +
                                rough_duration(*status.responses_kept_for),
-                       .action = "A later retry gets 409 instead of its response. " + advice});
+                       .action = "A later retry gets 409 instead of its response. " + advice,
+                       .details = store.largest_paths});
     }
     // A short burst into an empty store is no reason for an alert.
     constexpr std::uint64_t kForecastFromPercent = 5;
@@ -60,11 +67,31 @@ void check_room(std::vector<Alert>& out, const StoreReport& store) {
         const bool of_index = status.kind == "log" && !shortage->of_disk;
         out.push_back({.id = "forecast " + store.name,
                        .what = "Store " + store.name + ": " + forecast_text(*shortage),
-                       .action = of_index ? "Raise max_memory, or shorten the routes' window." : advice});
+                       .action = of_index ? "Raise max_memory, or shorten the routes' window." : advice,
+                       .details = store.largest_paths});
     }
 }
 
 }  // namespace
+
+std::vector<std::string> largest_paths(const std::string& store, const config::Settings& settings,
+                                       std::vector<PathReport> paths) {
+    constexpr std::size_t kPathsMax = 5;
+    std::set<std::string_view> routes;
+    for (const config::RouteSettings& route : settings.routes) {
+        if (route.idempotency && route.idempotency->store == store) routes.insert(route.name);
+    }
+
+    std::ranges::sort(paths, std::greater(), &PathReport::stored_bytes);
+    std::vector<std::string> lines;
+    for (const PathReport& path : paths) {
+        if (path.stored_bytes == 0 || lines.size() == kPathsMax) break;
+        if (!routes.contains(path.route)) continue;
+        lines.push_back(fmt::format("{} {} on route {} stored about {} KB in the last hour", path.method,
+                                    path.path, path.route, (path.stored_bytes + 999) / 1000));
+    }
+    return lines;
+}
 
 void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
     const std::string& name = store.name;
@@ -105,7 +132,8 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
              .what = "Store " + name + " is " + std::to_string(percent) + " % full",
              .action = std::string("Raise ") + (status.kind == "redis" ? "Redis's maxmemory" : "max_memory") +
                        ", or shorten the routes' window. A full store loses responses, and refuses new "
-                       "keys with 503."});
+                       "keys with 503.",
+             .details = store.largest_paths});
     }
     if (const auto percent = percent_of(status.volume_bytes, status.volume_bytes_max);
         percent >= kStoreFullPercent) {

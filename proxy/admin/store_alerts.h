@@ -3,10 +3,17 @@
 
 #include <vector>
 
+#include "config/settings/settings.h"
 #include "proxy/admin/store_monitor.h"
 #include "proxy/telemetry/alert.h"
+#include "proxy/telemetry/path_table.h"
 
 namespace outrider::proxy {
+
+// Returns a line for each of the five paths that have put most into `store` through this sidecar in the last
+// hour. The alerts about a store's room show these lines.
+std::vector<std::string> largest_paths(const std::string& store, const config::Settings& settings,
+                                       std::vector<PathReport> paths);
 
 // Appends alerts to `out` if the store fails, may lose keys, is running out of room, or has unknown keys.
 // store_monitor.h defines that term.

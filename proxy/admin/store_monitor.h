@@ -29,6 +29,7 @@ struct StoreReport {
     std::string name;
     idempotency::StoreStatus status{};
     std::vector<idempotency::KeyView> unknown_keys{};  // at most ten, newest first
+    std::vector<std::string> largest_paths{};          // see store_alerts.h
 };
 
 class StoreMonitor {

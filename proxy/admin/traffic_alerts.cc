@@ -211,6 +211,26 @@ std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
                  .details = std::move(details)};
 }
 
+std::optional<Alert> eviction_alert(const EvictionCounts& evictions) {
+    if (evictions.empty()) return std::nullopt;
+    using Count = std::pair<EvictionSource, std::uint64_t>;
+    std::vector<Count> counts(evictions.begin(), evictions.end());
+    std::ranges::stable_sort(counts, std::greater(), &Count::second);
+    counts.resize(std::min(counts.size(), kCausesMax));
+
+    Alert alert{.id = rollout::alert_ids::kTrafficEvicted,
+                .failing = false,
+                .what = "Memory ran out in the last minute, so requests of slow clients were ended",
+                .action =
+                    "If these clients are honest, raise the sidecar's memory limit. Otherwise block them, "
+                    "or give their route a rate_limit."};
+    for (const auto& [source, count] : counts) {
+        alert.details.push_back(fmt::format("{} from {}{}", count_of(count, "request"), source.client,
+                                            source.route.empty() ? "" : " on route " + source.route));
+    }
+    return alert;
+}
+
 std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
     std::map<std::string, std::uint64_t> by_listener;
     for (const RouteMinute& route : routes)

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "proxy/admin/alerts.h"
+#include "proxy/telemetry/eviction_counts.h"
 #include "proxy/telemetry/path_table.h"
 #include "proxy/telemetry/traffic_minute.h"
 
@@ -32,5 +33,8 @@ std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes);
 // Returns an alert that names the paths if at least ten requests are overdue (path_table.h), and otherwise
 // nullopt. All paths count together, because an application that hangs as a whole affects many paths.
 std::optional<Alert> overdue_alert(std::vector<PathReport> paths);
+
+// Returns an alert that names the clients and routes with the most evictions, or nullopt if there was none.
+std::optional<Alert> eviction_alert(const EvictionCounts& evictions);
 
 }  // namespace outrider::proxy

@@ -232,6 +232,8 @@ void ClusterHealth::mark_refused(EndpointHealth& endpoint, Refusal refusal, std:
         // A refusal is known if the endpoint's state already reflects it.
         const bool known = misdirected ? endpoint.misdirected() : endpoint.unhealthy() && !endpoint.busy();
         if (endpoint.removed_ || known || endpoint.cold()) return;
+        const bool alive = endpoint.alive_at_.load() > now - kSilenceMax;
+        if (refusal == Refusal::kTimeout && alive && !usable_without(&endpoint)) return;
 
         endpoint.unhealthy_reason_ = reason;
         endpoint.checked_since_ = wall;

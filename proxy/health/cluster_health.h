@@ -59,6 +59,12 @@ class EndpointHealth {
         if (!responded_.load(std::memory_order_relaxed)) responded_.store(true, std::memory_order_relaxed);
     }
 
+    // Records a successful connect, or any response. Few calls write to the shared cache line.
+    void record_sign_of_life(Instant now) {
+        if (alive_at_.load(std::memory_order_relaxed) < now - std::chrono::milliseconds(100))
+            alive_at_.store(now, std::memory_order_relaxed);
+    }
+
     // Returns true if record_response() has run since the previous call.
     bool take_responded() { return responded_.exchange(false, std::memory_order_relaxed); }
 
@@ -95,6 +101,7 @@ class EndpointHealth {
     std::atomic<std::uint32_t> probes_ended_{0};
     std::atomic<bool> probe_refused_{false};
     std::atomic<bool> responded_{false};
+    std::atomic<Instant> alive_at_{Instant::min()};
 
     // These members are guarded by ClusterHealth::mutex_.
     bool probe_requested_ = false;
@@ -216,7 +223,8 @@ class ClusterHealth {
     }
 
     // Works like on_refused(), but the open connections stay in use, because the endpoint may
-    // only be overloaded.
+    // only be overloaded. The last usable endpoint stays until it has shown no sign of life for kSilenceMax.
+    static constexpr Duration kSilenceMax = std::chrono::seconds(5);
     void on_connect_timeout(EndpointHealth& endpoint, std::string_view reason, Instant now, WallTime wall) {
         if (!endpoint.unhealthy()) mark_refused(endpoint, Refusal::kTimeout, reason, now, wall);
     }

@@ -178,7 +178,7 @@ BatchLayer::Part::Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink
     : ResponseSource(layer.worker_.loop(), sink),
       request(from),
       layer_(&layer),
-      request_body_(*this, from, sink, layer.settings_.max_bytes.value),
+      request_body_(*this, from, sink, layer.settings_.max_bytes.value, WholeBody::WhenFull::kRefuse),
       id_(filters::MemberId{layer.next_id_++}) {}
 
 filters::BatchQueue::Member BatchLayer::Part::member() const {

@@ -12,7 +12,8 @@ class BufferedRequest final : public Relay, private WholeBody::Owner {
     BufferedRequest(Layer& next, const Ref<Request>& request, ResponseSink& sink)
         : Relay(request, sink),
           next_(next),
-          body_(*this, request, sink, request->route->settings->buffer_body.value) {}
+          body_(*this, request, sink, request->route->settings->buffer_body.value,
+                WholeBody::WhenFull::kRefuse) {}
 
     void start() override { body_.collect(); }
 

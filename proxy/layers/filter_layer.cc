@@ -96,7 +96,9 @@ class FilterLayer::StoppedRequest final : public Relay {
 class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Owner {
   public:
     BufferingRequest(FilterLayer& layer, const Ref<Request>& request, ResponseSink& sink)
-        : Relay(request, sink), layer_(layer), body_(*this, request, sink, size_max().value) {}
+        : Relay(request, sink),
+          layer_(layer),
+          body_(*this, request, sink, size_max().value, WholeBody::WhenFull::kWait) {}
 
     void start() override {
         // The exchange arms its own timer only after the filters.

@@ -57,6 +57,14 @@ std::optional<std::string_view> sent_content_type(const http::RequestHead& head)
     return std::nullopt;
 }
 
+// A store may deliver thousands of replays in one event, during which nothing is evicted. Large replays give
+// way first, so that they cannot make the budget refuse new requests.
+bool has_room_for_replay(const Budget& budget, std::size_t bytes) {
+    if (bytes <= http::kStreamBytes) return true;
+    return !budget.above(bytes > BodyQueue::kSmallMax ? Budget::Level::kEviction
+                                                      : Budget::Level::kNearlyFull);
+}
+
 std::size_t whole_body_max(const filters::Context& context) {
     return idempotency::whole_body_max(sent_content_type(*context.request).value_or(""),
                                        context.idempotency_settings()->max_request.value);
@@ -109,7 +117,7 @@ IdempotentRequest::IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>
     : Relay(request, sink),
       layer_(layer),
       policy_(key_policy_of(*request)),
-      request_body_(*this, request, sink, whole_body_max(request->context)) {}
+      request_body_(*this, request, sink, whole_body_max(request->context), WholeBody::WhenFull::kWait) {}
 
 void IdempotentRequest::start() {
     enter(Stage::kBody);
@@ -131,7 +139,8 @@ void IdempotentRequest::set_needs_application(bool needs) {
 void IdempotentRequest::on_grpc_silence() {
     const uv::Loop::Event event(loop());
     const Duration left = request_->last_received + kGrpcSilenceMax - now();
-    if (left > Duration(0) || !grpc::ends_between_messages(request_->body.text())) {
+    if (left > Duration(0) || request_->waits_for == WaitsFor::kMemory ||
+        !grpc::ends_between_messages(request_->body.text())) {
         loop().schedule(grpc_silence_timer_, left > Duration(0) ? left : kGrpcSilenceMax);
         return;
     }
@@ -247,6 +256,14 @@ void IdempotentRequest::forward(const idempotency::Forward& allowed) {
 }
 
 void IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {
+    if (!has_room_for_replay(loop().budget(), stored.response->body.size())) {
+        refuse({KeyOutcome::kConflict,
+                {Failure::kKeyInFlight,
+                 "The first request with this key completed, but the proxy has no memory for its response "
+                 "now. Retry with the same key."}});
+        return;
+    }
+
     const RouteEntry& route = *request_->route;
     const auto plain =
         route.idempotency->codec.decode(request_->context.key->digest, stored.status, stored.response);

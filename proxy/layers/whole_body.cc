@@ -1,5 +1,9 @@
 #include "proxy/layers/whole_body.h"
 
+#include <algorithm>
+
+#include "base/http/grpc.h"
+
 namespace outrider::proxy {
 
 void WholeBody::start() {
@@ -23,50 +27,113 @@ void WholeBody::collect() {
         return;
     }
 
-    // Charges the bytes that arrived during a filter's pause, unless another layer has charged them already.
-    if (body.size() > request_->reserved_bytes() &&
-        !request_->reserve_bytes(body.size() - request_->reserved_bytes())) {
-        owner_.on_body_refused(/*too_large=*/false);
-        return;
-    }
-
     if (body.complete()) {
         owner_.on_whole_body();
         return;
     }
 
     reading_ = true;
-    request_->waits_for = WaitsFor::kRequestBody;
+    owes_continue_ = expect != nullptr && head.expects_continue;
     body.set_reader(this);
-    if (expect != nullptr && head.expects_continue) {
+    if (make_room()) read();
+}
+
+// Returns the most that this object will hold. An unknown length counts only once the body is large.
+std::size_t WholeBody::expected_size() const {
+    const http::RequestHead& head = request_->head();
+    const std::string_view text = request_->body.text();
+
+    // The read that exceeds the limit is kept too.
+    const std::size_t most = max_ + uv::TcpStream::kLargeRead;
+    if (max_ <= BodyQueue::kSmallMax) return max_;
+    if (head.framing == http::Framing::kLength) return std::min<std::size_t>(head.content_length, most);
+
+    // Most gRPC calls have one message, which declares its length.
+    const std::size_t message = request_->context.grpc ? grpc::first_frame_size(text) : 0;
+    if (message >= text.size()) return std::min(message, most);
+    return text.size() <= BodyQueue::kSmallMax ? text.size() : most;
+}
+
+bool WholeBody::make_room() {
+    if (request_->waits_for == WaitsFor::kMemory) return false;
+    BodyQueue& queue = request_->body_queue();
+    BodyQueue::Reservation& reservation = request_->body_reservation;
+
+    // A body that does not wait need not reserve ahead.
+    const std::size_t bytes = when_full_ == WhenFull::kWait ? expected_size() : request_->body.size();
+    if (bytes <= std::max(BodyQueue::kSmallMax, reservation.bytes)) return true;
+
+    if (when_full_ == WhenFull::kRefuse) {
+        if (!queue.has_room(reservation, bytes)) {
+            refuse(/*too_large=*/false);
+            return false;
+        }
+        if (!in_list()) queue.reserve_or_wait(*this, bytes);  // starts BodyQueue::kReadMax
+        queue.resize(reservation, bytes);
+        return true;
+    }
+
+    if (queue.reserve_or_wait(*this, bytes)) {
+        request_->body.set_capacity(bytes);
+        return true;
+    }
+    request_->waits_for = WaitsFor::kMemory;
+    request_->body.read_disable();
+    return false;
+}
+
+void WholeBody::on_reserved() {
+    request_->body.set_capacity(request_->body_reservation.bytes);
+    request_->last_received = request_->loop().now();
+    read();
+}
+
+void WholeBody::read() {
+    request_->waits_for = WaitsFor::kRequestBody;
+    if (owes_continue_) {
+        owes_continue_ = false;
         http::ResponseHead continue_head;
         continue_head.status = 100;
         sink_.on_informational(continue_head);
     }
-
-    body.read_enable();
+    request_->body.read_enable();
 }
 
 void WholeBody::stop() {
     if (!reading_) return;
     reading_ = false;
+    leave_list();
+    request_->waits_for = WaitsFor::kRequestBody;
     request_->body.set_reader(nullptr);
 }
 
-void WholeBody::on_request_body(std::span<const std::string_view> slices) {
-    std::size_t added_bytes = 0;
-    for (const std::string_view slice : slices)
-        added_bytes += slice.size();
-    request_->body.append(slices);
-    const bool too_large = request_->body.size() > max_;
-    if (too_large || !request_->reserve_bytes(added_bytes)) {
-        stop();
-        owner_.on_body_refused(too_large);
+void WholeBody::refuse(bool too_large) {
+    stop();
+    // The owner may still send the request, and its upstream must then ask for the body.
+    if (owes_continue_) {
+        for (http::FieldRef& field : request_->head().all()) {
+            if (field.id == http::FieldId::kExpect) field.dropped = false;
+        }
     }
+    owner_.on_body_refused(too_large);
+}
+
+void WholeBody::on_request_body(std::span<const std::string_view> slices) {
+    request_->body.append(slices);
+    if (request_->body.size() > max_) {
+        refuse(/*too_large=*/true);
+        return;
+    }
+    make_room();
 }
 
 void WholeBody::on_request_end() {
     stop();
+    const std::size_t size = request_->body.size();
+    if (request_->body_reservation.bytes > size) {
+        request_->body.set_capacity(size);
+        request_->body_queue().resize(request_->body_reservation, size);
+    }
     owner_.on_whole_body();
 }
 

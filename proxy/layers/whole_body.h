@@ -1,5 +1,5 @@
 // Buffers a request's body for a layer that needs the whole body before the request goes upstream. The bytes
-// collect in RequestBody::text(), and are charged to the memory budget.
+// collect in RequestBody::text(), and a large body first takes its turn in the BodyQueue.
 #pragma once
 
 #include <cstddef>
@@ -9,7 +9,7 @@
 
 namespace outrider::proxy {
 
-class WholeBody final : private RequestBody::Reader {
+class WholeBody final : private RequestBody::Reader, private BodyQueue::Reader {
   public:
     // The owner gets one of these two calls, unless it calls stop() first. The call may come before start()
     // or collect() returns.
@@ -26,10 +26,19 @@ class WholeBody final : private RequestBody::Reader {
         ~Owner() = default;
     };
 
+    // Says what happens to a large body for which there is no room now.
+    enum class WhenFull : std::uint8_t { kWait, kRefuse };
+
     // `max` is the limit in bytes. `sink` gets 100 Continue if the client expects it, because no upstream
     // is involved yet.
-    WholeBody(Owner& owner, const Ref<Request>& request, ResponseSink& sink, std::size_t max)
-        : owner_(owner), request_(request), sink_(sink), max_(max) {}
+    WholeBody(Owner& owner, const Ref<Request>& request, ResponseSink& sink, std::size_t max,
+              WhenFull when_full)
+        : BodyQueue::Reader(request->body_reservation),
+          owner_(owner),
+          request_(request),
+          sink_(sink),
+          max_(max),
+          when_full_(when_full) {}
 
     // Begins to buffer. A body whose Content-Length exceeds `max` is refused at once, without a read.
     void start();
@@ -44,12 +53,22 @@ class WholeBody final : private RequestBody::Reader {
   private:
     void on_request_body(std::span<const std::string_view> slices) override;
     void on_request_end() override;
+    void on_reserved() override;
+    void on_expired() override { refuse(/*too_large=*/false); }
+
+    // Returns false if the body must wait, or was refused.
+    bool make_room();
+    std::size_t expected_size() const;
+    void read();
+    void refuse(bool too_large);
 
     Owner& owner_;
     const Ref<Request> request_;
     ResponseSink& sink_;
     const std::size_t max_;
+    const WhenFull when_full_;
     bool reading_ = false;
+    bool owes_continue_ = false;
 };
 
 }  // namespace outrider::proxy

@@ -212,6 +212,7 @@ void Attempt::record_status(int status) {
     call_.worker().loop().cancel(per_try_timer_);
     latency_ = call_.worker().loop().now() - began_;
     cluster_->record_response(*latency_);
+    record_sign_of_life();
     record_result(status);
 }
 
@@ -224,6 +225,16 @@ void Attempt::record_result(int status) {
         cluster_->record_failure(*endpoint_, "status " + std::to_string(status),
                                  call_.worker().loop().wall());
     }
+}
+
+void Attempt::record_sign_of_life() {
+    if (endpoint_->address.health)
+        endpoint_->address.health->record_sign_of_life(call_.worker().loop().now());
+}
+
+void Attempt::on_connected() {
+    record_sign_of_life();
+    send_when_accepted();
 }
 
 void Attempt::send_when_accepted() {

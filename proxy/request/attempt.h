@@ -88,7 +88,8 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     void give_up_on_accept();
 
     // These implement http::ClientHandler.
-    void on_connected() override { send_when_accepted(); }
+    void on_connected() override;
+    void record_sign_of_life();
     bool waits_for_busy_server() override;
     void on_response_head(http::ResponseHead& head) override;
     void on_response_body(std::span<const std::string_view> slices) override;

@@ -404,7 +404,8 @@ bool Call::continue_late(Failure timeout) {
 
     // A client stops its upload when it gets the error, so the upstream would wait in vain.
     if (!request_->body.complete()) return false;
-    if (worker_.budget().above(Budget::Level::kStalled, kLateAttemptBytes) ||
+    if (worker_.budget().sockets_scarce() ||
+        worker_.budget().above(Budget::Level::kNearlyFull, kLateAttemptBytes) ||
         !request_->reserve_bytes(kLateAttemptBytes))
         return false;
 

@@ -98,13 +98,9 @@ bool Call::keep_body_for_refusal() {
     return true;
 }
 
-// A buffered body counts against the budget until the upstream's socket has taken it. Afterwards only
-// a request with a key and a batch keep their body. Any other exchange may last for hours, and must
-// not stay charged.
+// The upstream's socket has taken the body, so the next large body may be read.
 void Call::attempt_drained() {
-    // A response that is buffered for its key counts in the same reserved bytes, so they must then stay.
-    if (body_is_buffered_ || (request_->response_is_recorded && responded())) return;
-    request_->release_bytes(request_->reserved_bytes());
+    request_->end_body_reservation();
 }
 
 // The deadline fields state only a total limit, because the upstream ends its whole response at that time.
@@ -234,6 +230,7 @@ void Call::accept(Response kind, int status) {
     request_->upstream_time = head_at_ - attempt_.began();
     request_->context.status = status;
     request_->body.release_retry_buffer();
+    request_->end_body_reservation();
 }
 
 void Call::begin_tunnel(http::ResponseHead& head) {

@@ -211,6 +211,12 @@ void Exchange::route_request() {
         return;
     }
 
+    if (worker_.budget().above(Budget::Level::kFull)) [[unlikely]] {
+        worker_.budget().record_shortage(worker_.loop().now());
+        fail({Failure::kTooManyConnections, "Requests that wait for the application hold all memory."});
+        return;
+    }
+
     if (choice.other_spelling) {
         const config::MatchSettings& match = route->settings->match;
         context().route_spelling =
@@ -398,9 +404,18 @@ void Exchange::on_request_deadline() {
     response_->expire();
 }
 
+Exchange::Holding Exchange::holding() const {
+    // The BodyQueue bounds the size and the time of a reserved body. Its cost would include its time in that
+    // queue, so each body would be evicted as soon as its turn came.
+    const bool is_reserved = request_->body_reservation.bytes != 0;
+    return {.bytes = (is_reserved ? 0 : request_->body.memory()) + request_->reserved_bytes(),
+            .waits_for_memory = request_->waits_for == WaitsFor::kMemory && !client_->request_complete(),
+            .route = request_->route != nullptr ? request_->route->settings->name : std::string_view()};
+}
+
 bool Exchange::blocks_other_requests() const {
     const Budget& budget = worker_.budget();
-    if (budget.above(Budget::Level::kStalled) || budget.in_shortage(worker_.loop().now())) return true;
+    if (budget.sockets_scarce() || budget.in_shortage(worker_.loop().now())) return true;
     return request_->endpoint && request_->worker_cluster()->is_saturated();
 }
 

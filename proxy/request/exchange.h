@@ -66,6 +66,7 @@ class Exchange final : public http::RequestHandler,
     void on_aborted(http::AbortReason reason) override;
     void on_client_ended() override;
     void on_closed() override;
+    Holding holding() const override;
     bool blocks_other_requests() const override;
     void on_response_blocked() override {
         if (response_) response_->read_disable();

@@ -66,14 +66,23 @@ const PolicyMetrics& Request::policy_metrics() const {
     return route->policy_metrics[worker_.index()];
 }
 
+BodyQueue& Request::body_queue() const {
+    return worker_.body_queue();
+}
+
 bool Request::reserve_bytes(std::size_t bytes) {
-    if (!worker_.reserve_bytes(bytes)) return false;
+    Budget& budget = worker_.budget();
+    if (reserved_ + bytes > BodyQueue::kSmallMax && budget.above(Budget::Level::kFull, bytes)) {
+        budget.record_shortage(loop().now());
+        return false;
+    }
+    budget.add_bytes(static_cast<std::int64_t>(bytes));
     reserved_ += bytes;
     return true;
 }
 
 void Request::release_bytes(std::size_t bytes) {
-    worker_.release_bytes(bytes);
+    worker_.budget().add_bytes(-static_cast<std::int64_t>(bytes));
     reserved_ -= bytes;
 }
 
@@ -106,7 +115,8 @@ void Request::on_unused() {
         worker_.request_ended();
     }
 
-    worker_.release_bytes(reserved_);
+    if (reserved_ != 0) release_bytes(reserved_);
+    end_body_reservation();
     context.clear();
     body.clear();
     arena.reset();
@@ -228,7 +238,10 @@ void Request::log_line(bool observed_repeat) const {
     if (observed_repeat) entry.repeat = "forwarded";
     entry.caller = context.caller;
 
-    if (worker_.access_log() != nullptr) worker_.access_log()->append(entry, worker_.loop().now());
+    if (worker_.access_log() != nullptr) {
+        worker_.access_log()->append(entry, worker_.loop().now());
+        worker_.flush_access_log_later();
+    }
     if (context.trace == nullptr) return;
     entry.path = head().path();
     entry.secured = context.secured;

@@ -18,6 +18,7 @@
 #include "base/list.h"
 #include "base/ref.h"
 #include "filters/filter.h"
+#include "proxy/request/body_queue.h"
 #include "proxy/request/call_hooks.h"
 #include "proxy/request/request_body.h"
 #include "proxy/snapshot/snapshot.h"
@@ -187,6 +188,7 @@ class Request final : public RefCounted, public Linked, public RequestState {
     filters::Context context;
     Arena arena;
     RequestBody body;
+    BodyQueue::Reservation body_reservation;
     BodyHash body_hash;  // only while `observed`
 
     uv::Loop& loop() const;
@@ -268,12 +270,18 @@ class Request final : public RefCounted, public Linked, public RequestState {
     PipelineUser pipeline_user() const;
 
     // Charges `bytes` to the budget until they are released or the request ends. Returns false,
-    // and charges nothing, if the budget is full.
+    // and charges nothing, if the budget is full. An admitted request always gets its first 64 KiB, so that
+    // a payment's response can be stored.
     bool reserve_bytes(std::size_t bytes);
 
     // Returns `bytes` to the budget. `bytes` must not exceed reserved_bytes().
     void release_bytes(std::size_t bytes);
     std::size_t reserved_bytes() const { return reserved_; }
+
+    BodyQueue& body_queue() const;
+    void end_body_reservation() {
+        if (body_reservation.bytes != 0) body_queue().resize(body_reservation, 0);
+    }
 
     // Makes this request a batch, with the head, route and deadline of `part`. The texts of the head are not
     // copied, so `part` must outlive this request.

@@ -1,15 +1,11 @@
 #include "proxy/request/request_body.h"
 
+#include <algorithm>
+
 #include "filters/filter.h"
+#include "proxy/request/body_queue.h"
 
 namespace outrider::proxy {
-
-namespace {
-
-// A request's fixed cost covers a buffer of this size, so a pooled request keeps that much memory.
-constexpr std::size_t kSmallBodyBytesMax = 4096;
-
-}  // namespace
 
 void RequestBody::write(std::span<const std::string_view> slices) {
     if (state_.reader != nullptr) {
@@ -31,14 +27,23 @@ void RequestBody::end(std::span<const http::Field> trailers, Arena& arena,
     if (state_.reader != nullptr) state_.reader->on_request_end();
 }
 
-// A small copy is not charged to the budget, because a request's fixed cost covers it. With the limit
-// SIZE_MAX, a layer has already charged the body.
+void RequestBody::set_capacity(std::size_t bytes) {
+    std::string sized;
+    sized.reserve(std::max(bytes, text_.size()));
+    sized += text_;
+    text_.swap(sized);
+    count_memory();
+}
+
 bool RequestBody::reserve_retry_buffer(std::size_t bytes) {
-    if (state_.awaits_go_ahead)
-        return bytes <= kSmallBodyBytesMax || retry_charge_.try_set(budget_, bytes, Budget::Level::kBody);
+    if (state_.awaits_go_ahead) return bytes <= kUncountedMax || !budget_.above(Budget::Level::kFull);
     if (bytes > state_.retry_bytes_max) return false;
-    return bytes <= kSmallBodyBytesMax || state_.retry_bytes_max == SIZE_MAX ||
-           retry_charge_.try_set(budget_, bytes, Budget::Level::kOptional);
+
+    // A payment keeps its copy, however many other bodies do.
+    if (bytes <= (state_.retry_bytes_max == SIZE_MAX ? BodyQueue::kSmallMax : kUncountedMax)) return true;
+    if (!budget_.add_retry_bytes(static_cast<std::int64_t>(bytes) - retry_bytes_)) return false;
+    retry_bytes_ = static_cast<std::int64_t>(bytes);
+    return true;
 }
 
 void RequestBody::send_go_ahead() {
@@ -56,11 +61,9 @@ void RequestBody::on_go_ahead() {
 }
 
 void RequestBody::clear() {
-    retry_charge_.clear();
     state_ = {};
     trailers_.clear();
-    if (text_.capacity() > kSmallBodyBytesMax) std::string().swap(text_);
-    text_.clear();
+    free_text();
 }
 
 }  // namespace outrider::proxy

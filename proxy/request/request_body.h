@@ -29,7 +29,7 @@ namespace outrider::proxy {
 
 class RequestBody {
   public:
-    // The retry buffer is charged to `budget`, which must outlive the body.
+    // text() is charged to `budget`, which must outlive the body.
     explicit RequestBody(Budget& budget) : budget_(budget) {}
 
     // Receives the client's body bytes as they arrive.
@@ -100,20 +100,27 @@ class RequestBody {
     std::string_view text() const { return text_; }
     std::size_t size() const { return text_.size(); }
 
-    // Copies `slices` to the end of text(), without charging the budget.
+    // Returns what text() counts in the budget. A request's fixed cost covers a small body.
+    std::size_t memory() const { return charge_.bytes(); }
+
+    // Copies `slices` to the end of text().
     void append(std::span<const std::string_view> slices) {
         for (const std::string_view slice : slices)
             text_.append(slice);
+        count_memory();
     }
+
+    // Gives text() room for exactly `bytes`, or for its present size if that is larger.
+    void set_capacity(std::size_t bytes);
 
     // Replaces the client's body with the complete body of a batch.
     void replace(std::string text) {
         text_ = std::move(text);
         state_.complete = true;
+        count_memory();
     }
 
-    // Lets the retry buffer hold up to `bytes`. SIZE_MAX is for a body that a layer has already charged
-    // to the budget.
+    // Lets the retry buffer hold up to `bytes`. SIZE_MAX is for a body that a layer has buffered whole.
     void set_retry_buffer_limit(std::size_t bytes) { state_.retry_bytes_max = bytes; }
     bool has_retry_buffer() const { return state_.retry_bytes_max != 0; }
 
@@ -140,9 +147,7 @@ class RequestBody {
     void release_retry_buffer() {
         state_.retry_bytes_max = 0;
         state_.awaits_go_ahead = false;
-        if (!state_.complete) return;
-        std::string().swap(text_);
-        retry_charge_.clear();
+        if (state_.complete) free_text();
     }
 
     // Returns false once sent bytes did not fit the retry buffer, so that no retry can send the body.
@@ -192,12 +197,26 @@ class RequestBody {
     // Returns false if a retry buffer of `bytes` exceeds its limit or the budget.
     bool reserve_retry_buffer(std::size_t bytes);
 
+    // A request's fixed cost covers a buffer of this size, so a pooled request keeps that much memory.
+    static constexpr std::size_t kUncountedMax = 4096;
+
+    void count_memory() {
+        if (text_.capacity() > kUncountedMax) charge_.set(budget_, text_.capacity());
+    }
+
+    void free_text() {
+        text_.clear();
+        if (charge_.bytes() == 0) return;
+        std::string().swap(text_);
+        charge_.clear();
+        budget_.add_retry_bytes(-std::exchange(retry_bytes_, 0));
+    }
+
     void discard_retry_buffer() {
-        retry_charge_.clear();
         state_.retry_bytes_max = 0;
         state_.sent_bytes_discarded = true;
         state_.awaits_go_ahead = false;
-        std::string().swap(text_);
+        free_text();
     }
 
     // clear() resets all of this by one assignment.
@@ -214,7 +233,8 @@ class RequestBody {
     };
 
     Budget& budget_;
-    Charge retry_charge_;
+    Charge charge_;
+    std::int64_t retry_bytes_ = 0;  // see Budget::add_retry_bytes()
     State state_;
     std::vector<http::Field> trailers_;
     std::string text_;

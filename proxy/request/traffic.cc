@@ -43,10 +43,16 @@ PathRequest path_request(const Request& request, const http::ServerStream& clien
     } else if (!asks_for_stream(request, client) && !awaits_upload(request, client)) {
         out.wait = wait;
         out.lacks_head = true;
+        out.gave_up = request.ending.client == Ending::Client::kGaveUp;
         out.may_be_stream =
             request.context.grpc && request.context.time_left.value_or(Duration::max()) > kUnaryDeadlineMax;
     }
 
+    if (request.context.key_outcome == filters::KeyOutcome::kFirst) {
+        constexpr std::uint64_t kKeyAndHeadBytes = 512;
+        const bool fits = client.response_bytes() <= request.route->settings->idempotency->max_response.value;
+        out.stored_bytes = kKeyAndHeadBytes + (fits ? client.response_bytes() : 0);
+    }
     return out;
 }
 

@@ -11,7 +11,7 @@ namespace {
 // Each worker polls, because the requests of another worker may fill the budget.
 constexpr Duration kBudgetCheckInterval = std::chrono::milliseconds(250);
 
-// A stream releases its bytes only at the turn's end, so evicting all at once would overshoot.
+// Other requests get a turn after this many evictions.
 constexpr unsigned kEvictedPerTurnMax = 16;
 }  // namespace
 
@@ -37,13 +37,13 @@ Exchange* Uploads::longest_stalled() {
 void Uploads::on_timeout(Instant) {
     for (unsigned i = 0; i < kEvictedPerTurnMax; ++i) {
         Exchange* const stalled = longest_stalled();
-        if (stalled == nullptr || !loop_.budget().above(Budget::Level::kStalled)) {
+        if (stalled == nullptr || !loop_.budget().sockets_scarce()) {
             if (!exchanges_.empty()) loop_.schedule(*this, kBudgetCheckInterval);
             return;
         }
         record_evicted(1);
         stalled->evict();
-        // Freeing the request returns its bytes to the budget before the next check.
+        // Freeing the request returns its socket to the budget before the next check.
         loop_.delete_deferred();
     }
 
@@ -55,7 +55,7 @@ void Uploads::record_evicted(unsigned requests) {
     static LogThrottle throttle;
     if (throttle.allows(loop_.now())) {
         log_warning(
-            "ending requests whose bodies have stalled, because memory, open files or "
+            "ending requests whose bodies have stalled, because open files or "
             "runtime.max_connections are running out; raise that limit if these clients are honest");
     }
 }
@@ -88,7 +88,7 @@ std::optional<Instant> Exchange::stalled_since() const {
 
 void Exchange::evict() {
     leave_list();
-    on_bad_request(503, "the request body has stalled, and the proxy is short of memory or open files");
+    on_bad_request(503, "the request body has stalled, and the proxy is short of open files");
 }
 
 }  // namespace outrider::proxy

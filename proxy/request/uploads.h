@@ -1,5 +1,5 @@
-// Keeps slow uploads from using up a worker's memory and sockets. Uploads lists the exchanges whose request
-// body is still arriving. While the budget (base/budget.h) is full, it ends the stalled ones, longest stalled
+// Keeps slow uploads from using up a worker's sockets. Uploads lists the exchanges whose request
+// body is still arriving. While sockets are scarce (base/budget.h), it ends the stalled ones, longest stalled
 // first. This applies to every protocol, even where timeouts are disabled.
 //
 // An upload is stalled if it has no response head, and has been slower than min_body_rate for kStalledAfter.

@@ -15,12 +15,6 @@ WorkerContext::WorkerContext(unsigned index, const std::atomic<std::size_t>& res
 
 WorkerContext::~WorkerContext() = default;
 
-bool WorkerContext::reserve_bytes(std::size_t bytes) {
-    if (budget().reserve(bytes, Budget::Level::kBody)) return true;
-    budget().record_shortage(loop_.now());
-    return false;
-}
-
 void WorkerContext::for_each_call(FunctionRef<void(Call&)> visit) {
     const uv::Loop::Event event(loop_);
     // A call that ends leaves whichever list it is in.

@@ -55,6 +55,11 @@ class WorkerContext {
     // Returns null when the access log is off.
     AccessLogWriter::Worker* access_log() { return access_log_; }
 
+    // Call this after each line of the access log. An idle worker's last lines would otherwise stay buffered.
+    void flush_access_log_later() {
+        if (!access_log_timer_.scheduled()) loop_.schedule(access_log_timer_, std::chrono::milliseconds(250));
+    }
+
     TraceExporter::Buffer& traces() { return traces_; }
 
     // These two maintain in_flight(). Only one thread writes the count, so it needs no atomic increment.
@@ -108,12 +113,7 @@ class WorkerContext {
     // Visits each open call once. `visit` may end any call. A call that starts meanwhile is not visited.
     void for_each_call(FunctionRef<void(Call&)> visit);
 
-    // Charges a buffered body to the budget, until release_bytes(). Returns false, and charges nothing, if
-    // the budget is full.
-    bool reserve_bytes(std::size_t bytes);
-    void release_bytes(std::size_t bytes) {
-        if (bytes != 0) budget().release(bytes);
-    }
+    BodyQueue& body_queue() { return body_queue_; }
 
     // Returns the time from which the application counts as down, or Instant::max(). The main thread copies
     // the value from Readiness.
@@ -153,10 +153,15 @@ class WorkerContext {
     List<Call::Link> open_calls_;
     List<LeaderObserver> leader_observers_;
     Uploads uploads_{loop_};
+    BodyQueue body_queue_{loop_};
     std::atomic<std::int64_t> in_flight_{0};
     std::atomic<std::int64_t> keyed_requests_{0};
     std::atomic<Instant> application_fails_at_{Instant::max()};
     PathTable paths_;
+
+  private:
+    void flush_access_log(Instant now) { access_log_->flush(now); }
+    MemberTimer<&WorkerContext::flush_access_log> access_log_timer_{*this};
 };
 
 }  // namespace outrider::proxy

@@ -26,8 +26,8 @@ constexpr Duration kMemoryTrimInterval = 10s;
 // The trace collector gets this long for the last spans at shutdown.
 constexpr Duration kSpanFlushTimeout = 2s;
 constexpr Duration kStorePollInterval = 5ms;
-// Memory is trimmed only after this many connections have closed since the peak.
-constexpr std::int64_t kTrimAfterConnections = 100;
+// Under a memory limit, the budget follows the stores this often.
+constexpr Duration kBudgetInterval = 250ms;
 
 client::ClientOptions quorum_options(const config::Settings& settings,
                                      std::shared_ptr<const tls::Identity> identity) {
@@ -104,7 +104,7 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
     certificates_.follow(settings.tls);
     if (auto ok = check_roots(settings.clusters); !ok) return {ok.error().message};
 
-    const unsigned workers = config::worker_count(settings.runtime, processor_count());
+    const unsigned workers = config::worker_count(settings.runtime, processor_count(), processor_quota());
     if (auto opened = open_access_log(settings.log, workers); !opened) return {opened.error().message};
     make_workers(workers);
     auto opened = listeners_.open(settings.listeners);
@@ -123,6 +123,7 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
     if (auto ok = open_admin(settings.admin); !ok) return {ok.error().message};
     register_metrics();
     trim_memory();
+    if (memory_limit()) fit_budget();
     started_with_ = settings;
     // Each socket gets an acceptor, which keeps one more descriptor.
     descriptors_.set_aside(workers * settings.listeners.size());
@@ -144,7 +145,7 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
 
 void Server::make_workers(unsigned workers) {
     metrics_ = std::make_unique<Registry>(workers + 1);
-    placement_ = std::make_unique<Placement>(workers, config::budget_bytes_max(workers, memory_limit()));
+    placement_ = std::make_unique<Placement>(workers, config::budget_bytes_max(memory_limit(), Bytes{0}));
     traces_ = std::make_unique<TraceExporter>(loop_, workers);
     std::vector<Worker*> peers;
     for (unsigned i = 0; i < workers; ++i) {
@@ -407,17 +408,31 @@ void Server::mark_cold_clusters() {
     health_->set_cold(std::move(cold));
 }
 
-// The allocator keeps the memory from a burst of connections, because its arenas return only the free space
-// at their ends. malloc_trim() returns the rest once most connections are gone. It locks each arena in turn,
-// so small bursts do not trigger it.
+// The allocator keeps the memory of a burst, because its arenas return only the free space at their ends.
+// malloc_trim() returns the rest once most of the burst is over. It locks each arena in turn, so a burst
+// below `bytes_min` does not trigger it.
+void Server::trim_after_burst(std::int64_t bytes_min) {
+    Budget::Shared& budget = placement_->budget;
+    const std::int64_t held = budget.bytes;
+    if (budget.peak_bytes - held < std::max(bytes_min, held)) return;
+    ::malloc_trim(0);
+    budget.peak_bytes = held;
+}
+
 void Server::trim_memory() {
-    const std::int64_t open = connections();
-    const std::int64_t gone = placement_->peak.load(std::memory_order_relaxed) - open;
-    if (gone >= kTrimAfterConnections && gone >= open) {
-        ::malloc_trim(0);
-        placement_->peak.store(open, std::memory_order_relaxed);
-    }
+    trim_after_burst(100 * http::kConnectionBytes);
     loop_.after(kMemoryTrimInterval, [this] { trim_memory(); });
+}
+
+// Neither another worker nor the kernel's buffers can use what a worker has freed. So near the limit, free
+// memory must return at once.
+void Server::fit_budget() {
+    Budget::Shared& budget = placement_->budget;
+    budget.bytes_max =
+        static_cast<std::int64_t>(config::budget_bytes_max(memory_limit(), stores_->local_memory()).value);
+    if (budget.bytes > budget.bytes_max / 2) ::malloc_trim(0);
+    trim_after_burst(budget.bytes_max / 8);
+    loop_.after(kBudgetInterval, [this] { fit_budget(); });
 }
 
 int Server::run() {

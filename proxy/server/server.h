@@ -238,7 +238,9 @@ class Server {
     void collect_budget(Samples& samples) const;
     void collect_health(Samples& samples) const;
     void register_metrics();
+    void trim_after_burst(std::int64_t bytes_min);
     void trim_memory();
+    void fit_budget();
     void on_signal(int signum);
     void close_inbound();
     void close_listeners();

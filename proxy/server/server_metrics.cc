@@ -108,14 +108,15 @@ void Server::collect_budget(Samples& samples) const {
     for (const auto& worker : workers_) {
         bytes += static_cast<double>(worker->budget().bytes());
         sockets += static_cast<double>(worker->budget().sockets());
-        evicted += static_cast<double>(worker->uploads().evicted());
+        evicted += static_cast<double>(worker->evicted());
     }
-    samples.gauge("budget_bytes", "Memory that streams, windows and kept bodies hold.", bytes);
+    samples.gauge("budget_bytes", "Memory that connections and requests hold, with their socket buffers.",
+                  bytes);
     samples.gauge("budget_max_bytes", "The limit of budget_bytes.",
-                  static_cast<double>(placement_->budget.bytes_max));
+                  static_cast<double>(placement_->budget.bytes_max.load()));
     samples.gauge("budget_sockets", "Upstream sockets that requests hold.", sockets);
     samples.counter("stalled_requests_evicted_total",
-                    "Requests with a stalled body that were ended to make room.", evicted);
+                    "Requests of slow clients that were ended to make room.", evicted);
 }
 
 void Server::collect_health(Samples& samples) const {

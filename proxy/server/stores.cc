@@ -169,6 +169,13 @@ void Stores::may_hold_keys(const std::string& name, const std::function<void(boo
     });
 }
 
+Bytes Stores::local_memory() const {
+    Bytes sum;
+    for (const auto& [name, entry] : stores_)
+        sum.value += entry.store->local_memory();
+    return sum;
+}
+
 std::uint64_t Stores::backlog() const {
     std::uint64_t sum = 0;
     for (const auto& [name, entry] : stores_)

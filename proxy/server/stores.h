@@ -61,6 +61,9 @@ class Stores final {
     // Sums Store::backlog() over all open stores.
     std::uint64_t backlog() const;
 
+    // Sums Store::local_memory() over all open stores.
+    Bytes local_memory() const;
+
   private:
     struct Entry {
         config::StoreSettings settings;

@@ -35,7 +35,6 @@ constexpr Duration kAcceptGrace = std::chrono::milliseconds(40);
 // When a port closes, only connections that have been idle this long are closed. A client that sends without
 // a break then gets a response instead of a reset.
 constexpr Duration kClosedPortIdle = std::chrono::milliseconds(10);
-constexpr Duration kLogTick = std::chrono::milliseconds(250);
 // The loop runs this long after stop(), because libuv finishes closing handles only in later turns.
 constexpr Duration kLoopStopDelay = std::chrono::milliseconds(10);
 
@@ -169,6 +168,7 @@ class Worker::Listener final : public http2::ServerHandler {
     }
 
     const std::string& name() const { return name_; }
+    List<http::AcceptedConnection>& connections() { return connections_; }
 
   private:
     // A listener that is gone holds its last snapshot only for the connections that it still has.
@@ -253,6 +253,13 @@ Worker::~Worker() {
     loop_.delete_deferred();  // while the pools exist
 }
 
+void Worker::set_peers(std::vector<Worker*> peers) {
+    peers_ = std::move(peers);
+    for (Worker* const peer : peers_) {
+        if (peer != this) evictor_.add_peer(peer->evictor_);
+    }
+}
+
 void Worker::start() {
     thread_ = std::thread([this] { run(); });
 }
@@ -262,15 +269,8 @@ void Worker::join() {
 }
 
 void Worker::run() {
-    if (access_log_ != nullptr) loop_.schedule(access_log_timer_, kLogTick);
     loop_.run();
     if (access_log_ != nullptr) access_log_->flush(loop_.now());
-}
-
-// Without this timer, an idle worker's last lines would stay in its buffer.
-void Worker::flush_access_log(Instant now) {
-    access_log_->flush_if_due(now);
-    loop_.schedule(access_log_timer_, kLogTick);
 }
 
 // ---- configuration ----------------------------------------------------------------------------------------
@@ -490,11 +490,18 @@ bool Worker::make_room() {
     return true;
 }
 
+Evictor::Candidates Worker::eviction_candidates() {
+    Evictor::Candidates candidates;
+    for (auto& [name, listener] : listeners_) {
+        for (http::AcceptedConnection& connection : listener->connections())
+            connection.add_eviction_candidates(candidates);
+    }
+    return candidates;
+}
+
 void Worker::on_accept(Listener& listener, int fd) {
     const std::int64_t total =
         placement_.budget.client_connections.fetch_add(1, std::memory_order_relaxed) + 1;
-    if (total > placement_.peak.load(std::memory_order_relaxed))
-        placement_.peak.store(total, std::memory_order_relaxed);
     const bool full = total > placement_.max.load(std::memory_order_relaxed) && !make_room();
 
     std::array<std::int64_t, config::kWorkersMax> open{};
@@ -582,7 +589,11 @@ void Worker::close_stores() {
 }
 
 void Worker::report_traffic(std::function<void(WorkerTraffic)> done) {
-    loop_.post([this, done = std::move(done)] { done(proxy::report_traffic(*this)); });
+    loop_.post([this, done = std::move(done)] {
+        WorkerTraffic traffic = proxy::report_traffic(*this);
+        traffic.evictions = evictor_.recent();
+        done(std::move(traffic));
+    });
 }
 
 void Worker::report(std::function<void(WorkerReport)> done) {

@@ -22,6 +22,7 @@
 #include "base/member_timer.h"
 #include "base/uv/acceptor.h"
 #include "proxy/request/worker_context.h"
+#include "proxy/server/evictor.h"
 
 namespace outrider::proxy {
 
@@ -38,9 +39,6 @@ struct Placement {
 
     // Each worker may keep this many idle upstream connections that are reserved for one client.
     std::atomic<std::size_t> reserved_idle_max{SIZE_MAX};
-
-    // Approximates the highest number of client connections since Server::trim_memory() last trimmed.
-    std::atomic<std::int64_t> peak{0};
 
     Budget::Shared budget;  // also counts all connections
 };
@@ -64,7 +62,7 @@ class Worker final : public WorkerContext {
     void start();
 
     // Takes all workers, including this one, in the order of their indexes. Call it before start().
-    void set_peers(std::vector<Worker*> peers) { peers_ = std::move(peers); }
+    void set_peers(std::vector<Worker*> peers);
 
     // Makes new requests use `snapshot`. `endpoints` holds each cluster's endpoints, by the cluster's name.
     void publish(std::shared_ptr<const Snapshot> snapshot,
@@ -131,6 +129,9 @@ class Worker final : public WorkerContext {
 
     std::int64_t connections() const { return placement_.open[index_].value.load(std::memory_order_relaxed); }
 
+    // Returns how many requests were ended for lack of memory or descriptors.
+    std::uint64_t evicted() const { return evictor_.evicted() + uploads_.evicted(); }
+
     // Returns true until every socket from listen() is closed. Afterwards the worker accepts no connection.
     bool accepting() const { return listening_sockets_.load() != 0; }
 
@@ -145,11 +146,11 @@ class Worker final : public WorkerContext {
     std::shared_ptr<idempotency::StoreClient> store_client(const std::string& name,
                                                            const RouteIdempotency& route);
     void close_unused_stores();
-    void flush_access_log(Instant now);
     void close_stores();
     void on_accept(Listener& listener, int fd);
     void serve(const std::string& listener, int fd, bool full);
     bool make_room();
+    Evictor::Candidates eviction_candidates();
 
     Placement& placement_;
     std::vector<Worker*> peers_;
@@ -169,7 +170,7 @@ class Worker final : public WorkerContext {
     bool draining_ = false;
     bool stopped_ = false;
     MemberTimer<&Worker::close_unused_stores> unused_stores_timer_{*this};
-    MemberTimer<&Worker::flush_access_log> access_log_timer_{*this};
+    Evictor evictor_{loop_, [this] { return eviction_candidates(); }};
     std::thread thread_;
 };
 

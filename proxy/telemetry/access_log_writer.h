@@ -140,8 +140,7 @@ class alignas(64) AccessLogWriter::Worker {
     // Formats one line into the worker's buffer. It never waits for the target.
     void append(const AccessEntry& entry, Instant now);
 
-    // Calls flush() if the first buffered line is `linger` old. Call it periodically, in case no
-    // further line comes.
+    // Calls flush() if the first buffered line is `linger` old. append() does this too.
     void flush_if_due(Instant now) {
         if (buffer_.lines != 0 && now - since_ >= writer_.options_.linger) flush(now);
     }

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <functional>
+#include <numeric>
 #include <utility>
 
 #include "base/bytes.h"
@@ -61,6 +62,7 @@ PathCounts& PathCounts::operator+=(const PathCounts& other) {
     requests += other.requests;
     failures += other.failures;
     overdue += other.overdue;
+    gave_up += other.gave_up;
     total_wait += other.total_wait;
     longest_wait = std::max(longest_wait, other.longest_wait);
     return *this;
@@ -76,6 +78,8 @@ Duration PathTable::Row::slowest_response() const {
 bool PathTable::is_overdue(const PathRequest& request, const Row* row) {
     if (!request.lacks_head) return false;
     if (request.may_be_stream && (row == nullptr || !row->succeeded_at)) return false;
+    if (request.gave_up && row != nullptr)
+        return request.wait >= kOverdueMin && request.wait > std::ranges::max(row->slowest_recent);
     return request.wait >= overdue_after(row != nullptr ? row->slowest_response() : Duration(0));
 }
 
@@ -104,7 +108,9 @@ void PathTable::record(const PathRequest& request, RequestOutcome outcome, Insta
     step.counts += {.requests = 1, .total_wait = request.wait, .longest_wait = request.wait};
     if (outcome == RequestOutcome::kSuccess) row.succeeded_at = now;
     if (outcome == RequestOutcome::kFailure) ++step.counts.failures;
-    if (is_overdue(request, &row)) ++step.counts.overdue;
+    if (is_overdue(request, &row)) step.counts += {.overdue = 1, .gave_up = request.gave_up ? 1U : 0U};
+    row.stored_bytes[hour_step_] += request.stored_bytes;
+    row.slowest_recent[recent_step_] = std::max(row.slowest_recent[recent_step_], request.response_time);
     row.slowest_responses[hour_step_] = std::max(row.slowest_responses[hour_step_], request.response_time);
 }
 
@@ -132,6 +138,8 @@ void PathTable::record(const PathRequest& request, RequestOutcome outcome, Insta
             Row& row = *slot.row;
             clear_new_steps(row.minute, kMinuteStep, step_began_, now);
             clear_new_steps(row.slowest_responses, kHourStep, step_began_, now);
+            clear_new_steps(row.slowest_recent, kRecentStep, step_began_, now);
+            clear_new_steps(row.stored_bytes, kHourStep, step_began_, now);
             if (row.succeeded_at && now - *row.succeeded_at > std::chrono::hours(1)) row.succeeded_at.reset();
             slot.weight = raises_overdue_limit(row.slowest_response()) ? kVerySlowWeight : 0;
             for (const MinuteStep& step : row.minute)
@@ -140,6 +148,7 @@ void PathTable::record(const PathRequest& request, RequestOutcome outcome, Insta
     }
     step_began_ = now - now.time_since_epoch() % kMinuteStep;
     minute_step_ = static_cast<std::size_t>(now.time_since_epoch() / kMinuteStep) % kSteps;
+    recent_step_ = static_cast<std::size_t>(now.time_since_epoch() / kRecentStep) % kSteps;
     hour_step_ = static_cast<std::size_t>(now.time_since_epoch() / kHourStep) % kSteps;
 }
 
@@ -153,12 +162,16 @@ PathReports PathTable::report(Instant now) {
             PathCounts minute;
             for (const MinuteStep& step : row.minute)
                 minute += step.counts;
-            if (minute.requests == 0 && !raises_overdue_limit(row.slowest_response())) continue;
+            const std::uint64_t stored = std::reduce(row.stored_bytes.begin(), row.stored_bytes.end());
+            if (minute.requests == 0 && stored == 0 && !raises_overdue_limit(row.slowest_response()))
+                continue;
             reports[slot.id] = {.route = row.route.string(),
                                 .method = row.method.string(),
                                 .path = row.path.string(),
                                 .minute = minute,
-                                .slowest_response = row.slowest_response()};
+                                .slowest_response = row.slowest_response(),
+                                .slowest_recent = std::ranges::max(row.slowest_recent),
+                                .stored_bytes = stored};
         }
     }
     return reports;
@@ -180,6 +193,7 @@ void PathTable::add_in_flight(const PathRequest& request, PathReports& reports) 
 
     PathReport& report = reports[id];
     report.slowest_response = std::max(report.slowest_response, request.response_time);
+    report.slowest_recent = std::max(report.slowest_recent, request.response_time);
     const Bucket& bucket = buckets_[id % buckets_.size()];
     const Slot* const slot = std::ranges::find(bucket, id, &Slot::id);
     if (is_overdue(request, slot != bucket.end() ? slot->row : nullptr))
@@ -195,14 +209,18 @@ std::vector<PathReport> merge_paths(const std::vector<PathReports>& workers) {
             const auto [sum, is_first] = sums.try_emplace(id, path);
             if (is_first) continue;
             sum->second.minute += path.minute;
+            sum->second.stored_bytes += path.stored_bytes;
+            sum->second.slowest_recent = std::max(sum->second.slowest_recent, path.slowest_recent);
             sum->second.slowest_response = std::max(sum->second.slowest_response, path.slowest_response);
         }
     }
 
     std::vector<PathReport> paths;
     for (auto& [id, path] : sums) {
-        if (path.minute.longest_wait < overdue_after(path.slowest_response)) path.minute.overdue = 0;
-        if (path.minute.requests != 0 || path.minute.overdue != 0) paths.push_back(std::move(path));
+        if (path.minute.longest_wait < overdue_after(path.slowest_response))
+            path.minute.overdue = path.minute.longest_wait > path.slowest_recent ? path.minute.gave_up : 0;
+        if (path.minute.requests != 0 || path.minute.overdue != 0 || path.stored_bytes != 0)
+            paths.push_back(std::move(path));
     }
     return paths;
 }

@@ -4,7 +4,8 @@
 // A request's *wait* runs from the client's last byte to the response's head. So a slow upload, a download
 // and a stream do not look slow. A request is *overdue* once its wait reaches the longer of two times:
 // kOverdueMin, and twice its path's slowest response of the last hour. So long polls stop being overdue when
-// the first one has got its response.
+// the first one has got its response. A request whose client gives up can wait no longer. It is overdue if it
+// has waited kOverdueMin, and longer than its path's slowest response of the last five minutes.
 //
 // Clients choose the paths, so the table is bounded, and counting allocates nothing. A new path can replace
 // only the least busy path of its bucket:
@@ -53,12 +54,19 @@ struct PathRequest {
     // The upstream took this long to send a head with a status below 500. Waits inside outrider
     // are not included.
     Duration response_time{};
+
+    // True if the client has left without a response.
+    bool gave_up = false;
+
+    // Estimates what the request's idempotency key and response take in their store.
+    std::uint64_t stored_bytes = 0;
 };
 
 struct PathCounts {
     std::uint32_t requests = 0;  // only finished ones
     std::uint32_t failures = 0;
     std::uint32_t overdue = 0;  // also those in flight
+    std::uint32_t gave_up = 0;  // a part of `overdue`
     Duration total_wait{};
     Duration longest_wait{};
 
@@ -71,7 +79,9 @@ struct PathReport {
     std::string method{};
     std::string path{};  // folded
     PathCounts minute{};
-    Duration slowest_response{};  // of the last hour
+    Duration slowest_response{};     // of the last hour
+    Duration slowest_recent{};       // of five minutes
+    std::uint64_t stored_bytes = 0;  // of the last hour
 };
 
 // The key hashes route, method and path, in the same way at each worker.
@@ -96,7 +106,7 @@ class PathTable {
     // Counts a request whose client has got its response, or has left.
     void record(const PathRequest& request, RequestOutcome outcome, Instant now);
 
-    // Returns the paths that had a request in the last minute, or a slow response in the last hour.
+    // Returns the paths that had a request in the last minute, or a slow or stored response in the last hour.
     PathReports report(Instant now);
 
     // Adds a request in flight to `reports`, the result of report(), if the request is slow. The map grows to
@@ -107,10 +117,11 @@ class PathTable {
     static constexpr std::size_t kBucketSize = 8;
     static constexpr std::size_t kMethodBytesMax = 16;
 
-    // The minute and the hour each are a ring of this many steps.
+    // The minute, the five minutes and the hour each are a ring of this many steps.
     static constexpr std::size_t kSteps = 12;
 
     static constexpr Duration kMinuteStep = std::chrono::seconds(5);
+    static constexpr Duration kRecentStep = std::chrono::seconds(25);
     static constexpr Duration kHourStep = std::chrono::minutes(5);
 
     // Keeps the first N bytes of a text.
@@ -136,6 +147,8 @@ class PathTable {
         Text<sizeof(FoldedPathBuffer)> path;
         std::array<MinuteStep, kSteps> minute{};
         std::array<Duration, kSteps> slowest_responses{};
+        std::array<Duration, kSteps> slowest_recent{};
+        std::array<std::uint64_t, kSteps> stored_bytes{};
         std::optional<Instant> succeeded_at;
 
         Duration slowest_response() const;
@@ -163,6 +176,7 @@ class PathTable {
 
     Instant step_began_{};
     std::size_t minute_step_ = 0;
+    std::size_t recent_step_ = 0;
     std::size_t hour_step_ = 0;
 };
 

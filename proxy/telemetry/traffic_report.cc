@@ -11,6 +11,8 @@ std::string_view waits_for_name(WaitsFor waits_for) {
     switch (waits_for) {
         case WaitsFor::kRequestBody:
             return "request body";
+        case WaitsFor::kMemory:
+            return "memory";
         case WaitsFor::kInjectedDelay:
             return "injected delay";
         case WaitsFor::kKey:
@@ -57,6 +59,8 @@ TrafficReport merge_traffic(std::vector<WorkerTraffic> workers) {
     std::vector<PathReports> paths;
     for (WorkerTraffic& worker : workers) {
         paths.push_back(std::move(worker.paths));
+        for (const auto& [source, count] : worker.evictions)
+            report.evictions[source] += count;
         report.in_flight += worker.in_flight;
         std::ranges::move(worker.oldest, std::back_inserter(report.oldest));
     }

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/time.h"
+#include "proxy/telemetry/eviction_counts.h"
 #include "proxy/telemetry/path_table.h"
 
 namespace outrider::proxy {
@@ -16,6 +17,7 @@ namespace outrider::proxy {
 // Names what a request in flight waits for. docs/reference/admin.md explains each value.
 enum class WaitsFor : std::uint8_t {
     kRequestBody,
+    kMemory,
     kInjectedDelay,
     kKey,
     kBatch,
@@ -67,12 +69,14 @@ struct WorkerTraffic {
     PathReports paths{};
     std::size_t in_flight = 0;
     std::vector<OpenRequest> oldest{};
+    EvictionCounts evictions{};
 };
 
 struct TrafficReport {
     std::vector<PathReport> paths{};
     std::size_t in_flight = 0;
     std::vector<OpenRequest> oldest{};  // at most OpenRequest::kListedMax
+    EvictionCounts evictions{};
 };
 
 // Sums the workers' counts, and keeps the oldest requests of all workers.

@@ -10,7 +10,8 @@
 //     The limit then doubles with each round trip (slow start, RFC 5681 section 3.1).
 //   * A period without responses adds one, so that one slow response does not block the rest.
 //   * The limit is lifted kDurationMax after the endpoint's return, because the fastest response may have
-//     been atypical, such as an error.
+//     been atypical, such as an error. New requests queue behind the old ones, so a longer limit would
+//     throttle a healthy server.
 //
 // This code is pure: it reads no clock and touches no socket.
 #pragma once
@@ -30,7 +31,7 @@ class Recovery {
     // that is longer.
     static constexpr Duration kGrowthDelay = std::chrono::milliseconds(100);
 
-    static constexpr Duration kDurationMax = std::chrono::seconds(10);
+    static constexpr Duration kDurationMax = std::chrono::seconds(1);
 
     // Limits the requests released per loop turn, so that the server can accept them before the next turn.
     static constexpr std::size_t kPerTurnMax = 2;

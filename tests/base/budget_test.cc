@@ -21,28 +21,27 @@ class TwoWorkersBudget : public testing::Test {
 };
 
 TEST_F(TwoWorkersBudget, WatermarksCountTheBytesOfAllWorkers) {
-    for (const auto& [level, mark] : {std::pair{Level::kOptional, 8'000U},
-                                      {Level::kStalled, 12'000U},
-                                      {Level::kNewStream, 13'000U},
-                                      {Level::kStream, 14'000U},
-                                      {Level::kBody, 16'000U}}) {
+    for (const auto& [level, mark] : {std::pair{Level::kNarrowWindows, 4'000U},
+                                      {Level::kEviction, 12'000U},
+                                      {Level::kNearlyFull, 14'000U},
+                                      {Level::kFull, 16'000U}}) {
         Charge held;
-        Charge more;
-        ASSERT_TRUE(held.try_set(first, mark, level));
+        held.set(first, mark);
         EXPECT_FALSE(second.above(level));
         EXPECT_TRUE(second.above(level, 1));
-        EXPECT_FALSE(more.try_set(second, 1, level));
         EXPECT_EQ(second.bytes(), 0);
     }
     EXPECT_EQ(first.bytes(), 0);
+    EXPECT_EQ(shared.peak_bytes, 16'000);
 }
 
-TEST_F(TwoWorkersBudget, AChargeMayShrinkWhileTheBudgetIsFull) {
-    Charge charge;
-    charge.set(first, 50'000);
-    EXPECT_FALSE(charge.try_set(first, 50'001, Level::kBody));
-    EXPECT_TRUE(charge.try_set(first, 40'000, Level::kOptional));
-    EXPECT_EQ(first.bytes(), 40'000);
+TEST_F(TwoWorkersBudget, RetryBuffersHaveTheirShareUntilTheBudgetIsNearlyFull) {
+    first.add_bytes(12'000);
+    EXPECT_TRUE(first.add_retry_bytes(2'000));
+    EXPECT_FALSE(second.add_retry_bytes(1));
+    first.add_bytes(3'000);
+    EXPECT_TRUE(first.add_retry_bytes(-2'000));
+    EXPECT_FALSE(second.add_retry_bytes(1));
 }
 
 TEST_F(TwoWorkersBudget, PerWorkerDriftIsBounded) {
@@ -58,10 +57,10 @@ TEST_F(TwoWorkersBudget, UpstreamSocketsShareTheDescriptorLimitWithClients) {
     shared.sockets_max = 1000;
     first.add_sockets(300);
     shared.client_connections = 600;
-    EXPECT_FALSE(second.above(Level::kStalled));
+    EXPECT_FALSE(second.sockets_scarce());
     shared.client_connections = 601;
-    EXPECT_TRUE(second.above(Level::kStalled));
-    EXPECT_FALSE(second.above(Level::kNewStream));
+    EXPECT_TRUE(second.sockets_scarce());
+    EXPECT_TRUE(second.admits_parallel_request());
 }
 
 TEST_F(TwoWorkersBudget, AShortageReachesAllWorkersAndExpires) {

@@ -29,13 +29,15 @@ LoadResult load(const std::string& lines, std::optional<Bytes> limit) {
     return parse(file(lines), "f.toml", no_variable, "host", limit);
 }
 
-TEST(Resources, WorkersFollowTheProcessorsUpToTheirMaximum) {
-    EXPECT_EQ(worker_count({}, 3), 3u);
-    EXPECT_EQ(worker_count({}, 256), kWorkersMax);
-    EXPECT_EQ(worker_count({}, 384), kWorkersMax);
+TEST(Resources, WorkersFollowTheCpuLimitAndAreAtMostTwoWithoutOne) {
+    EXPECT_EQ(worker_count({}, 1, {}), 1u);
+    EXPECT_EQ(worker_count({}, 64, {}), 2u);
+    EXPECT_EQ(worker_count({}, 64, 8), 8u);
+    EXPECT_EQ(worker_count({}, 3, 8), 3u);
+    EXPECT_EQ(worker_count({}, 384, 384), kWorkersMax);
     RuntimeSettings two;
     two.workers = 2;
-    EXPECT_EQ(worker_count(two, 384), 2u);
+    EXPECT_EQ(worker_count(two, 384, 8), 2u);
 }
 
 TEST(Resources, TheDefaultsOfAStoreFollowTheMemoryLimit) {
@@ -80,9 +82,10 @@ TEST(Resources, ValuesOfTheFileAreKeptAndWarnedOfNearTheLimit) {
 }
 
 TEST(Resources, HeldBodiesAndTheAccessLogFollowTheMemoryLimit) {
-    EXPECT_EQ(budget_bytes_max(64, {}), mib(64 * 128));
-    EXPECT_EQ(budget_bytes_max(1, mib(8192)), mib(128));
-    EXPECT_EQ(budget_bytes_max(64, mib(256)), mib(64));
+    EXPECT_EQ(budget_bytes_max({}, mib(256)), mib(1024));
+    EXPECT_EQ(budget_bytes_max(mib(256), mib(0)), mib(192));
+    EXPECT_EQ(budget_bytes_max(mib(256), mib(100)), mib(92));
+    EXPECT_EQ(budget_bytes_max(mib(256), mib(200)), mib(64));
     EXPECT_EQ(access_log_bytes_max({}), mib(64));
     EXPECT_EQ(access_log_bytes_max(mib(256)), mib(8));
 }

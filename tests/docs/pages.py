@@ -71,6 +71,8 @@ def check_promises(root: str) -> Iterator[Violation]:
             yield Violation(PROMISES, line, "promise", "this promise names no test")
         for name, file in tests:
             defined = rf"^def {name}\(|add_test\((NAME )?{name} "
+            if name.endswith("_seeds"):
+                defined += rf"|^sim_seeds\({name.removesuffix('_seeds')} "
             if not (os.path.isfile(os.path.join(root, file)) and re.search(defined, read(root, file), re.M)):
                 yield Violation(PROMISES, line, "promise", f"{file} has no test {name}")
 

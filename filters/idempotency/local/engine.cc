@@ -419,6 +419,10 @@ Result<Resolved> LocalEngine::resolve_archived(const Digest& key, const Resoluti
     return Resolved::kResolved;
 }
 
+std::uint64_t LocalEngine::memory_bytes() const {
+    return rounds_->bytes() + (archive_ ? archive_->memory_bytes() : 0);
+}
+
 Usage LocalEngine::memory_usage() const {
     if (archiver_) return archiver_->memory_usage(rounds_->demand());
     return {.bytes = rounds_->table().stored_bytes(),

@@ -105,6 +105,9 @@ class LocalEngine {
 
     StoreStatus status() const;
 
+    // Returns the bytes that the table and the index hold now.
+    std::uint64_t memory_bytes() const;
+
     // Makes everything written durable, whatever [store.NAME].sync says.
     void finish();
 

@@ -171,6 +171,7 @@ void LocalStore::run() {
             tasks.clear();
             dispatch_replies(replies);
             engine_->maintain();
+            memory_bytes_.store(engine_->memory_bytes(), std::memory_order_relaxed);
         } while (taken < commands.size());
 
         commands.clear();

@@ -60,6 +60,7 @@ class LocalStore final : public Store {
     void resolve(const Digest& key, const Resolution& resolution,
                  std::function<void(Result<Resolved>)> done) override;
     void status(std::function<void(StoreStatus)> done) override;
+    std::uint64_t local_memory() const override { return memory_bytes_.load(std::memory_order_relaxed); }
 
   private:
     friend class LocalClient;
@@ -105,6 +106,7 @@ class LocalStore final : public Store {
     const std::size_t commands_max_;
 
     uv::Loop& main_;
+    std::atomic<std::uint64_t> memory_bytes_{engine_->memory_bytes()};
 
     // The mutex guards the members of this group.
     std::mutex mutex_;

@@ -31,6 +31,17 @@ struct ClusterHealthTest : testing::Test {
     }
 };
 
+TEST_F(ClusterHealthTest, ConnectTimeoutsTakeTheLastEndpointOutOnlyAfterFiveSilentSeconds) {
+    configure(false, 5s);
+    for (const auto& member : members) {
+        member->record_sign_of_life(t0);
+        health.on_connect_timeout(*member, "timeout", t0 + 4999ms, {});
+    }
+    EXPECT_EQ(usable(), "nny");
+    health.on_connect_timeout(*members[2], "timeout", t0 + 5s, {});
+    EXPECT_EQ(usable(), "nnn");
+}
+
 TEST_F(ClusterHealthTest, AMarkAvoidsAnEndpointButNeverALeader) {
     configure(false, 0s);
     health.avoid({"a"}, t0);

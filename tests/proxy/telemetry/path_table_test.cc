@@ -97,6 +97,38 @@ TEST_F(Paths, ASlowResponseAtAnyWorkerExcusesTwiceItsTimeForAnHour) {
     EXPECT_TRUE(warns_about_ten(waiting("/poll", 5s)));
 }
 
+TEST_F(Paths, ASlowResponseExcusesClientsThatGiveUpOnlyForItsOwnTimeAndFiveMinutes) {
+    const auto warns_if_ten_give_up_after = [&](Duration wait) {
+        PathRequest request = waiting("/pay", wait);
+        request.gave_up = true;
+        now_ += 1min;
+        for (int i = 0; i < 10; ++i)
+            table_.record(request, kRejection, now_);
+        return overdue_alert(report()).has_value();
+    };
+    for (PathTable* const worker : {&other_worker_, &table_}) {
+        worker->record(served("/pay", 8s), kSuccess, now_);
+        EXPECT_FALSE(warns_if_ten_give_up_after(7s));
+        EXPECT_TRUE(warns_if_ten_give_up_after(9s));
+        now_ += 2min;
+        EXPECT_TRUE(warns_if_ten_give_up_after(5s));
+        EXPECT_FALSE(warns_if_ten_give_up_after(4s));
+    }
+}
+
+TEST(RecentEvictions, ManyAddressesDoNotHideTheWorstOne) {
+    RecentEvictions recent;
+    const Instant now{1h};
+    for (int i = 0; i < 1000; ++i) {
+        recent.record({.client = "10.0.0.1", .route = "pay"}, now);
+        recent.record({.client = "::" + std::to_string(i), .route = ""}, now);
+    }
+    EXPECT_EQ(recent.counts(now).size(), RecentEvictions::kSourcesMax);
+    EXPECT_EQ(eviction_alert(recent.counts(now)).value().details[0],
+              "1000 requests from 10.0.0.1 on route pay");
+    EXPECT_FALSE(eviction_alert(recent.counts(now + 1min)));
+}
+
 TEST_F(Paths, ASlowHeadExcusesOthersBeforeItsBodyHasEnded) {
     std::vector<PathRequest> in_flight(10, waiting("/report", 20s));
     in_flight.push_back(served("/report", 30s));

@@ -1,0 +1,42 @@
+// Decides which clients lose their requests when memory runs out. This code is pure.
+//
+// Outrider cannot tell strangers from customers. But a payment holds little memory and rarely keeps the proxy
+// waiting, while each attack on memory does both. So the cost of a request is its bytes times its wait.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <vector>
+
+#include "base/time.h"
+
+namespace outrider::http {
+
+class AcceptedConnection;
+
+// Describes a connection or an HTTP/2 stream that waits for its client to send or to read. A request that
+// waits for the application or a store is no candidate.
+struct EvictionCandidate {
+    AcceptedConnection* connection = nullptr;
+    std::int32_t stream = 0;  // 0: the whole connection
+
+    // Every such connection or stream has `fixed_bytes`. Large heads, bodies and output are `buffered_bytes`.
+    std::size_t fixed_bytes = 0;
+    std::size_t buffered_bytes = 0;
+
+    Duration waited{};
+
+    std::size_t bytes() const { return fixed_bytes + buffered_bytes; }
+
+    // The unit is byte-seconds. The added second lets size decide among the requests of a sudden burst.
+    double cost() const { return static_cast<double>(bytes()) * (seconds_of(waited) + 1); }
+};
+
+// A WebSocket or a gRPC stream may be silent for hours, and counts as having waited only this long.
+inline constexpr Duration kSilentStreamWait = std::chrono::seconds(1);
+
+// Sorts the candidates, costliest first. Those that buffer next to nothing are removed, cheapest first, up to
+// a total of `spared_bytes`. So idle connections, silent streams and small requests are not ended for others.
+void rank_for_eviction(std::vector<EvictionCandidate>& candidates, std::size_t spared_bytes);
+
+}  // namespace outrider::http

@@ -1,0 +1,156 @@
+"""Slow clients and honest bursts beside small payments, for bench/overload and the soak of the budget."""
+import collections
+import concurrent.futures
+import contextlib
+import dataclasses
+import json
+import pathlib
+import re
+import socket
+import subprocess
+import threading
+
+from harness import Process, accepts, clock, frames as f, free_port, pki, toml_table
+from harness.resources import memory_limit
+from harness.sidecar import cluster, request_bytes, route
+
+HERE = pathlib.Path(__file__).parent
+LIMIT_MIB = 256  # as `outrider inject` sets it
+RESULT_SECONDS = 150
+TLS_CONNECTIONS_MAX = 1000  # more handshakes would take minutes on a slow machine
+
+
+class Shop(Process):
+    name = "shop"
+
+    def __init__(self, http2=False):
+        super().__init__()
+        self.http2, self.port = http2, free_port()
+
+    def command(self):
+        return ["node", HERE / "overload_shop.js", str(self.port), "http2" if self.http2 else "http"]
+
+    def ready(self):
+        return accepts(self.port)
+
+
+def limited_sidecar(shop, tls=False, limit=LIMIT_MIB):
+    """Returns a sidecar with default settings and keys on all paths. Its limit is shown, but not enforced."""
+    body = (route(cluster="app", idempotency={"store": "keys"})
+            + cluster("app", shop.port, protocol="http2" if shop.http2 else "http1")
+            + toml_table("[store.keys]", {"kind": "memory"}))
+    sidecar = pki.TlsSidecar(body, tls="public" if tls else "off", workers=0)
+    sidecar.prefix = memory_limit(sidecar.directory, limit)
+    return sidecar
+
+
+def memory_of(proxy, shop):
+    """Returns the proxy's resident bytes, plus the kernel's buffers of its sockets."""
+    sockets = subprocess.check_output(["ss", "-tmnH", f"sport = {proxy.port} or dport = {shop.port}"],
+                                      text=True)
+    status = pathlib.Path(f"/proc/{proxy.child.pid}/status").read_text()
+    return (int(re.search(r"VmRSS:\s*(\d+)", status)[1]) * 1024
+            + sum(map(int, re.findall(r"[(,][rfw](\d+)", sockets))))
+
+
+@contextlib.contextmanager
+def memory_samples(proxy, shop):
+    """Yields a list that gets about five results of memory_of() a second."""
+    samples, over = [], threading.Event()
+
+    def sample():
+        while not over.wait(0.2):
+            samples.append(memory_of(proxy, shop))
+
+    thread = threading.Thread(target=sample)
+    thread.start()
+    try:
+        yield samples
+    finally:
+        over.set()
+        thread.join()
+
+
+@dataclasses.dataclass
+class Clients:
+    """Each public method is one kind of client. The honest ones return a Counter of their outcomes."""
+
+    port: int
+    http2: bool = False
+    tls: bool = False
+    replays: bool = True  # false for a proxy that knows no keys
+
+    @contextlib.contextmanager
+    def _node(self, role, **options):
+        outcomes = collections.Counter()
+        options = json.dumps({**dataclasses.asdict(self), "role": role, **options})
+        with subprocess.Popen(["node", HERE / "overload_clients.js", options], stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE) as node:
+            try:
+                yield outcomes
+                outcomes.update(json.loads(node.communicate(timeout=RESULT_SECONDS)[0]))
+            finally:
+                node.kill()
+
+    def customers(self):
+        """Returns a context in which payments flow. Its Counter is filled at its end."""
+        return self._node("customers", keyed=True)
+
+    def burst(self, **options):
+        with self._node("burst", **options) as outcomes:
+            pass
+        return outcomes
+
+    def slow_uploads(self, count, seconds):
+        with self._node("uploads", count=count, seconds=seconds):
+            pass
+
+    def _hold(self, connections, pieces, seconds):
+        """Opens the connections, sends the pieces on each of them within `seconds`, and reads nothing."""
+        context = pki.client_context(alpn=["h2" if self.http2 else "http/1.1"])
+
+        def connect(_):
+            one = stack.enter_context(socket.socket())
+            one.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20 if self.http2 else 4096)
+            one.settimeout(2)
+            with contextlib.suppress(OSError):
+                one.connect(("127.0.0.1", self.port))
+                if self.tls:
+                    one = stack.enter_context(context.wrap_socket(one, server_hostname="localhost"))
+                if self.http2:
+                    one.sendall(f.PREFACE + f.setting(f.INITIAL_WINDOW_SIZE, 0))
+            return one
+
+        with contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor(3) as threads:
+            count = min(connections, TLS_CONNECTIONS_MAX) if self.tls else connections
+            held = list(threads.map(connect, range(count)))
+            for piece in pieces:
+                for one in held:
+                    with contextlib.suppress(OSError):
+                        one.sendall(piece)
+                clock.sleep(seconds / len(pieces))
+
+    def unread_pages(self, count, seconds, key=None):
+        """Asks for 200 KB `count` times. An HTTP/2 connection asks a thousand times, and then again twice."""
+        fields = [("idempotency-key", key)] if key else []
+        if not self.http2:
+            self._hold(count, [request_bytes("/page", fields=fields, method="POST", body=b"")], seconds)
+            return
+        head = f.block(f.head("/page", "POST", fields))
+        waves = [b"".join(f.headers(2000 * wave + stream, head, True) for stream in range(1, 1998, 2))
+                 for wave in range(3)]
+        self._hold(max(1, count // 1000), waves, seconds)
+
+    def unfinished_heads(self, count, seconds):
+        head = b"GET / HTTP/1.1\r\nHost: shop\r\nCookie: " + b"a" * 31_000
+        if self.http2:
+            head = f.headers(1, f.block(f.head("/", "GET", [("cookie", "a" * 16_000)])), True)[:-1]
+        self._hold(count, [head], seconds)
+
+
+def fill_store(sidecar, tls=False, limit=LIMIT_MIB):
+    """Stores pages that would take somewhat more than half of the limit."""
+    with pki.TlsClient(sidecar.port) if tls else sidecar.client() as client:
+        for key in range(limit * 8 // 3):
+            request = request_bytes("/page", fields=[("Idempotency-Key", key)], method="POST", body=b"")
+            assert client.request(request).status == 200

@@ -1,0 +1,63 @@
+"""A random mix of slow clients, bursts and reloads, beside small payments and under a memory limit.
+
+OUTRIDER_SEED repeats the choices of a run, and OUTRIDER_EVERYTHING_SECONDS makes it longer.
+"""
+import concurrent.futures
+import contextlib
+import os
+import shutil
+
+import pytest
+
+from harness import clock, overload
+from harness.exposition import scrape
+from harness.resources import MIB, raise_open_files
+from harness.sidecar import is_sanitized, wait_until
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("node", "namespaces")]
+
+SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 20))
+
+
+def draw_event(rng, sidecar):
+    clients, seconds = overload.Clients(sidecar.port, http2=rng.random() < 0.5), rng.randint(1, 4)
+    count = rng.randint(300, 2000)
+    return rng.choice([
+        lambda: clients.unread_pages(count, seconds, key=f"page-{count}"),
+        lambda: clients.unread_pages(count // 2, seconds),
+        lambda: clients.unfinished_heads(2 * count, seconds),
+        lambda: clients.slow_uploads(count // 7, seconds),
+        lambda: clients.burst(callers=3, each=count // 20, size=300_000, work=200, keyed=True),
+    ])
+
+
+def test_payments_go_on_and_nothing_hangs(rng):
+    raise_open_files()
+    with contextlib.ExitStack() as stack:
+        shop = overload.Shop()
+        stack.callback(shutil.rmtree, shop.directory)
+        stack.callback(shop.start().kill)
+        sidecar = stack.enter_context(overload.limited_sidecar(shop))
+        threads = stack.enter_context(concurrent.futures.ThreadPoolExecutor())
+        with overload.memory_samples(sidecar, shop) as samples, \
+                overload.Clients(sidecar.port).customers() as http1_payments, \
+                overload.Clients(sidecar.port, http2=True).customers() as http2_payments:
+            for store_is_full in False, True:
+                if store_is_full:
+                    overload.fill_store(sidecar)
+                until = clock.now() + SECONDS / 2
+                while clock.now() < until:
+                    events = [threads.submit(draw_event(rng, sidecar)) for _ in range(3)]
+                    clock.sleep(rng.random())
+                    assert sidecar.reload()[0] == 200
+                    # Beside an attack, a large request may be refused.
+                    for event in events:
+                        assert not {"hangs", "retry: booked twice"} & set(event.result() or ())
+
+        payments, metrics = http1_payments + http2_payments, scrape(sidecar)
+        print(f"{dict(payments)}; at most {max(samples) // MIB} MiB;",
+              metrics.sum("outrider_stalled_requests_evicted_total"), "evicted")
+        assert set(payments) == {"ok"}
+        assert is_sanitized() or max(samples) < overload.LIMIT_MIB * MIB
+        assert metrics.sum("outrider_invariant_failures_total") == 0
+        wait_until(lambda: scrape(sidecar).value("outrider_budget_bytes") == 0, what="an empty budget")

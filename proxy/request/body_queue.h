@@ -1,0 +1,76 @@
+// Lets one worker's large request bodies take turns, if they must be held whole. Otherwise the half-read
+// bodies of a burst would fill the memory, and wait for each other.
+//
+// A body reserves its length before it is read, and keeps the reservation until it is sent upstream. The
+// reservations share a quarter of the worker's part of the budget, and one always fits. Behind a slow body
+// they may fill half of the budget. They only grant permission: RequestBody counts the bytes.
+#pragma once
+
+#include <cstddef>
+
+#include "base/list.h"
+#include "base/uv/loop.h"
+
+namespace outrider::proxy {
+
+// All callbacks come from the timer.
+class BodyQueue final : private Timer {
+  public:
+    // A body of up to this size needs no reservation.
+    static constexpr std::size_t kSmallMax = 64 * 1024;
+
+    static constexpr Duration kWaitMax = std::chrono::seconds(30);
+
+    // While other bodies wait, a client has this long to use its reservation.
+    static constexpr Duration kReadMax = std::chrono::seconds(10);
+
+    // The request owns this, and must pass it to resize() with 0 before its end.
+    struct Reservation {
+        std::size_t bytes = 0;
+    };
+
+    // A reader calls leave_list() once its body is complete or unwanted.
+    class Reader : public Linked {
+      public:
+        virtual void on_reserved() = 0;
+
+        // kWaitMax or kReadMax has passed. The reader has left the queue, and has no reservation.
+        virtual void on_expired() = 0;
+
+      protected:
+        explicit Reader(Reservation& reservation) : reservation_(reservation) {}
+        virtual ~Reader() = default;
+
+      private:
+        friend class BodyQueue;
+        Reservation& reservation_;
+        std::size_t wanted_ = 0;
+        Instant since_{};
+    };
+
+    explicit BodyQueue(uv::Loop& loop) : loop_(loop) {}
+
+    // Returns true if the reader has its reservation now. Otherwise a callback follows, in order of arrival.
+    bool reserve_or_wait(Reader& reader, std::size_t bytes);
+
+    // Returns true if `reservation` could grow to `bytes` without overtaking a waiting body.
+    bool has_room(const Reservation& reservation, std::size_t bytes) const {
+        return waiting_.empty() && fits(reservation, bytes);
+    }
+
+    // Changes a reservation, even if it then does not fit.
+    void resize(Reservation& reservation, std::size_t bytes);
+
+  private:
+    bool fits(const Reservation& reservation, std::size_t bytes) const;
+    void grant(Reader& reader);
+    void expire(Reader& reader);
+    void on_timeout(Instant now) override;
+
+    uv::Loop& loop_;
+    List<Reader> waiting_;
+    List<Reader> reading_;
+    std::size_t reserved_ = 0;
+};
+
+}  // namespace outrider::proxy

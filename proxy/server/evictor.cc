@@ -1,0 +1,94 @@
+#include "proxy/server/evictor.h"
+
+#include <algorithm>
+
+#include "base/http/accepted_connection.h"
+#include "base/log.h"
+#include "base/log_throttle.h"
+
+namespace outrider::proxy {
+namespace {
+
+constexpr Duration kSearchPause = std::chrono::milliseconds(50);
+constexpr Duration kPeerCostAgeMax = std::chrono::milliseconds(250);
+
+}  // namespace
+
+Evictor::Evictor(uv::Loop& loop, std::function<Candidates()> list) : loop_(loop), list_(std::move(list)) {
+    loop_.set_evictor([this] { make_room(); });
+}
+
+void Evictor::make_room() {
+    // A search visits every connection and stream. So it frees this much more than it must, and a fruitless
+    // one is repeated only after a pause, or after this much growth.
+    const Budget& budget = loop_.budget();
+    const std::int64_t batch_bytes = budget.bytes_max() / 32;
+    if (scheduled() && budget.bytes() - bytes_at_pause_ < batch_bytes / 2) return;
+
+    const Candidates candidates = rank();
+    std::optional<double> peer_cost = highest_cost_of_peers();
+
+    // A peer may have no CPU for a while. A worker that holds more than its part then does not wait for it.
+    const bool holds_most = 4 * static_cast<std::size_t>(budget.bytes()) > 3 * budget.worker_share();
+    if (holds_most && budget.above(Budget::Level::kNearlyFull, static_cast<std::size_t>(batch_bytes)))
+        peer_cost = 0;
+
+    auto next = candidates.begin();
+    while (next != candidates.end() && peer_cost && 2 * next->cost() >= *peer_cost &&
+           budget.above(Budget::Level::kEviction, static_cast<std::size_t>(batch_bytes))) {
+        evict(*next);
+        ++next;
+    }
+    highest_cost_ = next != candidates.end() ? next->cost() : 0;
+
+    bytes_at_pause_ = budget.bytes();
+    if (budget.above(Budget::Level::kEviction)) {
+        loop_.schedule(*this, kSearchPause);
+    } else {
+        loop_.cancel(*this);
+    }
+}
+
+Evictor::Candidates Evictor::rank() {
+    Candidates candidates = list_();
+    http::rank_for_eviction(candidates, /*spared_bytes=*/loop_.budget().worker_share() / 2);
+    highest_cost_ = candidates.empty() ? 0 : candidates.front().cost();
+    ranked_at_ = loop_.now();
+    return candidates;
+}
+
+// Returns nullopt if a peer has not looked lately. Wakes each such peer, and each that should evict first.
+std::optional<double> Evictor::highest_cost_of_peers() {
+    std::optional<double> highest = 0;
+    for (Evictor* const peer : peers_) {
+        const bool stale = peer->ranked_at_.load() < loop_.now() - kPeerCostAgeMax;
+        const double cost = peer->highest_cost_;
+        highest = stale || !highest ? std::nullopt : std::optional(std::max(*highest, cost));
+        if ((!stale && cost <= highest_cost_) || peer->asked_to_rank_.exchange(true)) continue;
+        peer->loop_.post([peer] {
+            peer->asked_to_rank_ = false;
+            peer->rank();
+            peer->loop_.cancel(*peer);
+        });
+    }
+    return highest;
+}
+
+void Evictor::evict(const http::EvictionCandidate& candidate) {
+    const uv::Loop::Event event(loop_);
+    const std::string client = candidate.connection->transport().peer().ip();
+    const std::optional<std::string> route = candidate.connection->evict(candidate.stream);
+    if (!route) return;
+
+    ++evicted_;
+    recent_.record({.client = client, .route = *route}, loop_.now());
+    static LogThrottle throttle;
+    if (throttle.allows(loop_.now())) {
+        log_warning(
+            "memory is running out, so requests that wait for slow clients are ended, such as one from {}; "
+            "raise the memory limit if these clients are honest",
+            client);
+    }
+}
+
+}  // namespace outrider::proxy

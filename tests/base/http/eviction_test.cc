@@ -1,0 +1,38 @@
+#include "base/http/eviction.h"
+
+#include <gtest/gtest.h>
+
+namespace outrider::http::eviction_test {
+namespace {
+
+using namespace std::chrono_literals;
+
+enum Name : std::int32_t { kPayment, kWebSocket, kSilentUpload, kMobileUpload, kNewReader, kOldReader };
+
+std::vector<std::int32_t> ranked(std::size_t spared_bytes) {
+    std::vector<EvictionCandidate> candidates = {
+        {.stream = kNewReader, .fixed_bytes = 8'000, .buffered_bytes = 200'000},
+        {.stream = kPayment, .fixed_bytes = 8'000, .waited = 50ms},
+        {.stream = kSilentUpload, .fixed_bytes = 8'000, .waited = 1min},
+        {.stream = kOldReader, .fixed_bytes = 8'000, .buffered_bytes = 100'000, .waited = 5s},
+        {.stream = kWebSocket, .fixed_bytes = 8'000, .waited = kSilentStreamWait},
+        {.stream = kMobileUpload, .fixed_bytes = 8'000, .buffered_bytes = 20'000, .waited = 3s}};
+    rank_for_eviction(candidates, spared_bytes);
+    std::vector<std::int32_t> names;
+    names.reserve(candidates.size());
+    for (const EvictionCandidate& candidate : candidates)
+        names.push_back(candidate.stream);
+    return names;
+}
+
+TEST(Eviction, BytesTimesWaitDecideAndWhoBuffersNothingIsSpared) {
+    EXPECT_EQ(ranked(1'000'000), (std::vector<std::int32_t>{kOldReader, kNewReader, kMobileUpload}));
+}
+
+TEST(Eviction, TooManyRequestsThatBufferNothingLoseTheirOldest) {
+    EXPECT_EQ(ranked(16'000),
+              (std::vector<std::int32_t>{kOldReader, kSilentUpload, kNewReader, kMobileUpload}));
+}
+
+}  // namespace
+}  // namespace outrider::http::eviction_test
