@@ -43,7 +43,7 @@ struct KeySelection {
         const std::string code = std::to_string(entry.value("status", 0));
         return (service.empty() || entry.value("service", "") == service) &&
                (method.empty() || iequals(entry.value("method", ""), method)) &&
-               path_matches(path.substr(0, kStoredPathMax), "", entry.value("path", "")) &&
+               path_matches(path.substr(0, kStoredPathMax), "", entry.value("path", ""), kAnySpelling) &&
                (status.empty() || status == code || status == code.substr(0, 1) + "xx");
     }
 };

@@ -113,7 +113,7 @@ def test_a_key_names_its_request_and_the_list_selects_by_that(subject):
         sidecar = subject.serve(app.port, idempotency={"namespace": service})
         lost = cut(sidecar, target="/orders/7/refund?token=hunter2", method="PATCH")
         failed, busy, booked = fresh_key(), fresh_key(), fresh_key()
-        for key, target in (failed, "/pay"), (busy, long_path), (booked, "/pay"):
+        for key, target in (failed, "/pay/"), (busy, long_path), (booked, "/pay"):
             post(sidecar, key, target)
     entry = look(sidecar, lost)
     assert (entry["service"], entry["method"], entry["path"]) == (service, "PATCH", "/orders/7/refund")

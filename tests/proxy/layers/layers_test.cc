@@ -239,6 +239,7 @@ class Layers : public testing::Test, private Timer {
         filters::Context& context = made->context;
         context.edits.begin(head);
         context.request = &context.edits.head();
+        context.node = &node_;
         context.route = &settings_;
         context.arena = &made->arena;
         if (random_.below(3) != 0) context.batch_group = "group";
@@ -369,6 +370,7 @@ class Layers : public testing::Test, private Timer {
     TraceExporter traces_{main_, 1};
     Worker worker_{0, placement_, nullptr, traces_.buffer(0)};
     Store store_;
+    config::NodeSettings node_;
     config::RouteSettings settings_;
     RouteEntry entry_;
     SizeHistogram sizes_;
