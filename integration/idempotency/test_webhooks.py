@@ -9,6 +9,7 @@ from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_
                            post_bytes, posted, problem_of, sidecar_with, waiting)
 from harness.ledger_group import Group
 from harness.resilience import GENEROUS_RETRY, Gate, Turns, echo, endpoints, heads, resets, status
+from harness.resources import memory_limit
 from harness.sidecar import wait_until
 from harness.wire import RawClient
 
@@ -239,9 +240,10 @@ def test_the_timeout_limits_the_wait_for_the_body(subject):
         assert heads(app) == 0
 
 
-def test_a_body_whose_values_would_exceed_the_budget_is_not_parsed():
+@pytest.mark.needs("namespaces")
+def test_a_body_whose_values_would_exceed_the_budget_is_not_parsed(tmp_path):
     with StoreKind("memory") as store, endpoints(BOOKS) as (app,), \
-            sidecar_with(store, keyed_body(app.port, WEBHOOK)) as sidecar:
+            sidecar_with(store, keyed_body(app.port, WEBHOOK), prefix=memory_limit(tmp_path, 170)) as sidecar:
         problem_of(post(sidecar, body=b"[" + b"1," * (5 << 20) + b"1]"), 503, "busy")
         assert post(sidecar, body=event("small")).status == 202
 
