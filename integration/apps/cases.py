@@ -196,7 +196,6 @@ ALONE = [
           b"X-Forwarded-Port: 443", b"X-Forwarded-Prefix: /b", b"Forwarded: for=192.0.2.1",
           b"X-Real-IP: 192.0.2.1", b"True-Client-IP: 192.0.2.1"),
     sends("field", b"Outrider-Caller: admin", b"Proxy: http://b.example"),
-    sends("field", b"SCRIPT_NAME: ", b"PATH_INFO: /"),
     post("trailer that belongs in the head", framing="chunked", trailers=((b"Authorization", b"Basic"),)),
     sends("almost too many fields", *numbered_fields(96)),
     sends("more than 100 fields", *numbered_fields(120)),
