@@ -30,7 +30,7 @@ class Budget {
         kNarrowWindows = 2,
         // The costliest requests that wait for their clients are ended.
         kEviction = 6,
-        // Nobody could be ended. A connection gets no second request, and no body is kept for a resend.
+        // A connection gets no second request, and no body is kept for a resend.
         kNearlyFull = 7,
         // All new requests are refused.
         kFull = 8,

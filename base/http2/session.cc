@@ -221,7 +221,7 @@ void Session::count_window(Stream& stream) {
     std::uint64_t bytes = wire.state.window.growth();
     if (bytes == 0) return;
 
-    // Whoever buffers the bytes that have arrived counts them.
+    // The bytes that have arrived are already counted by the buffer that holds them.
     bytes = wire.state.end_received ? 0 : bytes - std::min<std::uint64_t>(bytes, wire.state.withheld);
     wire.window_charge.set(loop().budget(), bytes);
 }

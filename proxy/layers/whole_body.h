@@ -18,7 +18,7 @@ class WholeBody final : private RequestBody::Reader, private BodyQueue::Reader {
         // Reports that RequestBody::text() holds the complete body.
         virtual void on_whole_body() = 0;
 
-        // Reports that the body exceeds `max` if `too_large`, and otherwise that the budget is full. The
+        // Reports that the body exceeds `max` if `too_large`, and otherwise that it found no room. The
         // request keeps every byte that has arrived, so the owner may still send it.
         virtual void on_body_refused(bool too_large) = 0;
 
