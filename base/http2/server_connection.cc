@@ -143,19 +143,25 @@ void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandida
     if (closing()) return;
     const Instant now = loop().now();
     bool has_request = false;
+    std::size_t evictable_bytes = 0;
     for (Stream& stream : streams()) {
         has_request |= stream.wire().state.head_dispatched;
-        if (const auto candidate = static_cast<ServerStream&>(stream).eviction_candidate(now))
+        if (const auto candidate = static_cast<ServerStream&>(stream).eviction_candidate(now)) {
             candidates.push_back(*candidate);
+            evictable_bytes += candidate->buffered_bytes;
+        }
     }
 
     const bool output_waits = output_memory() != 0 && unsent() != 0;
     const Duration stuck =
         std::max(output_waits ? output_wait() : Duration(0), now - frames_.head_began().value_or(now));
-    if (has_request && stuck < kStuckAfter) return;
+    const std::size_t buffered = head_charge_.bytes() + (output_waits ? output_memory() : 0);
+
+    // A front proxy carries customers beside slow readers, so the streams go first while they hold more.
+    if (has_request && (stuck < kStuckAfter || evictable_bytes > buffered)) return;
     candidates.push_back({.connection = this,
                           .fixed_bytes = fixed_charge_.bytes(),
-                          .buffered_bytes = head_charge_.bytes() + (output_waits ? output_memory() : 0),
+                          .buffered_bytes = buffered,
                           .waited = open_streams() != 0 ? stuck : std::max(stuck, now - idle_since_)});
 }
 
