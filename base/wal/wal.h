@@ -71,7 +71,7 @@ struct WalOptions {
     bool read_only = false;
 
     // Raising the version keeps older programs from opening the log. open() reads segments up to this
-    // version, and makes sure that the last segment has this version.
+    // version, but refuses a log whose last segment has another one.
     std::uint32_t version = kFormatVersion;
 };
 
@@ -158,6 +158,9 @@ class Wal {
 
     Index first_index() const { return segments_.front().first_index; }
     Index next_index() const { return next_index_; }
+
+    // Returns the first index, and so the name, of the segment to which append() writes.
+    Index last_segment() const { return segments_.back().first_index; }
 
     // Returns the first index of the segment after the one that holds `index`, or nullopt if
     // no segment follows.

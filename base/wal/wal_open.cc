@@ -82,6 +82,13 @@ Result<void> Wal::recover(const OnEntry& on_entry, const OnEnd& on_end) {
         tail = read_segment(i, buffer.text, on_entry);
         if (!tail) return tail.error();
     }
+    // A header that was guessed has no id, and no reliable version.
+    if (header_.log_id != 0 && header_.version != options_.version) {
+        return Error{fmt::format(
+            "write-ahead log: {} has format version {}; this version of outrider reads version {}. Start the "
+            "version of outrider that wrote the log, or use an empty folder once no client retries",
+            directory_, header_.version, options_.version)};
+    }
     if (on_end) {
         if (auto accepted = on_end(); !accepted) return accepted;
     }
@@ -99,12 +106,7 @@ Result<void> Wal::recover(const OnEntry& on_entry, const OnEnd& on_end) {
     if (segments_.back().damaged) return create_segment(next_index_);
     // The last owner may have ended between giving a segment its name and syncing the directory.
     if (const IoError failure = files_.sync_directory(directory_)) return error("sync", directory_, failure);
-
-    if (header_.version == options_.version) return {};
-    if (!last_segment_empty()) return rotate();
-    // The new segment has the name of the empty one, and replaces that file.
-    segments_.pop_back();
-    return create_segment(next_index_);
+    return {};
 }
 
 Result<SegmentReader::Step> Wal::read_segment(std::size_t position, std::string_view bytes,

@@ -1,4 +1,4 @@
-"""PostgreSQL's part of bench/day: the conversion of 0.3's table, the WAL of a key, and an hour's pg_dump.
+"""PostgreSQL's part of bench/day: the WAL of a key, and an hour's pg_dump.
 
 SQL fills the table with copies of real rows, which expire evenly over a day. The schema's clock then skips
 ahead, while one sidecar takes new keys and deletes the expired ones. The WAL of a key depends on the ratio of
@@ -9,12 +9,10 @@ import contextlib
 import http.server
 import json
 import os
-import pathlib
 import random
 import secrets
 import subprocess
 import sys
-import tarfile
 import tempfile
 import threading
 import time
@@ -28,7 +26,6 @@ from harness.report import table
 DAY, HOUR, CHECKPOINT = 86400, 3600, 300  # seconds
 CHECKPOINTS_PER_VACUUM = 3  # 2 % of the rows are dead
 SAMPLES = 500
-DATA_OF_0_3 = pathlib.Path(__file__).resolve().parents[2] / "integration/formats/0.3.tar.gz"
 ADD_KEYS = """
     INSERT INTO outrider.keys (token, claimed, lease_end, attempt_end, expires, key_window, status, state,
                                id, fingerprint, operation, route, client_key, request_id, headers, body)
@@ -117,22 +114,13 @@ class Day:
         with self.sidecar():
             self.send(SAMPLES)
         self.sql("""SET client_min_messages = warning;
-                    CREATE TABLE sample AS TABLE outrider.keys; DROP SCHEMA outrider CASCADE;
+                    CREATE TABLE sample AS TABLE outrider.keys; TRUNCATE outrider.keys;
                     CREATE TABLE began AS SELECT now() + '1 day' AS at""")
         yield ("bytes of a stored response",
                self.sql("SELECT avg(length(headers || body))::int FROM sample").strip(), "")
 
-    def convert(self):
-        with tarfile.open(DATA_OF_0_3) as archive:
-            self.sql("CREATE ROLE sidecar;" + archive.extractfile("./postgres").read().decode())
-        # The keys that expire during the bench are compressed, as in the steady state. Those of 0.3 are not.
-        expiring = self.keys * 2 * HOUR // DAY
-        self.sql("TRUNCATE outrider.keys;" + self.add_keys(1, expiring)
-                 + self.add_keys(expiring + 1, self.keys, body="repeat('x', 1700)::bytea")
-                 + "VACUUM outrider.keys; CHECKPOINT")
-        size = int(self.sql("SELECT pg_relation_size('outrider.keys')"))
-        seconds = seconds_of(lambda: self.sql(self.outrider("schema", "postgres")))
-        yield f"seconds for which 0.3's table of {size / 1e9:.1f} GB is locked", f"{seconds:.1f}", ""
+    def fill(self):
+        self.sql(self.add_keys(1, self.keys) + "VACUUM ANALYZE outrider.keys; CHECKPOINT")
         # Random insertion leaves the pages of an index 70 % full.
         self.sql("ALTER INDEX outrider.keys_by_tag SET (fillfactor = 70); REINDEX INDEX outrider.keys_by_tag")
 
@@ -200,7 +188,8 @@ def run(options):
         stack.callback(shop.shutdown)
         place = Place(run=folder, stores=folder, build=options.build, backend=shop.server_port)
         day = Day(options, server, KeyedPeer(Variant("postgres", f'url = "{server.url}"'), place, "24h"))
-        rows = [*day.take_sample(), *day.convert()]
+        rows = list(day.take_sample())
+        day.fill()
         with day.sidecar():
             rows += [*day.steady_state(), *day.dump()]
     table(f"PostgreSQL with {options.keys:,} keys", ["", "measured", "goal"], [list(row) for row in rows])

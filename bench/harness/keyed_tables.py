@@ -2,7 +2,7 @@
 
 import statistics
 
-from harness import keyed_postgres, keyed_redis, log_floor
+from harness import keyed_postgres, keyed_redis, keyed_service, log_floor
 from harness.keyed import PLAIN
 from harness.measure import FOREIGN_MAX
 from harness.report import (disturbed, failures, median, number, print_summary, print_instructions,
@@ -23,6 +23,7 @@ def print_all(records):
     if of_part["redis"]:
         print_redis(of_part["redis"])
     keyed_postgres.print_table(records)
+    keyed_service.print_table(records)
     if of_part["listing"]:
         print_listing(of_part["listing"])
     for record in of_part["expiry"]:

@@ -54,5 +54,17 @@ app.post('/pay', async (request, response) => {
   }
 })
 
+// bench/idempotency calls these two, which do no work. The second one is what a team would write by hand.
+const ORDER = 'x'.repeat(1024)
+app.post('/orders', (request, response) => keys?.isHit(request) || response.send(ORDER))
+app.post('/orders-with-own-keys', async (request, response) => {
+  const key = request.get('idempotency-key')
+  const run = (name, text, ...values) => pool.query({ name, text, values })
+  const claim = await run('claim', 'INSERT INTO resources VALUES ($1) ON CONFLICT DO NOTHING', key)
+  if (claim.rowCount == 0) return response.sendStatus(409)
+  await run('store', 'UPDATE resources SET resource = $2 WHERE key = $1', key, { body: ORDER })
+  response.send(ORDER)
+})
+
 const server = app.listen(process.env.PORT, '127.0.0.1')
 process.on('SIGTERM', () => server.close(() => pool.end()))

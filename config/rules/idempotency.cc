@@ -196,8 +196,8 @@ void refuse_keys_of_other_kinds(TableReader& table, StoreKind kind) {
     };
     if (is_shared(kind)) refuse("\"memory\" or \"log\"", {"max_memory"});
     if (kind != StoreKind::kLog) refuse("\"log\"", {"path", "sync", "max_disk"});
-    if (!is_shared(kind))
-        refuse("\"redis\" or \"postgres\"", {"url", "password_file", "operation_timeout", "connect_timeout"});
+    if (!is_shared(kind)) refuse("\"redis\" or \"postgres\"", {"url", "password_file", "connect_timeout"});
+    if (kind == StoreKind::kMemory) refuse("\"log\", \"redis\" or \"postgres\"", {"operation_timeout"});
     if (kind != StoreKind::kPostgres) refuse("\"postgres\"", {"max_connections"});
     if (kind != StoreKind::kRedis) {
         refuse("\"redis\"",
@@ -257,6 +257,7 @@ void apply_rules(TableReader& table, StoreSettings& settings) {
 
     refuse_keys_of_other_kinds(table, settings.kind);
     if (settings.kind == StoreKind::kLog) table.require_key("path", "path = \"/var/lib/outrider/keys\"");
+    if (settings.kind == StoreKind::kLog && !table.has("operation_timeout")) settings.operation_timeout = 10s;
     if (settings.kind == StoreKind::kRedis) table.require_key("url", "url = \"redis://redis:6379\"");
     if (settings.kind == StoreKind::kRedis && table.has_valid("url")) check_redis_connection(table, settings);
     if (settings.kind == StoreKind::kPostgres) table.require_key("url", "url = \"${DATABASE_URL}\"");

@@ -295,6 +295,7 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
              .values = "a path with a `/` in it",
              .shown = shared,
              .doc = "Only `redis` and `postgres`: a file with the password, which replaces the one in `url`. "
+                    "If the file holds a store's URL, only that URL's password counts. "
                     "Outrider reads the file again every second, and uses a changed password for new "
                     "connections."});
     v.list("encryption_keys", s.encryption_keys, parse_secret, {1, 4},
@@ -304,11 +305,11 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
             .doc = "Encrypts the stored responses. The first key encrypts, and all keys decrypt. "
                    "`openssl rand -base64 32` makes a key. A reload is enough to change this list."});
     v.field("operation_timeout", s.operation_timeout, {1ms, 10s},
-            {.shown = shared,
-             .doc = "Only `redis` and `postgres`: the time limit for each command. A slower reply counts as "
-                    "a failure of "
-                    "the store (`on_store_error`). Each request with a key may wait this long twice. If it "
-                    "is too short, a slow moment of the server causes errors."});
+            {.shown = shared || log,
+             .doc = "Not for `memory`: the time limit for each command. The default for `log` is 10 s. A "
+                    "slower reply counts as a failure of the store (`on_store_error`). Each request with a "
+                    "key may wait this long twice. If it is too short, a slow moment of the server or the "
+                    "disk causes errors."});
     v.field("connect_timeout", s.connect_timeout, {1ms, 1min},
             {.shown = shared,
              .doc = "Only `redis` and `postgres`: the time limit for opening a connection. libpq applies it "
@@ -316,7 +317,7 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
     v.field("max_connections", s.max_connections, {2, 64},
             {.shown = s.kind == StoreKind::kPostgres,
              .doc = "Only `postgres`: the most connections that this sidecar opens. One serves operators and "
-                    "deletes expired keys. The workers share the others, and use at most one each."});
+                    "deletes expired keys. The workers share the others, which open when they are needed."});
     v.field("prefix", s.prefix, parse_key_prefix,
             {.values = "up to 64 printable ASCII characters, no space",
              .shown = redis,
@@ -344,12 +345,13 @@ inline void describe(FieldVisitor& v, StoreSettings& s) {
              .doc = "Only `redis`: a request leaves only after [so many replicas have its "
                     "key](../recipes/idempotency-redis.md#replicas). If fewer confirm within "
                     "`operation_timeout`, the "
-                    "store has failed (`on_store_error`). With the number of replicas, a failover loses no "
-                    "key, but new keys are refused while a replica is down."});
+                    "store has failed (`on_store_error`). Use 1 with two replicas, so that new keys "
+                    "still pass after a failover."});
     v.field("accept_loss", s.accept_loss,
             {.shown = redis,
-             .doc = "Only `redis`: a Redis that may evict keys or has no append-only file is not reported "
-                    "as a problem. **A request whose key was lost is executed again.**"});
+             .doc = "Only `redis`: a Redis that may evict keys, has no append-only file, or has replicas "
+                    "without `wait_replicas` is not reported as a problem. **A request whose key was lost is "
+                    "executed again.**"});
     v.field(
         "path", s.path, parse_directory,
         {.unset = "required with `log`",

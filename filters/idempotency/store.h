@@ -147,6 +147,20 @@ struct Shortage {
     std::uint64_t needed_bytes = 0;
 };
 
+// Tells a store from all others, and from a successor that has lost its keys.
+struct StoreIdentity {
+    std::string id;  // random; empty if not known
+    WallTime created{};
+};
+
+// Says why a shared store has never worked for this process.
+struct StartProblem {
+    std::string sentence;
+
+    // The server responds, but refuses the login, or lacks the schema. Waiting alone will not help.
+    bool refused = false;
+};
+
 // Describes a store's health and size, for the admin endpoint and its alerts.
 struct StoreStatus {
     std::string kind;  // memory, log, redis or postgres
@@ -155,8 +169,13 @@ struct StoreStatus {
     bool ok = true;
     std::string problem;
 
-    // Each sentence names a setting with which a working store may lose keys, or a damaged file of a log.
+    StoreIdentity identity;
+
+    // Each sentence says why a working store may lose keys.
     std::vector<std::string> risks;
+
+    // Each sentence gives evidence that the store has lost keys.
+    std::vector<std::string> damage;
 
     // Counts the keys whose outcome is unknown. The value is unset if the store could not count them.
     std::optional<std::uint64_t> unknown;
@@ -227,6 +246,9 @@ class Store {
     // The sidecar's readiness waits for this. Any thread may call it.
     virtual bool settled(unsigned /*clients*/) const { return true; }
 
+    // Returns nullopt once the store has worked. The main thread calls this.
+    virtual std::optional<StartProblem> start_problem() const { return std::nullopt; }
+
     // Counts the reports that no request waits for, and that the clients still try to store. A drain waits
     // for them. Any thread may call it.
     virtual std::uint64_t backlog() const { return 0; }
@@ -256,6 +278,10 @@ class Store {
 
     // All workers note here the writes that this store may have failed to record.
     MissedWrites missed_writes;
+
+    // This is the longest window of any route that has used the store. Lost keys matter for so long. Only
+    // the main thread uses this member.
+    Duration longest_window{};
 };
 
 }  // namespace outrider::idempotency

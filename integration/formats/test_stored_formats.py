@@ -1,4 +1,4 @@
-"""This version opens what each release since 0.3 has stored, except the Redis of 0.3, which it refuses.
+"""This version opens what each release since 0.4 has stored. It refuses the keys of 0.3.
 
 Each release has an archive beside this file, which never changes afterwards. This command writes a new one:
 
@@ -6,10 +6,10 @@ Each release has an archive beside this file, which never changes afterwards. Th
 
 An archive has these parts:
 
-  log, redis, postgres   each store's keys; since 0.4 also an encrypted response and content mode's records
+  log, redis, postgres   each store's keys, with an encrypted response and content mode's records
   quorum, quorum-backup  a node's folder and its backup; quorum-address is that node's address
-  packs                  since 0.4: a log store that has moved its oldest keys from the log into packs
-  rollout                since 0.4: a signed version, as the quorum's keys and as a sidecar's node.state
+  packs                  a log store that has moved its oldest keys from the log into packs
+  rollout                a signed version, as the quorum's keys and as a sidecar's node.state
 
 Keys expire, so the writer and the tests move the virtual clock to the same day.
 """
@@ -22,21 +22,21 @@ import sys
 import tarfile
 import tempfile
 
+import psycopg2
 import pytest
 
 from harness import clock, free_port, postgres
 from harness.clock import DEADLINE
 from harness.coordination import OutriderCluster, plain, under
 from harness.keyed import (StoreKind, keyed_body, keyed_route, keys_command, listed, post, problem_of,
-                           sidecar_with, state_of)
+                           sidecar_with, state_of, store_page)
 from harness.quorum import ControlNode, Quorum, ctl_at, text
 from harness.resilience import closes, endpoints, heads, status
 from harness.service import Service, SigningKey, says
-from harness.sidecar import Sidecar, wait_until
+from harness.sidecar import Sidecar, run, wait_until
 
 HERE = pathlib.Path(__file__).parent
-RELEASES = ["0.3", "0.4"]
-SINCE_0_4 = RELEASES[1:]
+RELEASES = ["0.4"]
 STORES = ("log", "redis", "postgres")
 WRITTEN_AT = 4102444800  # 1 January 2100
 RECEIPT = b"receipt \x00\xff" * 100  # long enough to be compressed
@@ -103,7 +103,7 @@ def test_a_redis_with_live_keys_of_0_3_is_refused_until_they_are_given_up(stored
         load(store, stored / "redis")
         entries = store.redis.ask("DBSIZE")
         with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
-            sidecar.wait_for_log("the keys live at least until 2100-01-0")
+            sidecar.wait_for_log("`DEL outrider:v2:generation`")
             for key in "done", "cut", "new":
                 problem_of(pay(sidecar, key), 503, "store")
             assert (heads(app), store.redis.ask("DBSIZE")) == (0, entries)
@@ -112,8 +112,37 @@ def test_a_redis_with_live_keys_of_0_3_is_refused_until_they_are_given_up(stored
         assert store.redis.ask("GET", "outrider:generation").startswith(b"-WRONGTYPE"), "0.3 claims no more"
 
 
-@pytest.mark.parametrize("stored, kind", [(release, kind) for release in RELEASES for kind in STORES
-                                          if (release, kind) != ("0.3", "redis")], indirect=["stored"])
+@pytest.mark.parametrize("stored", ["0.3"], indirect=True)
+def test_a_log_of_0_3_is_refused_and_untouched(stored):
+    def files():
+        return {path: path.read_bytes() for path in (stored / "log").iterdir() if "lock" not in path.name}
+
+    before = files()
+    done = run("run", "--to", "1", "--listen", str(free_port()), "--keys", stored / "log")
+    assert done.returncode == 1 and "has format version 1" in done.stderr
+    assert files() == before
+
+
+@pytest.mark.parametrize("stored", ["0.3"], indirect=True)
+def test_a_table_of_0_3_is_refused_and_untouched(stored):
+    with StoreKind("postgres") as store:
+        with pytest.raises(psycopg2.Error, match="has version 2"):
+            load(store, stored / "postgres")
+        assert store.postgres.sql("SELECT outrider.version(), count(*) FROM outrider.keys") == [(2, 2)]
+
+
+@pytest.mark.parametrize("stored", ["0.4"], indirect=True)
+def test_the_schema_of_0_4_works_and_gets_its_identity_without_an_alert(stored):
+    with StoreKind("postgres") as store, endpoints(status(200)) as (app,):
+        store.postgres.sql("DROP SCHEMA outrider CASCADE;" + (stored / "postgres").read_text())
+        with sidecar_with(store, keyed_body(app.port)) as sidecar:
+            assert_is_receipt(pay(sidecar, "done"))
+            assert store_page(sidecar)["ok"] and "identity" not in store_page(sidecar)
+            store.postgres.apply_schema()
+            assert store_page(sidecar)["ok"] and store_page(sidecar)["identity"]
+
+
+@pytest.mark.parametrize("kind", STORES)
 def test_stored_keys_still_protect_their_requests(stored, kind):
     with StoreKind(kind) as store, endpoints(status(200)) as (app,):
         load(store, stored / kind)
@@ -127,7 +156,6 @@ def test_stored_keys_still_protect_their_requests(stored, kind):
 
 
 @pytest.mark.parametrize("kind", STORES)
-@pytest.mark.parametrize("stored", SINCE_0_4, indirect=True)
 def test_encrypted_responses_and_those_of_content_mode_are_still_replayed(stored, kind):
     with StoreKind(kind, encryption_keys=ENCRYPTION_KEYS) as store, endpoints(status(200)) as (app,):
         load(store, stored / kind)
@@ -137,7 +165,6 @@ def test_encrypted_responses_and_those_of_content_mode_are_still_replayed(stored
             assert (order(sidecar, "bob").status, heads(app)) == (200, 1), "Bob has sent another write since"
 
 
-@pytest.mark.parametrize("stored", SINCE_0_4, indirect=True)
 def test_keys_in_packs_still_protect_their_requests(stored):
     with StoreKind("log") as store, endpoints(status(200)) as (app,):
         load(store, stored / "packs")
@@ -149,7 +176,6 @@ def test_keys_in_packs_still_protect_their_requests(stored):
 
 
 @pytest.mark.parametrize("source", ["quorum", "state"])
-@pytest.mark.parametrize("stored", SINCE_0_4, indirect=True)
 def test_a_sidecar_serves_a_stored_version(stored, source):
     with Service(OutriderCluster(1)) as service:
         sidecar = sidecar_that_trusts(service, (stored / "rollout/public-key").read_text())

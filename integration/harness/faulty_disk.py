@@ -289,6 +289,10 @@ class FaultyDisk:
         """Adds this delay to each sync."""
         struct.pack_into("<I", self.control, 24, round(seconds * 1e3))
 
+    def hang_syncs(self):
+        """Makes each sync wait for heal()."""
+        struct.pack_into("<I", self.control, 24, 0xffffffff)
+
     def heal(self):
         self.fail_syncs(0)
         self.room(-1)

@@ -291,8 +291,9 @@ def is_master(server):
     return server.info("replication")["role"] == "master"
 
 
-def sentinel_failovers(rounds, wait_replicas=REPLICAS, program="redis-server"):
-    """Runs SENTINEL FAILOVER among healthy servers while clients pay, and returns the figures."""
+def sentinel_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", kill=False):
+    """Runs SENTINEL FAILOVER among healthy servers while clients pay, and returns the figures. With `kill`,
+    one replica is cut off, and then the master dies for good."""
     with contextlib.ExitStack() as stack:
         master = stack.enter_context(Server(program=program))
         servers = [master] + [stack.enter_context(Server(f"replicaof 127.0.0.1 {master.port}",
@@ -300,6 +301,7 @@ def sentinel_failovers(rounds, wait_replicas=REPLICAS, program="redis-server"):
         master.wait_for_replicas(REPLICAS)
         sentinels = [stack.enter_context(Server(f"sentinel monitor m 127.0.0.1 {master.port} 2",
                                                 "sentinel failover-timeout m 20000",
+                                                f"sentinel down-after-milliseconds m {3 if kill else 30}000",
                                                 program=program, sentinel=True)) for _ in range(3)]
         wait_until(lambda: all(f"slaves={REPLICAS},sentinels=3" in one.ask("INFO", "sentinel")
                                for one in sentinels), 60, "the Sentinels", 0.1)
@@ -308,6 +310,13 @@ def sentinel_failovers(rounds, wait_replicas=REPLICAS, program="redis-server"):
                                              "operation_timeout": "1s"}))
         for _ in range(rounds):
             payers.wait_for_payments()
+            if kill:
+                master.ask("ACL", "SETUSER", "default", "-psync", "-sync")
+                first_replica = master.ask("CLIENT", "LIST", "TYPE", "replica").split()[0]
+                master.ask("CLIENT", "KILL", "ID", first_replica.removeprefix("id="))
+                payers.wait_for_payments()
+                master.kill()
+                break
             wait_until(lambda: accepted(sentinels[0], "SENTINEL", "FAILOVER", "m"), 60, "a fail-over", 0.1)
             wait_until(lambda: not is_master(master), 120, "the old master's demotion", 0.1)
             (master,) = filter(is_master, servers)

@@ -54,12 +54,3 @@ def test_a_redis_key_of_another_format_is_refused_and_unchanged(marker):
             assert before.startswith(b"+") and dump_of(store.redis, "outrider:generation") == before
             store.redis.ask("DEL", "outrider:generation")
             wait_until(lambda: pay(sidecar, "new").status == 201)
-
-
-def test_expired_redis_keys_of_0_3_are_no_obstacle():
-    with StoreKind("redis") as store, endpoints(status(201)) as (app,):
-        store.redis.ask("INCR", "outrider:v2:generation")
-        store.redis.ask("EVAL", "for i = 1, 5000 do redis.call('SET', 'cache:' .. i, '') end", "0")
-        with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
-            wait_until(lambda: sidecar.admin("/ready").status == 200)
-            assert pay(sidecar, "new").status == 201

@@ -5,9 +5,9 @@ import json
 
 import pytest
 
-from harness import clock, faulty_disk
+from harness import clock
 from harness.keyed import (ALL_KINDS, StoreKind, forget, fresh_key, keyed_body, keys_command, listed, post,
-                           post_bytes, posted, sidecar_with)
+                           post_bytes, sidecar_with)
 from harness.resilience import Turns, closes, endpoints, status
 from harness.sidecar import wait_until
 from harness.wire import RawClient
@@ -49,21 +49,3 @@ def test_the_real_attempt_end_and_a_list_of_several_pages():
             sidecars.append(stack.enter_context(sidecar_with(store, keyed_body(app.port, timeout="5s"))))
         with concurrent.futures.ThreadPoolExecutor(len(sidecars)) as pool:
             list(pool.map(check, sidecars))
-
-
-def test_a_log_whose_disk_hangs_is_reported_as_failing(tmp_path):
-    def problems():
-        return [one.get("problem", "") for one in sidecar.json("/overview")["stores"]]
-
-    with StoreKind("log") as store, endpoints(status(201)) as (app,):
-        disk = faulty_disk.FaultyDisk(store.directory, tmp_path)
-        environment = disk.preloaded()
-        with sidecar_with(store, keyed_body(app.port), environment=environment) as sidecar:
-            wait_until(lambda: problems() == [""], 30, "the first status", 0.2)
-            disk.delay_syncs(35)
-            with posted(sidecar, fresh_key()):
-                wait_until(disk.delayed, 30, "the sync that hangs")
-                disk.heal()
-                wait_until(lambda: "has not reported its status" in problems()[0], 35, "the problem", 0.2)
-                assert b"Store keys does not work" in sidecar.admin("/overview").body
-                wait_until(lambda: problems() == [""], 60, "the recovery", 0.2)

@@ -15,8 +15,8 @@ from harness.postgres import MISSING, SCHEMA, Postgres, query
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
-with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.3.tar.gz") as archive:
-    DUMP_OF_0_3 = archive.extractfile("./postgres").read().decode() + "RESET ALL;"
+with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.4.tar.gz") as archive:
+    DUMP_OF_0_4 = archive.extractfile("./postgres").read().decode() + "RESET ALL;"
 
 
 @pytest.fixture(scope="module")
@@ -462,7 +462,7 @@ def test_the_text_applies_twice_without_a_superuser_and_refuses_other_versions(s
             query(connection, "ROLLBACK")
 
 
-@pytest.mark.parametrize("before", ["", DUMP_OF_0_3, SCHEMA.read_text()], ids=["nothing", "old", "same"])
+@pytest.mark.parametrize("before", ["", DUMP_OF_0_4, SCHEMA.read_text()], ids=["nothing", "old", "same"])
 def test_many_replicas_apply_the_text_at_the_same_moment(server, before, request):
     database = "racing_" + request.node.callspec.id
     server.sql(f"CREATE DATABASE {database}")
@@ -481,57 +481,18 @@ def test_many_replicas_apply_the_text_at_the_same_moment(server, before, request
         assert Key(first).claim().result == "claimed"
 
 
-def test_a_table_of_0_3_keeps_its_keys_and_grants_and_locks_0_3_out(server):
-    guard_of_0_3 = "SELECT 1 / (outrider.version() = 2)::integer"  # begins each of its batches
-    definitions = """SELECT indexdef FROM pg_indexes WHERE schemaname = 'outrider' UNION
-                     SELECT pg_get_functiondef(oid) FROM pg_proc WHERE pronamespace = 'outrider'::regnamespace
-                     ORDER BY 1"""
-    server.sql("CREATE DATABASE converted")
-    with contextlib.closing(server.connect(database="converted")) as owner, \
-            contextlib.closing(server.connect("sidecar", database="converted")) as sidecar:
-        query(owner, DUMP_OF_0_3 + "TRUNCATE outrider.keys")
-        lost, done, fenced = Key(sidecar), Key(sidecar), Key(sidecar, "fence")
-        lost.claim(lease=0)
-        done.complete(done.claim())
-        claim = fenced.claim()
-        Key(sidecar).claim(lease=0)
-        query(sidecar, guard_of_0_3)
-        query(owner, SCHEMA.read_text())
-        assert refusal(sidecar, guard_of_0_3).startswith("22012")
-        assert query(owner, definitions) == server.sql(definitions)
-        assert [key.claim().result for key in (lost, done, done.but(caller="bob"), fenced)] == [
-            "unknown", "replay", "other_credentials", "in_flight"]
-        query(owner, "SELECT pg_current_xact_id(), outrider.mark(%s)", claim.fence)
-        assert fenced.complete(claim) == "stored"
-        keep_up(sidecar)
-        assert count_unknown(sidecar) == len(listed(sidecar, "unknown")) == 2
-
-
-def test_a_claim_of_0_3_that_waits_for_the_conversion_still_protects_its_request(server):
-    server.sql("CREATE DATABASE overtaken")
-    with contextlib.closing(server.connect(database="overtaken")) as owner, \
-            contextlib.closing(server.connect("sidecar", database="overtaken")) as old, \
-            concurrent.futures.ThreadPoolExecutor(1) as pool:
-        query(owner, DUMP_OF_0_3 + "TRUNCATE outrider.keys")
-        query(owner, SCHEMA.read_text().removesuffix("COMMIT;\n"))
+def test_a_schema_of_0_4_keeps_its_keys_and_its_sidecars_get_the_new_functions(server):
+    server.sql("CREATE DATABASE upgraded")
+    with contextlib.closing(server.connect(database="upgraded")) as owner:
+        query(owner, DUMP_OF_0_4)
         key = Key(owner)
-        claim = pool.submit(key.but(connection=old).claim, lease=0)
-        wait_until(lambda: server.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), DEADLINE, "the claim")
-        query(owner, "COMMIT")
-        assert claim.result().result == "claimed"
-        assert (key.claim().result, key.but(caller="bob").claim().result) == ("unknown", "other_credentials")
-        assert count_unknown(owner) == 1
-
-
-def test_only_a_role_that_could_claim_in_0_3_gets_the_functions_of_content_mode(server):
-    server.sql("CREATE DATABASE granted")
-    with contextlib.closing(server.connect(database="granted")) as owner:
-        query(owner, DUMP_OF_0_3)
+        key.complete(key.claim())
         query(owner, SCHEMA.read_text())
+        assert key.claim().result == "replay"
         allowed = query(owner, "SELECT has_function_privilege('sidecar', oid, 'EXECUTE'), "
                                "has_function_privilege('app', oid, 'EXECUTE') "
-                               "FROM pg_proc WHERE proname IN ('claim_content', 'overtake')")
-        assert list(map(tuple, allowed)) == [(True, False)] * 2
+                               "FROM pg_proc WHERE proname IN ('identity', 'resolve_with')")
+        assert allowed == [(True, False)] * 2
 
 
 def test_the_text_runs_no_code_of_another_role(server):

@@ -16,6 +16,7 @@ from harness.sidecar import wait_until
 SET_VERSION = "CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE sql AS 'SELECT %s'"
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+ONE_BATCH_AT_A_TIME = {"max_connections": 2}
 
 
 @pytest.fixture(scope="module")
@@ -76,7 +77,7 @@ def test_each_of_many_requests_gets_its_own_response(server, pooled):
 
 
 @pytest.mark.parametrize("workers, store, connections",
-                         [(1, {}, 2), (8, {}, 4), (8, {"max_connections": 2}, 2)])
+                         [(1, {}, 4), (8, {}, 4), (8, {"max_connections": 2}, 2)])
 def test_the_connections_do_not_grow_with_the_workers(server, workers, store, connections):
     def sessions():
         return len(server.sql(f"SELECT 1 {SESSIONS}"))
@@ -87,13 +88,33 @@ def test_the_connections_do_not_grow_with_the_workers(server, workers, store, co
         assert [one.body for one in post_all(sidecar, keys * 2)] == [key.encode() for key in keys * 2]
         assert len(sidecar.app.heads) == len(keys)
         assert store_page(sidecar)["workers_connected"] == workers
-        assert sessions() == connections
+        with contextlib.closing(server.connect(autocommit=False)) as locker, contextlib.ExitStack() as stack:
+            query(locker, "LOCK outrider.keys")
+            wait_until(lambda: stack.enter_context(posted(sidecar, fresh_key())) and sessions() == connections,
+                       interval=0.05)
+            for _ in range(8):
+                stack.enter_context(posted(sidecar, fresh_key()))
+                assert sessions() == connections
+
+
+def test_a_slow_batch_delays_only_the_statements_of_its_own_keys(server):
+    on_each_write(server, "IF NEW.client_key = 'slow' THEN PERFORM pg_advisory_xact_lock(1); END IF")
+    with sidecar_on(server.url()) as sidecar, contextlib.closing(server.connect()) as locker:
+        query(locker, "SELECT pg_advisory_lock(1)")
+        with posted(sidecar, "slow") as first:
+            wait_until(lambda: server.sql(f"SELECT 1 {SESSIONS} AND wait_event = 'advisory'"))
+            with posted(sidecar, "slow") as second:
+                assert post(sidecar, "other").status == 200
+                assert store_page(sidecar)["waiting"] == 0, "the second claim has not run"
+                query(locker, "SELECT pg_advisory_unlock(1)")
+                assert_replay(second.response(), first.response())
 
 
 def test_a_batch_is_one_transaction_of_bounded_size(server):
     on_each_write(server, "INSERT INTO outrider.seen VALUES (NEW.state, pg_current_xact_id())")
     keys = [fresh_key() for _ in range(70)]
-    with sidecar_on(server.url()) as sidecar, in_one_batch(server, sidecar, keys) as clients:
+    with sidecar_on(server.url(), store=ONE_BATCH_AT_A_TIME) as sidecar, \
+            in_one_batch(server, sidecar, keys) as clients:
         assert {client.response().status for client in clients} == {200}
     assert server.sql("SELECT count(*) FROM outrider.seen WHERE state = 'in_flight' GROUP BY value "
                       "ORDER BY value::bigint") == [(1,), (64,), (6,)]
@@ -122,7 +143,7 @@ def test_each_batch_shortens_the_servers_tcp_timers(server):
     ("check_violation", False, 200), ("io_error", False, 503), ("check_violation", True, 503)])
 def test_no_request_leaves_on_a_claim_that_an_error_rolled_back(server, code, deferred, neighbours):
     on_each_write(server, f"IF NEW.client_key = 'bad' THEN RAISE {code}; END IF", deferred)
-    with sidecar_on(server.url()) as sidecar:
+    with sidecar_on(server.url(), store=ONE_BATCH_AT_A_TIME) as sidecar:
         with in_one_batch(server, sidecar, ["before", "bad", "after"]) as clients:
             assert [client.response().status for client in clients] == [neighbours, 503, neighbours]
         for key in "before", "after":

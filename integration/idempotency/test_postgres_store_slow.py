@@ -91,7 +91,8 @@ def test_a_full_queue_is_named_and_loses_no_outcome(server):
     """One response is in the batch, eight fill the queue, and the last finds no room."""
     gate = Gate(lambda exchange: exchange.reply(body=os.urandom(8 << 20)))
     keys = [fresh_key() for _ in range(10)]
-    with sidecar_on(server.url(), gate, {"max_response": "9MiB"}) as sidecar, contextlib.ExitStack() as stack:
+    with sidecar_on(server.url(), gate, {"max_response": "9MiB"}, store={"max_connections": 2}) as sidecar, \
+            contextlib.ExitStack() as stack:
         clients = [stack.enter_context(posted(sidecar, key)) for key in keys]
         wait_until(lambda: gate.waiting == len(keys), DEADLINE, "the requests")
         with contextlib.closing(server.connect(autocommit=False)) as locker:

@@ -7,6 +7,7 @@ import threading
 
 import pytest
 
+from harness import clock
 from harness.clock import DEADLINE
 from harness.keyed import assert_replay, keyed_body, keys_command, listed, look, post, problem_of, store_page
 from harness.pki import ROOT
@@ -167,20 +168,24 @@ def test_no_request_fails_while_a_fourth_master_takes_slots(backend, report):
         assert stored_keys(fourth) == figures["payments"]
 
 
-def test_a_cluster_with_a_live_key_of_0_3_is_refused_until_that_key_is_gone(backend, shop):
-    with Cluster(2, program=backend) as nodes:
-        former = "outrider:{keys}:v2:" + "a" * 64
-        nodes.owner.ask("INCR", "outrider:{keys}:v2:generation")
-        nodes.owner.ask("HSET", former, "state", "done")
-        nodes.owner.ask("EXPIRE", former, 86400)
-        with sidecar_for(shop, store_at(nodes.others[0])) as sidecar:
-            wait_until(lambda: "`DEL outrider:{keys}:v2:generation`" in sidecar.log(None), what="the refusal")
-            assert {pay(sidecar, key).status for key in KEYS} == {503}
-            assert [node.ask("DBSIZE") for node in (nodes.owner, *nodes.others)] == [2, 0]
-            nodes.owner.ask("DEL", former)
-            wait_until(lambda: store_page(sidecar)["ok"], what="the conversion")
-            assert pay(sidecar, "new").status == 200
-            assert nodes.owner.ask("TYPE", "outrider:{keys}:generation") == "hash"
+@pytest.mark.slow
+def test_another_cluster_at_a_masters_address_is_used_only_when_ours_is_gone(backend, shop):
+    lines = ["cluster-require-full-coverage no"]
+    with Cluster(2, program=backend, lines=lines) as ours, Cluster(1, program=backend) as theirs, \
+            sidecar_for(shop, store_at(ours.owner)) as sidecar:
+        assert {once_available(sidecar, key).status for key in KEYS} == {200}
+        (moved,), stranger = ours.others, theirs.owner
+        moved.kill()
+        stranger.ask("CONFIG", "SET", "port", moved.port)
+        stranger.port = moved.port
+        sidecar.wait_for_log("knows no node of this store's cluster")
+        clock.sleep(8)
+        assert {pay(sidecar, key).status for key in KEYS} == {200, 503}
+        assert stranger.ask("DBSIZE") == 0
+
+        ours.owner.kill()
+        assert once_available(sidecar, "in a rebuilt cluster").status == 200
+        wait_until(lambda: "emptied or replaced" in str(store_page(sidecar).get("risks")))
 
 
 @pytest.mark.slow

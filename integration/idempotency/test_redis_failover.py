@@ -1,9 +1,13 @@
 """No payment is executed twice while the master of a Redis store changes."""
+import pathlib
+import re
+
 import pytest
 
 from harness.redis_servers import Cluster, Payers, cluster_failovers, sentinel_failovers
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+RECIPE = pathlib.Path(__file__).parents[2] / "docs/recipes/idempotency-redis.md"
 
 
 def assert_each_executed_once(figures, report):
@@ -13,6 +17,11 @@ def assert_each_executed_once(figures, report):
 
 def test_a_planned_sentinel_failover_causes_no_duplicate_execution(backend, report):
     assert_each_executed_once(sentinel_failovers(1, program=backend), report)
+
+
+def test_the_recipes_setting_outlasts_the_death_of_a_master(backend, report):
+    wanted = int(re.search(r"Run two replicas, and set `wait_replicas = (\d)`", RECIPE.read_text())[1])
+    assert_each_executed_once(sentinel_failovers(1, wanted, program=backend, kill=True), report)
 
 
 def test_planned_shard_failovers_cause_no_duplicate_execution(backend, report):

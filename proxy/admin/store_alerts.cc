@@ -41,6 +41,32 @@ void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
     out.push_back(std::move(alert));
 }
 
+void check_losses(std::vector<Alert>& out, const StoreReport& store) {
+    const idempotency::StoreStatus& status = store.status;
+    if (!status.damage.empty()) {
+        const bool log = status.kind == "log";
+        out.push_back(
+            {.id = "damaged " + store.name,
+             .failing = false,
+             .what = "Store " + store.name +
+                     " may have lost keys: " + (log ? "its log is damaged" : "it was emptied or replaced"),
+             .action = log ? "Each lost record belongs to one key, whose retry may be executed again or get "
+                             "409. Check the disk, and look for duplicates in the application. Then delete "
+                             "the *.damaged files, which may hold responses; that ends this alert."
+                           : "Retries of earlier requests may be executed again. Check the store's server, "
+                             "and look for duplicates in the application. This alert ends after the routes' "
+                             "window, or with a restart of the sidecar.",
+             .details = status.damage});
+    }
+    if (!status.risks.empty()) {
+        out.push_back({.id = "risks " + store.name,
+                       .failing = false,
+                       .what = "Store " + store.name + " may lose keys",
+                       .action = "Remove these risks: the retry of a lost key is executed again.",
+                       .details = status.risks});
+    }
+}
+
 void check_room(std::vector<Alert>& out, const StoreReport& store) {
     const idempotency::StoreStatus& status = store.status;
     const std::string advice =
@@ -105,25 +131,7 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
                  "Requests with an idempotency key are refused, or run unprotected, until it works again.",
              .details = {status.problem}});
     }
-    if (!status.risks.empty() && status.kind == "log") {
-        out.push_back(
-            {.id = "damaged " + name,
-             .failing = false,
-             .what = "Store " + name + " may have lost keys: its log is damaged",
-             .action =
-                 "Each lost record belongs to one key, whose retry may be executed again or get 409. Check "
-                 "the disk, and look for duplicates in the application. Then delete the *.damaged files, "
-                 "which may hold responses; that ends this alert.",
-             .details = status.risks});
-    } else if (!status.risks.empty()) {
-        out.push_back(
-            {.id = "risks " + name,
-             .failing = false,
-             .what = "Store " + name + " may lose keys",
-             .action =
-                 "Change these settings of the store's server: the retry of a lost key is executed again.",
-             .details = status.risks});
-    }
+    check_losses(out, store);
     if (const auto percent = percent_of(status.memory_bytes, status.memory_bytes_max);
         percent >= kStoreFullPercent) {
         out.push_back(

@@ -24,20 +24,17 @@ struct StoreMonitor::Polled {
     static constexpr Duration kListDelayPerKey = std::chrono::milliseconds(300);
     static constexpr std::uint64_t kListDelayKeysMax = 100;
     static constexpr Duration kListDelayMax = kListDelayPerKey * kListDelayKeysMax;
-    // A store of the kind "log" whose disk hangs never reports its status.
-    static constexpr Duration kSilenceMax = std::chrono::seconds(15);
 
     // Returns true if the next page of the unknown keys must be read.
     bool on_status(idempotency::StoreStatus status, Instant now);
     void on_unknown_keys(idempotency::KeyPage page);
     void log_unknown_keys();
-    void on_silence();
 
     bool has_report() const { return has_status && !store.expired(); }
 
     StoreReport report;
     std::weak_ptr<idempotency::Store> store;
-    std::optional<Instant> asked_at{};  // until the status comes
+    bool awaits_status = false;
     bool listing = false;
     bool has_status = false;
     Instant list_at{};
@@ -91,13 +88,6 @@ void StoreMonitor::Polled::log_unknown_keys() {
     }
 }
 
-void StoreMonitor::Polled::on_silence() {
-    has_status = true;
-    report.status.ok = false;
-    report.status.problem =
-        "the store has not reported its status for 15 s or more; check its disk or its server";
-}
-
 void StoreMonitor::poll(const Stores& stores, Instant now) {
     std::erase_if(stores_, [&](const auto& entry) {
         return entry.second->store.expired() || !stores.find(entry.first);
@@ -106,12 +96,9 @@ void StoreMonitor::poll(const Stores& stores, Instant now) {
         const std::shared_ptr<idempotency::Store> store = stores.find(name);
         std::shared_ptr<Polled>& polled = stores_[name];
         if (!polled) polled = std::make_shared<Polled>(Polled{.report = {.name = name}, .store = store});
-        if (polled->asked_at) {
-            if (now - *polled->asked_at >= Polled::kSilenceMax) polled->on_silence();
-            continue;
-        }
+        if (polled->awaits_status) continue;
 
-        polled->asked_at = now;
+        polled->awaits_status = true;
         const auto on_page = [polled, now](Result<idempotency::KeyPage> page) {
             polled->listing = false;
             if (page) {
@@ -123,7 +110,7 @@ void StoreMonitor::poll(const Stores& stores, Instant now) {
         };
         store->status([polled, now, on_page](idempotency::StoreStatus status) {
             const auto open = polled->store.lock();
-            polled->asked_at.reset();
+            polled->awaits_status = false;
             if (!open || !polled->on_status(std::move(status), now)) return;
             const idempotency::KeyQuery query{
                 .phase = idempotency::KeyPhase::kUnknown, .key = std::nullopt, .cursor = polled->cursor};
@@ -149,8 +136,8 @@ void StoreMonitor::collect(Samples& samples) const {
             samples.gauge("idempotency_unknown_keys", "Keys whose request may or may not have taken effect.",
                           static_cast<double>(*status.unknown), labels);
         }
-        samples.gauge("idempotency_store_risks", "Settings and damaged files that may lose keys.",
-                      static_cast<double>(status.risks.size()), labels);
+        samples.gauge("idempotency_store_risks", "Reasons why the store may lose keys, or has lost some.",
+                      static_cast<double>(status.risks.size() + status.damage.size()), labels);
         if (status.volume_bytes_max != 0) {
             samples.gauge("idempotency_store_volume_bytes",
                           "Space in use on the file system of the store's log.",
@@ -192,10 +179,17 @@ std::string forecast_text(const idempotency::Shortage& shortage) {
 }
 
 Json store_json(const std::string& name, const idempotency::StoreStatus& status, WallTime now) {
-    const bool ok = status.ok && status.risks.empty();
+    std::vector<std::string> risks = status.damage;
+    risks.insert(risks.end(), status.risks.begin(), status.risks.end());
+    const bool ok = status.ok && risks.empty();
     Json out = {{"store", name}, {"kind", status.kind}, {"ok", ok}, {"works", status.ok}};
-    if (!ok) out["problem"] = status.ok ? fmt::format("{}", fmt::join(status.risks, "; ")) : status.problem;
-    if (!status.risks.empty()) out["risks"] = status.risks;
+    if (!ok) out["problem"] = status.ok ? fmt::format("{}", fmt::join(risks, "; ")) : status.problem;
+    if (!risks.empty()) out["risks"] = risks;
+    if (!status.identity.id.empty()) {
+        out["identity"] = status.identity.id;
+        out["identity_age_seconds"] =
+            std::max<std::int64_t>(0, now.unix_seconds() - status.identity.created.unix_seconds());
+    }
     if (status.counted) {
         out["in_flight"] = status.in_flight;
         out["done"] = status.done;

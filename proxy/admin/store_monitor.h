@@ -5,7 +5,6 @@
 //
 // Invariants
 //   * A store has at most one request for its status and one listing outstanding.
-//   * A store whose status has not come for 15 s is reported as failing.
 //   * A store that cannot count its unknown keys keeps its last count, so an outage clears no alert.
 //   * A poll reads about 1,000 unknown keys at most, and logs at most 20 of them. Later polls log the rest.
 #pragma once

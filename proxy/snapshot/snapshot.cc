@@ -73,6 +73,7 @@ std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSet
     out->content_policy.on_unknown = idempotency::OnUnknown::kRelease;
 
     out->store = parts.store(route.idempotency->store);
+    if (out->store) out->store->longest_window = std::max(out->store->longest_window, out->policy.window);
     const auto store = std::ranges::find(stores, route.idempotency->store, &config::StoreSettings::name);
     require(store != stores.end(), "a route's store is in the settings");
     out->store_is_shared = config::is_shared(store->kind);

@@ -471,6 +471,7 @@ TEST(ConfigStore, EachKindHasItsDefaults) {
     EXPECT_EQ(memory.max_waiting, 10000u);
     EXPECT_EQ(log.max_disk, Bytes{0});
     EXPECT_EQ(log.sync, SyncMode::kGroup);
+    EXPECT_EQ(log.operation_timeout, Duration(10s));
     EXPECT_EQ(redis.operation_timeout, Duration(1s));
     EXPECT_EQ(redis.connect_timeout, Duration(1s));
     EXPECT_EQ(redis.prefix, "outrider:");
@@ -578,11 +579,10 @@ TEST(ConfigStore, AKeyOfAnotherKindIsAnError) {
         {"memory", "sync = \"group\"", log},
         {"memory", "max_disk = \"16MiB\"", log},
         {"memory", "url = \"redis://h\"", redis},
-        {"memory", "operation_timeout = \"1s\"", redis},
+        {"memory", "operation_timeout = \"1s\"", R"(only for kind = "log", "redis" or "postgres")"},
         {"memory", "connect_timeout = \"1s\"", redis},
         {"memory", "prefix = \"p\"", redis},
         {"log", "url = \"redis://h\"", redis},
-        {"log", "operation_timeout = \"1s\"", redis},
         {"log", "connect_timeout = \"1s\"", redis},
         {"log", "max_connections = 4", "only for kind = \"postgres\""},
         {"log", "prefix = \"p\"", redis},

@@ -146,7 +146,10 @@ class Disk {
         note('S', fd, id);
         if (const std::uint32_t millis = control_->sync_delay_millis) {
             ++control_->delayed;
-            ::poll(nullptr, 0, static_cast<int>(millis));  // the disk is busy
+            // The largest value hangs until the test changes it.
+            if (millis != UINT32_MAX) ::poll(nullptr, 0, static_cast<int>(millis));
+            while (control_->sync_delay_millis == UINT32_MAX)
+                ::poll(nullptr, 0, 1);
         }
         const int result = call();
         if (result == 0) note('E', fd, id);

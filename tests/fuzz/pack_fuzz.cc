@@ -44,6 +44,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const std::string_view input(reinterpret_cast<const char*>(data), size);
     check_index_of(input);
     check_index_of(with_check(input));
+    decode_manifest(with_check(input));
     decode_archive_head(with_check(input.substr(0, ArchiveHead::kBytes - kPackWordBytes)));
     const auto summary =
         decode_pack_summary(with_check(input.substr(0, PackSummary::kBytes - kPackWordBytes)), 0, 0);

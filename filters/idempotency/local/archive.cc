@@ -111,6 +111,7 @@ Result<void> Archive::load(const ClockAnchor& now) {
     if (auto read = load_filter(); !read) return read;
     loaded_ = true;
     update_totals();
+    announce_packs(now.instant);
     if (!packs_.empty())
         log_info("store {}: loaded the index of {} older keys", options_.store, totals_.keys);
     return {};
@@ -247,6 +248,7 @@ void Archive::add(std::uint64_t pack_id, const Result<PackIndex>& written, Insta
         const PackFilter::Slot slot =
             filter_.add(pack_id, written->sections[kByKey], written->sections[kByOperation]);
         packs_[pack_id] = {.summary = written->summary, .slot = slot};
+        announce_packs(now);
     } else {
         // The log may need the room at once. maintain() retries a failed deletion.
         discard(pack_id, {});
@@ -256,14 +258,16 @@ void Archive::add(std::uint64_t pack_id, const Result<PackIndex>& written, Insta
     update_totals();
 }
 
-void Archive::shrink_to(std::uint64_t bytes_max) {
+void Archive::shrink_to(std::uint64_t bytes_max, Instant claimed_by) {
     if (totals_.bytes() <= bytes_max || totals_.responses_bytes == 0) return;
 
     std::multimap<std::uint64_t, std::uint64_t> by_age;
     for (const auto& [id, pack] : packs_) {
-        if (pack.has_responses && pack.summary.responses_bytes != 0)
+        if (pack.has_responses && pack.summary.responses_bytes != 0 &&
+            instant_of(pack.summary.last_claim) <= claimed_by)
             by_age.emplace(pack.summary.last_claim, id);
     }
+    if (by_age.empty()) return;
 
     for (const auto& [last_claim, id] : by_age) {
         if (totals_.bytes() <= bytes_max) break;
@@ -300,6 +304,16 @@ void Archive::expire(Instant now) {
         return true;
     });
     update_totals();
+    if (loaded_) announce_packs(now);
+}
+
+void Archive::announce_packs(Instant now) const {
+    PackExpiries expiries;
+    for (const auto& [id, pack] : packs_)
+        expiries.emplace_hint(expiries.end(), id, pack.summary.last_expiry);
+    const std::int64_t micros =
+        anchor_.wall.unix_micros + (now - anchor_.instant) / std::chrono::microseconds(1);
+    options_.on_packs_changed(std::move(expiries), static_cast<std::uint64_t>(micros));
 }
 
 void Archive::discard(std::uint64_t pack_id, const Pack& pack) {

@@ -22,6 +22,7 @@
 
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -72,6 +73,9 @@ class Archive {
 
         // Counts failed reads and writes, unless it is null.
         Counter* errors = nullptr;
+
+        // Gets all packs after the load and after each change, with the time on the archive's clock.
+        std::function<void(PackExpiries, std::uint64_t now_micros)> on_packs_changed;
     };
 
     // Sums up all packs. The sizes are bytes on disk.
@@ -126,6 +130,9 @@ class Archive {
     // Forward. Returns nullopt if the archive has neither, and StoreFailed until the archive is loaded.
     std::optional<ClaimResult> result_for(const Arrival& arrival, const IdempotencyPolicy& policy);
 
+    // Returns true if result_for() would read the disk.
+    bool may_have(const KeyedRequest& request) const;
+
     // Returns the live entries of a key, or with kByOperation those of an operation. Entries with a response
     // come first; a key has several entries only after a failure. Fails if the archive is not loaded, or a
     // pack cannot be read.
@@ -153,8 +160,8 @@ class Archive {
     void add(std::uint64_t pack_id, const Result<PackIndex>& written, Instant now);
 
     // Evicts the oldest responses until totals().bytes() is at most `bytes_max`, or only keys are left.
-    // maintain() deletes the files later.
-    void shrink_to(std::uint64_t bytes_max);
+    // Spares each pack with a claim after `claimed_by`. maintain() deletes the files later.
+    void shrink_to(std::uint64_t bytes_max, Instant claimed_by = Instant::max());
 
     // Removes a key for an operator. On success the removal is durable. Fails on a disk error.
     Result<void> forget(const Digest& key, Instant now);
@@ -201,6 +208,7 @@ class Archive {
 
     Result<void> delete_garbage(std::size_t files_max);
     void update_totals();
+    void announce_packs(Instant now) const;
 
     // Acts like report(). The error also becomes problem(), and stops the writing until the next retry.
     void fail(const Error& error, Instant now);

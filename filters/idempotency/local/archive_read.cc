@@ -83,6 +83,13 @@ std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const Ide
     return arrive(key.state, arrival, policy, Generation{}).result;
 }
 
+bool Archive::may_have(const KeyedRequest& request) const {
+    const auto listed = [this](PackSection section, const Digest& digest) {
+        return !filter_.candidates(index_hash(head_.salt, section, digest.raw())).empty();
+    };
+    return loaded_ && (listed(kByKey, request.key) || listed(kByOperation, request.operation));
+}
+
 Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now, PackSection section) {
     if (!loaded_) return Error{problem_};
     std::vector<ArchivedKey> found;

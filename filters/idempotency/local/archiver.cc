@@ -24,6 +24,7 @@ constexpr std::uint64_t kPackBytesPerKey = kPackEntryHeaderBytes + 3 * kPackWord
 constexpr std::size_t kPacksAtOnce = 64;
 constexpr std::int64_t kPacksPerWindow = 24;
 constexpr std::int64_t kExpirySpreadMinMicros = 10'000'000;
+constexpr Duration kRecentResponseAge = std::chrono::hours(1);
 constexpr Duration kMeasureInterval = std::chrono::seconds(1);
 constexpr Duration kWriterPollInterval = std::chrono::milliseconds(10);
 
@@ -165,15 +166,20 @@ std::uint64_t Archiver::pack_bytes() const {
 
 void Archiver::measure_disk(std::uint64_t log_bytes) {
     const bool configured = settings_.max_disk.value != 0;
-    disk_bytes_max_ = configured ? settings_.max_disk.value : kDiskBytesMax;
-    const std::optional<std::uint64_t> free = options_.free_bytes ? options_.free_bytes() : std::nullopt;
-    if (!free) return;
+    const std::uint64_t setting = configured ? settings_.max_disk.value : kDiskBytesMax;
+    const std::optional<Volume> measured = options_.measure_volume ? options_.measure_volume() : std::nullopt;
+    const Volume volume = measured.value_or(Volume{.free_bytes = 2 * kDiskBytesMax});
+    room_bytes_ = volume.free_bytes + log_bytes + archive_.totals().bytes() + archive_.totals().garbage_bytes;
 
-    const std::uint64_t room =
-        *free + log_bytes + archive_.totals().bytes() + archive_.totals().garbage_bytes;
-    // A full disk must evict old responses, and not refuse new keys. So the real space also bounds a
-    // configured max_disk. Without that setting, the store takes half of the space.
-    disk_bytes_max_ = std::min(disk_bytes_max_, std::max(configured ? room : room / 2, kDiskBytesMin));
+    // The real space also bounds a configured max_disk. Without that setting, the store takes half.
+    const auto limit_within = [&](std::uint64_t space) {
+        return std::min(setting, std::max(configured ? space : space / 2, kDiskBytesMin));
+    };
+
+    // Even an empty file system uses a part of its size.
+    const std::uint64_t size = volume.used_bytes + volume.free_bytes;
+    disk_bytes_max_ = limit_within(room_bytes_);
+    unshared_bytes_max_ = std::max(disk_bytes_max_, limit_within(size / 8 * 7));
 }
 
 std::uint64_t Archiver::log_reserve() const {
@@ -190,9 +196,15 @@ void Archiver::enforce_limits() {
     const std::uint64_t table_room = saturating_subtract(settings_.max_memory.value, archive_.memory_bytes());
     // Final keys pile up in the log only while no pack can be written.
     const std::uint64_t backlog = saturating_subtract(table_.final_bytes(), 2 * pack_bytes());
-    archive_.shrink_to(saturating_subtract(disk_bytes_max_, log_reserve() + backlog));
+    const std::uint64_t reserved = log_reserve() + backlog;
+    archive_.shrink_to(saturating_subtract(unshared_bytes_max_, reserved));
+    archive_.shrink_to(saturating_subtract(disk_bytes_max_, reserved), now_ - kRecentResponseAge);
 
-    if (archive_.totals().bytes() + log_reserve() + backlog > disk_bytes_max_) {
+    if (archive_.totals().bytes() + reserved > std::max(room_bytes_, disk_bytes_max_) &&
+        disk_bytes_max_ < unshared_bytes_max_) {
+        why_full_ =
+            "other files fill the disk: new keys are refused. Delete those files, or enlarge the disk";
+    } else if (archive_.totals().keys_bytes + reserved > disk_bytes_max_) {
         why_full_ =
             "keys alone fill max_disk: new keys are refused until older keys expire. Raise max_disk, or "
             "enlarge the disk";

@@ -14,6 +14,7 @@
 //   * The expiry times in one pack differ by at most a 24th of the window, or by 10 s if that is more. So
 //     keys with short windows soon free their space.
 //   * A fixed share of the disk is set aside for the log, so the log's garbage evicts no response.
+//   * Other files on the disk evict no response of the last hour, because clients still retry those.
 #pragma once
 
 #include <cstdint>
@@ -30,15 +31,20 @@
 
 namespace outrider::idempotency {
 
+// Describes a file system. Like df(1), it leaves out the blocks that are reserved for root.
+struct Volume {
+    std::uint64_t used_bytes = 0;
+    std::uint64_t free_bytes = 0;
+};
+
 class Archiver {
   public:
     // This is the upper bound of file_bytes().
     static constexpr std::uint64_t kFileBytesMax = std::uint64_t{16} << 20;
 
     struct Options {
-        // Returns the free space of the file system. Without this function or its result, only max_disk
-        // bounds the store.
-        std::function<std::optional<std::uint64_t>()> free_bytes;
+        // Without this function or its result, only max_disk bounds the store.
+        std::function<std::optional<Volume>()> measure_volume;
 
         // Runs a task on another thread. Without this function, the task runs at once.
         std::function<void(std::function<void()>)> in_background;
@@ -111,7 +117,14 @@ class Archiver {
     Archive& archive_;
     const Options options_;
     Instant now_{};
+
+    // These are the store's limit, and what that limit would be on an otherwise empty disk.
     std::uint64_t disk_bytes_max_ = 0;
+    std::uint64_t unshared_bytes_max_ = 0;
+
+    // The other files on the disk leave this much.
+    std::uint64_t room_bytes_ = 0;
+
     Instant measure_at_ = Instant::min();
     std::string_view why_full_;
 

@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/log.h"
 #include "base/uv/acceptor.h"
 
 namespace outrider::idempotency {
@@ -20,8 +21,8 @@ LocalClient::~LocalClient() {
 void LocalClient::arrive(Claimant& claimant, const KeyedRequest& request, const IdempotencyPolicy& policy,
                          Instant arrived) {
     const bool full = outstanding_ >= store_.commands_max_;
-    const Ticket ticket = take_slot(claimant);
-    if (full) {
+    const Ticket ticket = take_slot(claimant, request.key);
+    if (full || store_.stalled(loop_.now())) {
         refuse({.ticket = ticket, .what = ClaimResult(StoreFailed{})});
         return;
     }
@@ -42,7 +43,7 @@ void LocalClient::cancel_request(Claimant& claimant) {
 
 void LocalClient::settle(Claimant& claimant, const Digest& key, const Owner& owner, Report report) {
     const bool full = outstanding_ >= 2 * store_.commands_max_;
-    const Ticket ticket = take_slot(claimant);
+    const Ticket ticket = take_slot(claimant, std::nullopt);
     if (full) {
         refuse({.ticket = ticket, .what = SettledReply{.settled = Settled::kTooLate, .durable = false}});
         return;
@@ -53,7 +54,9 @@ void LocalClient::settle(Claimant& claimant, const Digest& key, const Owner& own
 }
 
 bool LocalClient::overtake(const Digest& person, std::function<void(bool recorded)> done) {
-    if (handle_->client == nullptr || overtakes_.size() >= store_.commands_max_) return false;
+    if (handle_->client == nullptr || overtakes_.size() >= store_.commands_max_ ||
+        store_.stalled(loop_.now()))
+        return false;
     overtakes_.push_back(std::move(done));
     loop_.add_turn_end(*this);
     commands_.push_back({.ticket = {.client = handle_->id}, .what = OvertakeCommand{.person = person}});
@@ -63,6 +66,8 @@ bool LocalClient::overtake(const Digest& person, std::function<void(bool recorde
 void LocalClient::close() {
     if (handle_->client == nullptr) return;
     handle_->client = nullptr;
+    loop_.cancel(stall_timer_);
+    store_.overdue_commands_ -= overdue_;
     {
         const std::lock_guard lock(handle_->mutex);
         handle_->loop = nullptr;
@@ -73,7 +78,7 @@ void LocalClient::close() {
     on_turn_end();
 }
 
-Ticket LocalClient::take_slot(Claimant& claimant) {
+Ticket LocalClient::take_slot(Claimant& claimant, const std::optional<Digest>& claimed_key) {
     require(handle_->client != nullptr, "a closed store client must not be used");
     require(claimant.store_slot == nullptr, "a claimant must have at most one command outstanding");
 
@@ -87,17 +92,68 @@ Ticket LocalClient::take_slot(Claimant& claimant) {
     slot.claimant = &claimant;
     slot.sent_at = loop_.now();
     claimant.store_slot = &slot;
+    slot.claimed_key = claimed_key;
     ++outstanding_;
+    watch_for_stall();
     return {handle_->id, slot.index};
 }
 
-Claimant& LocalClient::free_slot(Slot& slot) {
-    require(slot.claimant != nullptr, "a command must get exactly one reply");
-    Claimant& claimant = *std::exchange(slot.claimant, nullptr);
-    claimant.store_slot = nullptr;
+void LocalClient::free_slot(const Slot& slot) {
     free_slots_.push_back(slot.index);
     --outstanding_;
+}
+
+Claimant& LocalClient::take_claimant(Slot& slot) {
+    Claimant& claimant = *std::exchange(slot.claimant, nullptr);
+    claimant.store_slot = nullptr;
     return claimant;
+}
+
+void LocalClient::watch_for_stall() {
+    if (stall_timer_.scheduled() || outstanding_ == overdue_) return;
+    const Instant due = store_.stalls_at(loop_.now());
+    if (due != Instant::max()) loop_.timers().schedule(stall_timer_, std::max(due, loop_.now()));
+}
+
+void LocalClient::check_for_stall() {
+    if (!store_.stalled(loop_.now())) {
+        watch_for_stall();
+        return;
+    }
+    if (store_.stall_log_.allows(loop_.now()))
+        log_error("store {}: {}", store_.settings_.name, store_.stall_problem());
+
+    // A callback may add slots, or close this client.
+    const uv::Loop::Event event(loop_);
+    const std::shared_ptr<LocalStore::ClientHandle> handle = handle_;
+    deliver(std::exchange(refused_, {}));
+    for (std::size_t i = 0; handle->client != nullptr && i < slots_.size(); ++i) {
+        if (slots_[i].claimant != nullptr) give_up(slots_[i]);
+    }
+}
+
+void LocalClient::give_up(Slot& slot) {
+    if (metrics_.errors != nullptr) metrics_.errors->add();
+    ++overdue_;
+    ++store_.overdue_commands_;
+    if (slot.claimed_key) {
+        cancel_request(*slot.claimant);
+        take_claimant(slot).on_claim_result(StoreFailed{});
+    } else {
+        take_claimant(slot).on_settled(Settled::kTooLate, /*durable=*/false);
+    }
+}
+
+void LocalClient::on_overdue_reply(Slot& slot, const Reply& reply) {
+    require(overdue_ != 0, "a command must get exactly one reply");
+    if (const auto* const unused = std::get_if<Forward>(std::get_if<ClaimResult>(&reply.what))) {
+        loop_.add_turn_end(*this);
+        commands_.push_back({reply.ticket, SettleCommand{*slot.claimed_key, unused->owner, Released{}}});
+        return;
+    }
+    --overdue_;
+    --store_.overdue_commands_;
+    free_slot(slot);
 }
 
 void LocalClient::refuse(Reply reply) {
@@ -124,7 +180,13 @@ void LocalClient::deliver(const std::vector<Reply>& replies) {
 
         Slot& slot = slots_[reply.ticket.slot];
         if (metrics_.seconds != nullptr) metrics_.seconds->observe(now - slot.sent_at - reply.parked);
-        Claimant& claimant = free_slot(slot);
+        if (slot.claimant == nullptr) {
+            on_overdue_reply(slot, reply);
+            continue;
+        }
+
+        Claimant& claimant = take_claimant(slot);
+        free_slot(slot);
         if (const auto* result = std::get_if<ClaimResult>(&reply.what)) {
             if (std::holds_alternative<StoreFull>(*result) && metrics_.errors != nullptr)
                 metrics_.errors->add();

@@ -1,6 +1,9 @@
 // One worker's client of a LocalStore (local/store.h). The client collects the commands of one loop turn, and
 // hands them to the store's thread at the end of the turn.
 // So a worker takes the store's lock once for many requests.
+//
+// While the store is stalled, claims fail, and reports count as not durable. Their commands stay outstanding:
+// a late report is still stored, and a late claim is released.
 #pragma once
 
 #include <cstddef>
@@ -10,6 +13,7 @@
 #include <memory>
 #include <vector>
 
+#include "base/member_timer.h"
 #include "base/random.h"
 #include "base/uv/loop.h"
 #include "filters/idempotency/local/rounds.h"
@@ -43,14 +47,21 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
     // Remembers one outstanding command. Claimant::store_slot points to the slot, and a Ticket has its index.
     struct Slot {
         std::uint32_t index = 0;
-        Claimant* claimant = nullptr;
+        Claimant* claimant = nullptr;         // null: free or overdue
+        std::optional<Digest> claimed_key{};  // unset for a report
         Instant sent_at{};
     };
 
-    Ticket take_slot(Claimant& claimant);
+    Ticket take_slot(Claimant& claimant, const std::optional<Digest>& claimed_key);
+    void free_slot(const Slot& slot);
 
-    // Frees the slot for another command, and returns the claimant that waited in it.
-    Claimant& free_slot(Slot& slot);
+    // Returns the claimant that waits in the slot, which must then get its callback.
+    static Claimant& take_claimant(Slot& slot);
+
+    void watch_for_stall();
+    void check_for_stall();
+    void give_up(Slot& slot);
+    void on_overdue_reply(Slot& slot, const Reply& reply);
 
     // Answers a command without the store, because too many are outstanding. The reply is delivered later.
     void refuse(Reply reply);
@@ -66,6 +77,8 @@ class LocalClient final : public StoreClient, private uv::TurnEnd {
     std::deque<Slot> slots_;
     std::vector<std::uint32_t> free_slots_;
     std::size_t outstanding_ = 0;
+    std::size_t overdue_ = 0;
+    MemberTimer<&LocalClient::check_for_stall> stall_timer_{*this};
 
     // Holds the callback of each overtake() that awaits its reply, oldest first.
     std::deque<std::function<void(bool)>> overtakes_;

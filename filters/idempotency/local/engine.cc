@@ -117,14 +117,18 @@ void LocalEngine::make_rounds() {
 }
 
 void LocalEngine::make_archiver() {
+    const auto list_packs = [this](PackExpiries packs, std::uint64_t now_micros) {
+        log_->manifest().set_packs(std::move(packs), now_micros);
+    };
     archive_ = std::make_unique<Archive>(*env_.files, Archive::Options{.store = settings_.name,
                                                                        .directory = settings_.path,
                                                                        .max_memory = settings_.max_memory,
                                                                        .memory_limit = env_.memory_limit,
                                                                        .memory_in_use = env_.memory_in_use,
-                                                                       .errors = env_.metrics.errors});
+                                                                       .errors = env_.metrics.errors,
+                                                                       .on_packs_changed = list_packs});
     archiver_ = std::make_unique<Archiver>(settings_, rounds_->table(), *archive_,
-                                           Archiver::Options{.free_bytes = env_.free_bytes,
+                                           Archiver::Options{.measure_volume = env_.measure_volume,
                                                              .in_background = env_.in_background,
                                                              .pack_bytes_max = env_.pack_bytes_max});
     segment_bytes_ = std::min(env_.segment_bytes_max, archiver_->file_bytes());
@@ -141,7 +145,9 @@ Result<std::unique_ptr<wal::FileLock>> LocalEngine::take_lock(const std::string&
         if (locked.lock != nullptr) return std::move(locked.lock);
         if (waited >= env_.lock_timeout)
             return Error{
-                fmt::format("{} is locked by {}: is another outrider using it? Each needs a path of its own",
+                fmt::format("{} is locked by {}: is another outrider using it? Each needs a path of its own. "
+                            "Replicas, and deploys whose old and new process overlap, need a shared store: "
+                            "Redis or PostgreSQL",
                             settings_.path, locked.holder)};
         env_.delay(kLockRetryInterval);
     }
@@ -197,6 +203,7 @@ Result<void> LocalEngine::open_log() {
                                   .segment_bytes = segment_bytes_,
                                   .sync = settings_.sync == config::SyncMode::kGroup,
                                   .clock = env_.clock,
+                                  .opened = env_.wall(),
                                   .sync_seconds = env_.metrics.wal_sync,
                                   .errors = env_.metrics.errors},
                                  on_record, on_end);
@@ -235,6 +242,12 @@ std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& 
     static_cast<void>(commit());
     rounds_->take_replies(replies);
     return taken;
+}
+
+bool LocalEngine::reads_archive(const Command& command) const {
+    const auto* const claim = std::get_if<ClaimCommand>(&command.what);
+    return archive_ && claim != nullptr && !claim->request.person && archive_->may_have(claim->request) &&
+           rounds_->table().find(claim->request.key) == nullptr;
 }
 
 void LocalEngine::rewrite_if_due(Instant now) {
@@ -474,8 +487,18 @@ StoreStatus LocalEngine::status() const {
 
     const Instant now = env_.clock();
     status.shortage = memory_forecast_.shortage(now, memory_usage());
-    if (!log_) return status;
-    status.risks = log_->damage();
+    if (!log_) {
+        status.identity = {.id = fmt::format("{:016x}", env_.identity),
+                           .created = rounds_->wall_of(started_)};
+        return status;
+    }
+
+    status.identity = log_->manifest().identity();
+    status.damage = log_->damage();
+    if (const std::optional<Volume> volume = env_.measure_volume ? env_.measure_volume() : std::nullopt) {
+        status.volume_bytes = volume->used_bytes;
+        status.volume_bytes_max = volume->used_bytes + volume->free_bytes;
+    }
     status.segments = log_->segments();
 
     const Archive::Totals& archived = archive_->totals();

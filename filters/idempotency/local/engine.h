@@ -51,6 +51,9 @@ class LocalEngine {
         // This random value seeds the hash of the table.
         std::uint64_t secret = 0;
 
+        // This random value is the identity of a store of kind memory.
+        std::uint64_t identity = 0;
+
         // open() retries the directory's lock for this long, because a killed predecessor may
         // still hold the lock.
         Duration lock_timeout = std::chrono::seconds(1);
@@ -65,7 +68,7 @@ class LocalEngine {
         Bytes memory_in_use{};
 
         // Archiver::Options describes these three.
-        std::function<std::optional<std::uint64_t>()> free_bytes{};
+        std::function<std::optional<Volume>()> measure_volume{};
         std::function<void(std::function<void()>)> in_background{};
         std::uint64_t pack_bytes_max = Archiver::kFileBytesMax;
 
@@ -82,6 +85,9 @@ class LocalEngine {
     // Runs one round with the first of `commands`, and returns how many were consumed: at least one, if there
     // are any. Appends the replies to `replies`, also those for requests that were parked earlier.
     std::size_t round(std::span<Command> commands, std::vector<Reply>& replies);
+
+    // Returns true if the command is a claim whose result must be read from the archive.
+    bool reads_archive(const Command& command) const;
 
     // Returns true if the last round synced its records.
     bool waited_for_disk() const { return synced_; }

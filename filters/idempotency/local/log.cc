@@ -1,6 +1,7 @@
 #include "filters/idempotency/local/log.h"
 
 #include <algorithm>
+#include <cerrno>
 #include <utility>
 #include <vector>
 
@@ -14,6 +15,9 @@ namespace {
 // This type of the write-ahead log's records stands for the layout in rules/record.h and
 // the digests in rules/key.h.
 constexpr std::uint8_t kRecordType = 2;
+
+// Each write checks that the log still exists, and an idle log does so this often.
+constexpr Duration kPresenceCheckInterval = std::chrono::seconds(1);
 
 std::string loss_text(const wal::Recovery::Damage& damage) {
     return fmt::format("at most {} of its records are lost, from offset {} on", damage.records_max,
@@ -42,6 +46,8 @@ Result<std::unique_ptr<LocalLog>> LocalLog::open(wal::FileSystem& files, Options
     auto opened = wal::Wal::open(files, log->options_.directory, log->wal_options(), take, on_end);
     if (!opened) return opened.error();
     log->adopt(std::move(*opened));
+    if (auto loaded = log->manifest_.load(*log->wal_, log->options_.opened); !loaded) return loaded.error();
+    log->manifest_.update(*log->wal_, log->options_.clock());
     return log;
 }
 
@@ -64,7 +70,9 @@ std::vector<std::string> LocalLog::damage() const {
     std::vector<std::string> names;
     static_cast<void>(files_.list(options_.directory, names));
     std::vector<std::string> sentences;
+    if (std::string missing = manifest_.loss(); !missing.empty()) sentences.push_back(std::move(missing));
     for (const std::string& name : names) {
+        if (name == Manifest::kLossReport) continue;
         std::string loss = name.ends_with(wal::kDamagedSuffix) ? "outrider has logged the loss" : "";
         for (const wal::Recovery::Damage& damage : recovery_.damaged) {
             if (name.starts_with(wal::segment_name(damage.segment))) loss = loss_text(damage);
@@ -76,7 +84,21 @@ std::vector<std::string> LocalLog::damage() const {
     return sentences;
 }
 
+void LocalLog::check_presence() {
+    if (failed()) return;
+    presence_check_at_ = options_.clock() + kPresenceCheckInterval;
+    const std::string path = options_.directory + "/" + wal::segment_name(wal_->last_segment());
+    if (files_.open(path, wal::FileSystem::OpenMode::kRead).error.code != ENOENT) return;
+
+    wal_.reset();
+    problem_ = path +
+               " has vanished, so new keys are refused. Restore the folder, and restart outrider. With an "
+               "empty folder, retries of earlier requests are executed again";
+    log_error("store {}: {}", options_.store, problem_);
+}
+
 Result<std::uint64_t> LocalLog::write(std::span<const std::string_view> records) {
+    check_presence();
     if (failed()) {
         // The failure was already logged, but each refused write is counted.
         if (options_.errors != nullptr) options_.errors->add();
@@ -150,13 +172,14 @@ void LocalLog::rotate_by(Instant time) {
 }
 
 void LocalLog::maintain(std::optional<std::uint64_t> low_water) {
+    const Instant now = options_.clock();
+    if (now >= presence_check_at_) check_presence();
     if (failed()) {
-        if (!reopen_at_) return;
-        const Instant now = options_.clock();
-        if (now >= *reopen_at_) reopen(now);
+        if (reopen_at_ && now >= *reopen_at_) reopen(now);
         return;
     }
-    trim(low_water, options_.clock());
+    trim(low_water, now);
+    if (!failed()) manifest_.update(*wal_, now);
 }
 
 // ---- Reopening --------------------------------------------------------------------------------------------
@@ -226,17 +249,23 @@ void LocalLog::trim(std::optional<std::uint64_t> low_water, Instant now) {
 
 Result<void> LocalLog::release_segments(std::optional<std::uint64_t> low_water, Instant now) {
     const wal::Index before = low_water ? wal::Index{*low_water} : wal_->next_index();
-    // Moved keys must be durable before their old segment goes, even without options.sync.
-    if (const auto end = wal_->end_of_segment(wal_->first_index()); end && *end <= before) {
-        if (auto synced = wal_->sync(); !synced) return synced;
-    }
 
     // Deletion comes first, because a rotation needs room on the disk.
-    if (auto released = wal_->release(before); !released) return released;
+    if (auto released = delete_segments(before); !released) return released;
 
     if (now < rotate_at_.value_or(Instant::max())) return {};
     if (auto rotated = wal_->rotate(); !rotated) return rotated;
     rotate_at_.reset();
+    return delete_segments(before);
+}
+
+Result<void> LocalLog::delete_segments(wal::Index before) {
+    const std::optional<wal::Index> end = wal_->end_of_segment(wal_->first_index());
+    if (!end || *end > before) return {};
+
+    // Moved keys must be durable before their old segment goes, even without options.sync.
+    if (auto synced = wal_->sync(); !synced) return synced;
+    if (auto released = manifest_.release(before); !released) return released;
     return wal_->release(before);
 }
 

@@ -11,6 +11,7 @@
 //     lock throughout. A record reported as failed may turn out to be in the log; that is harmless (see
 //     IdempotencyTable). If the reopened log lacks confirmed records or has another id, the log stays unused
 //     until a restart.
+//   * The last segment or its folder has vanished: the log stays unused until a restart.
 //   * Segments cannot be deleted: deletion is retried after kTrimRetryInterval.
 //   * Records are damaged: open() delivers the intact ones. damage() names the file until it is deleted.
 // Each error is logged once when it begins and once when it ends. problem() describes it meanwhile.
@@ -29,12 +30,12 @@
 #include "base/result.h"
 #include "base/time.h"
 #include "base/wal/wal.h"
+#include "filters/idempotency/local/manifest.h"
 
 namespace outrider::idempotency {
 
 class LocalLog {
   public:
-    // Outrider 0.3 wrote version 1. It must refuse this log, because it would not see the archived keys.
     static constexpr std::uint32_t kVersion = 2;
     static constexpr Duration kReopenFirst = std::chrono::seconds(1);
     static constexpr Duration kReopenMax = std::chrono::seconds(60);
@@ -52,6 +53,9 @@ class LocalLog {
         // If false, a machine crash may lose confirmed records.
         bool sync = true;
         std::function<Instant()> clock;
+
+        // A new log's identity has this age.
+        WallTime opened{};
 
         // Either metric may be null.
         Histogram* sync_seconds = nullptr;
@@ -91,7 +95,10 @@ class LocalLog {
     void set_segment_bytes(std::uint64_t bytes) { wal_->set_segment_bytes(bytes); }
     const wal::Wal& write_ahead_log() const { return *wal_; }
 
-    // Returns a sentence for each damaged file in the directory. It reads the directory.
+    // The log keeps the manifest's segments up to date, and its owner the packs.
+    Manifest& manifest() { return manifest_; }
+
+    // Returns a sentence for each damaged file, and one for missing files. It reads the directory.
     std::vector<std::string> damage() const;
 
     std::uint64_t disk_bytes() const { return wal_ != nullptr ? wal_->disk_bytes() : 0; }
@@ -104,10 +111,15 @@ class LocalLog {
     const wal::Recovery& recovery() const { return recovery_; }
 
   private:
-    LocalLog(wal::FileSystem& files, Options options) : files_(files), options_(std::move(options)) {}
+    LocalLog(wal::FileSystem& files, Options options)
+        : files_(files), options_(std::move(options)), manifest_(files, options_.store, options_.directory) {}
 
     void adopt(std::unique_ptr<wal::Wal> wal);
     Result<void> sync();
+
+    // Makes the log fail for good if its last segment has lost its name. Writes to a deleted file succeed.
+    void check_presence();
+
     void on_write_failed(const std::string& what);
     void on_write_succeeded();
 
@@ -120,12 +132,15 @@ class LocalLog {
     void trim(std::optional<std::uint64_t> low_water, Instant now);
 
     Result<void> release_segments(std::optional<std::uint64_t> low_water, Instant now);
+    Result<void> delete_segments(wal::Index before);
     wal::WalOptions wal_options() const {
         return {.segment_bytes = options_.segment_bytes, .skip_damage = true, .version = kVersion};
     }
 
     wal::FileSystem& files_;
     const Options options_;
+    Manifest manifest_;
+    Instant presence_check_at_{};
     std::unique_ptr<wal::Wal> wal_;  // null after a failed reopen
     wal::Recovery recovery_;
     std::uint64_t log_id_ = 0;

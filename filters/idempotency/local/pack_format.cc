@@ -225,4 +225,30 @@ std::optional<ArchiveHead> decode_archive_head(std::string_view bytes) {
     return head;
 }
 
+std::string encode_manifest(const ManifestContent& content) {
+    IndexWords words{content.log_id, static_cast<std::uint64_t>(content.created.unix_micros),
+                     content.first_record, content.last_segment};
+    for (const auto& [id, expiry] : content.packs) {
+        words.push_back(id);
+        words.push_back(expiry);
+    }
+    return encode_checked(words, /*seed=*/0);
+}
+
+std::optional<ManifestContent> decode_manifest(std::string_view bytes) {
+    constexpr std::size_t kFixedWords = 4;
+    if (bytes.size() < (1 + kFixedWords) * kPackWordBytes) return std::nullopt;
+    const std::optional<IndexWords> checked = decode_checked(bytes, bytes.size(), /*seed=*/0);
+    if (!checked || checked->size() % 2 != 0) return std::nullopt;
+
+    const IndexWords& words = *checked;
+    ManifestContent content{.log_id = words[0],
+                            .created = {static_cast<std::int64_t>(words[1])},
+                            .first_record = words[2],
+                            .last_segment = words[3]};
+    for (std::size_t i = kFixedWords; i < words.size(); i += 2)
+        content.packs[words[i]] = words[i + 1];
+    return content;
+}
+
 }  // namespace outrider::idempotency

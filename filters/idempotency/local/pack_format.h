@@ -18,11 +18,13 @@
 //               its words has 40 bits of a salted hash, and below them an entry's offset divided by 8.
 //
 // The file "archive" holds three words: the check of the other two, and the members of ArchiveHead.
+// The file "manifest" holds the check of its other words, and the members of ManifestContent.
 #pragma once
 
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -134,12 +136,29 @@ struct ArchiveHead {
     std::int64_t offset_micros = 0;
 };
 
+// Maps the id of each pack to its PackSummary::last_expiry.
+using PackExpiries = std::map<std::uint64_t, std::uint64_t>;
+
+// Holds the content of the file "manifest" (local/manifest.h).
+struct ManifestContent {
+    std::uint64_t log_id = 0;
+    WallTime created{};
+
+    // The log needs its segments from the one with this record, up to the one with this name.
+    std::uint64_t first_record = 0;
+    std::uint64_t last_segment = 0;
+
+    PackExpiries packs{};
+};
+
 std::string encode_archive_head(const ArchiveHead& head);
+std::string encode_manifest(const ManifestContent& content);
 
 // These return nullopt for damaged bytes.
 std::optional<PackSummary> decode_pack_summary(std::string_view bytes, std::uint64_t salt,
                                                std::uint64_t pack_id);
 std::optional<IndexWords> decode_pack_section(std::string_view bytes, std::uint64_t check);
 std::optional<ArchiveHead> decode_archive_head(std::string_view bytes);
+std::optional<ManifestContent> decode_manifest(std::string_view bytes);
 
 }  // namespace outrider::idempotency

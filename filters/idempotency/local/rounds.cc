@@ -146,9 +146,7 @@ std::optional<ClaimResult> LocalRounds::archived_result(const Arrival& arrival,
     if (!ask_archive_ || arrival.request.person) return std::nullopt;
     const KeyState* const own = table_.find(arrival.request.key);
     if (own != nullptr && !would_forward(*own, arrival, policy)) return std::nullopt;
-    std::optional<ClaimResult> result = ask_archive_(arrival, policy);
-    if (result) ++archived_results_;
-    return result;
+    return ask_archive_(arrival, policy);
 }
 
 void LocalRounds::cancel_request(Ticket ticket) {
@@ -292,7 +290,6 @@ void LocalRounds::end_round() {
     encoded_.clear();
     record_infos_.clear();
     claims_.clear();
-    archived_results_ = 0;
     settle_replies_.clear();
 }
 

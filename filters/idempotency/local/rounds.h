@@ -120,9 +120,6 @@ class LocalRounds {
     // set_wall() ignores smaller steps of the wall clock.
     static constexpr Duration kClockStep = std::chrono::seconds(1);
 
-    // A round ends after this many results from the archive, because each may have waited for the disk.
-    static constexpr std::size_t kArchivedResultsMax = 16;
-
     // Returns the result for a request whose key or operation has left the table, or else nullopt.
     using AskArchive = std::function<std::optional<ClaimResult>(const Arrival&, const IdempotencyPolicy&)>;
 
@@ -167,9 +164,7 @@ class LocalRounds {
     std::size_t record_bytes() const { return encoded_.size(); }
 
     // Returns true when the caller should apply no further command in this round.
-    bool full() const {
-        return encoded_.size() >= limits_.round_bytes || archived_results_ >= kArchivedResultsMax;
-    }
+    bool full() const { return encoded_.size() >= limits_.round_bytes; }
 
     // Returns the records to append, in order. They are valid until the round ends.
     std::vector<std::string_view> records() const;
@@ -301,7 +296,6 @@ class LocalRounds {
     // Indexes the elements of replies_ that failed() must mark as not durable.
     std::vector<std::size_t> settle_replies_;
 
-    std::size_t archived_results_ = 0;
     bool memory_full_ = false;
     std::vector<Reply> replies_;
 };

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/log.h"
 #include "base/process_limits.h"
 #include "base/task_thread.h"
@@ -19,20 +20,14 @@ namespace {
 // The engine reads the wall clock at least this often, since the clock may be set at any time.
 constexpr Duration kSleepMax = std::chrono::seconds(1);
 
-// Like df(1), this leaves out the blocks that are reserved for root.
-void describe_volume(const std::string& directory, StoreStatus& status) {
-    std::error_code error;
-    const std::filesystem::space_info space = std::filesystem::space(directory, error);
-    if (error) return;
-    status.volume_bytes = space.capacity - space.free;
-    status.volume_bytes_max = status.volume_bytes + space.available;
-}
+// If the store's thread takes longer, the last status is shown.
+constexpr Duration kStatusWaitMax = std::chrono::seconds(1);
 
-std::optional<std::uint64_t> free_bytes_of(const std::string& directory) {
+std::optional<Volume> volume_of(const std::string& directory) {
     std::error_code error;
     const std::filesystem::space_info space = std::filesystem::space(directory, error);
     if (error || space.capacity == 0) return std::nullopt;
-    return space.available;
+    return Volume{.used_bytes = space.capacity - space.free, .free_bytes = space.available};
 }
 
 }  // namespace
@@ -44,17 +39,18 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
     const Instant begin = uv::read_clock();
     const auto writer = settings.kind == config::StoreKind::kLog ? std::make_shared<TaskThread>() : nullptr;
     const auto in_background = [writer](std::function<void()> task) { writer->submit(std::move(task)); };
-    const auto free_bytes = [path = settings.path] { return free_bytes_of(path); };
+    const auto measure_volume = [path = settings.path] { return volume_of(path); };
     auto engine = LocalEngine::open(settings, {.files = options.files,
                                                .clock = uv::read_clock,
                                                .wall = uv::read_wall_clock,
                                                .secret = uv::random_seed(),
+                                               .identity = uv::random_seed(),
                                                .lock_timeout = options.lock_timeout,
                                                .delay = [](Duration d) { std::this_thread::sleep_for(d); },
                                                .metrics = options.metrics,
                                                .memory_limit = memory_limit(),
                                                .memory_in_use = memory_in_use(),
-                                               .free_bytes = free_bytes,
+                                               .measure_volume = measure_volume,
                                                .in_background = in_background});
     if (!engine) return engine.error();
 
@@ -71,7 +67,7 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
 LocalStore::LocalStore(std::unique_ptr<LocalEngine> engine, const config::StoreSettings& settings,
                        uv::Loop& main)
     : engine_(std::move(engine)),
-      directory_(settings.path),
+      settings_(settings),
       commands_max_(settings.max_waiting + kCommandsMax),
       main_(main),
       thread_([this] { run(); }) {}
@@ -85,34 +81,63 @@ LocalStore::~LocalStore() {
     thread_.join();
 }
 
+template <typename T, typename Work>
+void LocalStore::ask(Duration wait, std::function<void(Result<T>)> done, Work work) {
+    // Only the first result counts.
+    const std::function<void(const Result<T>&)> finish =
+        [waiting = std::make_shared<decltype(done)>(std::move(done))](const Result<T>& result) {
+            const auto first = std::exchange(*waiting, nullptr);
+            if (first) first(result);
+        };
+    const auto give_up = [finish, problem = stall_problem()] { finish(Error{problem}); };
+    if (stalled(main_.now())) {
+        main_.post(give_up);
+        return;
+    }
+
+    if (settings_.kind == config::StoreKind::kLog) main_.after(wait, give_up);
+    submit([this, finish, work] { main_.post([finish, result = work()] { finish(result); }); });
+}
+
 void LocalStore::inspect(const Digest& key, std::function<void(Result<KeyView>)> done) {
-    submit([this, key, done = std::move(done)](LocalEngine& engine, std::vector<Reply>&) {
-        main_.post([done, view = engine.inspect(key)] { done(view); });
-    });
+    ask(settings_.operation_timeout, std::move(done), [this, key] { return engine_->inspect(key); });
 }
 
 void LocalStore::list(const KeyQuery& query, std::function<void(Result<KeyPage>)> done) {
-    submit([this, query, done = std::move(done)](LocalEngine& engine, std::vector<Reply>&) {
-        main_.post([done, page = engine.list(query)]() mutable { done(std::move(page)); });
-    });
+    ask(settings_.operation_timeout, std::move(done), [this, query] { return engine_->list(query); });
 }
 
 void LocalStore::resolve(const Digest& key, const Resolution& resolution,
                          std::function<void(Result<Resolved>)> done) {
-    submit([this, key, resolution, done = std::move(done)](LocalEngine& engine, std::vector<Reply>& replies) {
-        main_.post([done, resolved = engine.resolve(key, resolution, replies)] { done(resolved); });
-    });
+    ask(settings_.operation_timeout, std::move(done),
+        [this, key, resolution] { return engine_->resolve(key, resolution, replies_); });
 }
 
 void LocalStore::status(std::function<void(StoreStatus)> done) {
-    submit([this, done = std::move(done)](LocalEngine& engine, std::vector<Reply>&) {
-        StoreStatus found = engine.status();
-        if (engine.log() != nullptr) describe_volume(directory_, found);
-        main_.post([done, found] { done(found); });
-    });
+    StoreStatus fallback = *last_status_;
+    if (stalled(main_.now())) {
+        fallback.ok = false;
+        fallback.full = false;
+        fallback.problem = stall_problem();
+    }
+    const auto report = [last = last_status_, fallback, done = std::move(done)](Result<StoreStatus> found) {
+        if (found) *last = *found;
+        done(found ? *found : fallback);
+    };
+    ask<StoreStatus>(kStatusWaitMax, report, [this] { return engine_->status(); });
 }
 
 // ---- Any thread -------------------------------------------------------------------------------------------
+
+Instant LocalStore::stalls_at(Instant now) const {
+    if (settings_.kind != config::StoreKind::kLog) return Instant::max();
+    return std::min(busy_since_.load(), now) + settings_.operation_timeout;
+}
+
+std::string LocalStore::stall_problem() const {
+    return fmt::format("the disk of {} does not respond within operation_timeout; check that disk",
+                       settings_.path);
+}
 
 std::unique_ptr<StoreClient> LocalStore::connect(uv::Loop& loop, const StoreMetrics& metrics) {
     auto handle = std::make_shared<ClientHandle>();
@@ -130,6 +155,7 @@ void LocalStore::enqueue(std::vector<Command>& commands) {
     std::unique_lock lock(mutex_);
     if (queue_.empty()) {
         queue_.swap(commands);
+        queued_at_ = uv::read_clock();
     } else {
         std::move(commands.begin(), commands.end(), std::back_inserter(queue_));
     }
@@ -152,39 +178,75 @@ void LocalStore::wake_if_idle(std::unique_lock<std::mutex>& lock) {
 // ---- The store's thread -----------------------------------------------------------------------------------
 
 void LocalStore::run() {
+    run_rounds({});  // loads the archive
+    loaded_at_ = uv::read_clock();
+
     std::vector<Command> commands;
     std::vector<AdminTask> tasks;
-    std::vector<Reply> replies;
     std::vector<std::uint32_t> closed;
     while (wait_for_work(commands, tasks)) {
+        const Instant begin = uv::read_clock();
         for (const Command& command : commands) {
             if (std::holds_alternative<ClientGone>(command.what)) closed.push_back(command.ticket.client);
         }
-
-        std::size_t taken = 0;
-        do {
-            const std::size_t before = taken;
-            taken += engine_->round(std::span(commands).subspan(taken), replies);
-            commit_delay_.finished(taken - before, engine_->waited_for_disk());
-            for (const AdminTask& task : tasks)
-                task(*engine_, replies);
-            tasks.clear();
-            dispatch_replies(replies);
-            engine_->maintain();
-            memory_bytes_.store(engine_->memory_bytes(), std::memory_order_relaxed);
-        } while (taken < commands.size());
-
+        set_old_retries_aside(commands);
+        run_rounds(commands);
         commands.clear();
         forget_closed(std::exchange(closed, {}));
+
+        for (const AdminTask& task : std::exchange(tasks, {}))
+            task();
+        serve_old_retries(uv::read_clock() - begin);
+        dispatch_replies();
     }
     engine_->finish();
+}
+
+void LocalStore::run_rounds(std::span<Command> commands) {
+    do {
+        const std::size_t taken = engine_->round(commands, replies_);
+        commands = commands.subspan(taken);
+        commit_delay_.finished(taken, engine_->waited_for_disk());
+
+        // A client that has its reply must not find the store stalled by that same command.
+        if (commands.empty() && busy_since_.load() != Instant::max()) busy_since_ = uv::read_clock();
+        dispatch_replies();
+        engine_->maintain();
+        memory_bytes_.store(engine_->memory_bytes(), std::memory_order_relaxed);
+    } while (!commands.empty());
+}
+
+void LocalStore::set_old_retries_aside(std::vector<Command>& commands) {
+    std::erase_if(commands, [this](const Command& command) {
+        if (!engine_->reads_archive(command)) return false;
+        old_retries_.push_back(command);
+        return true;
+    });
+}
+
+void LocalStore::serve_old_retries(Duration time) {
+    Instant now = uv::read_clock();
+    for (const Instant end = now + time; !old_retries_.empty() && now <= end; now = uv::read_clock()) {
+        busy_since_ = now;
+        Command& command = old_retries_.front();
+        const Instant arrived = std::max(std::get<ClaimCommand>(command.what).arrived, loaded_at_);
+        if (now - arrived < settings_.operation_timeout) {
+            engine_->round({&command, 1}, replies_);
+        } else {
+            // As after a failed read, StoreFailed could let on_store_error execute the request again.
+            replies_.push_back({.ticket = command.ticket, .what = Conflict{ConflictReason::kInFlight}});
+        }
+        old_retries_.pop_front();
+        dispatch_replies();
+    }
 }
 
 bool LocalStore::wait_for_work(std::vector<Command>& commands, std::vector<AdminTask>& tasks) {
     const std::optional<Instant> due = engine_->next_due();
     std::unique_lock lock(mutex_);
     const auto ready = [this] { return stopping_ || !queue_.empty() || !tasks_.empty(); };
-    if (!ready()) {
+    busy_since_ = Instant::max();
+    if (!ready() && old_retries_.empty()) {
         const Instant now = uv::read_clock();
         idle_ = true;
         // An overdue time skips the wait; subtracting from Instant::min() would overflow.
@@ -194,6 +256,7 @@ bool LocalStore::wait_for_work(std::vector<Command>& commands, std::vector<Admin
     }
 
     yield_for_more_commands(lock);
+    busy_since_ = queue_.empty() ? uv::read_clock() : std::max(queued_at_, loaded_at_);
     commands.swap(queue_);
     tasks.swap(tasks_);
     return !stopping_ || !commands.empty() || !tasks.empty();
@@ -211,11 +274,11 @@ void LocalStore::yield_for_more_commands(std::unique_lock<std::mutex>& lock) {
     }
 }
 
-void LocalStore::dispatch_replies(std::vector<Reply>& replies) {
-    if (replies.empty()) return;
-    for (Reply& reply : replies)
+void LocalStore::dispatch_replies() {
+    if (replies_.empty()) return;
+    for (Reply& reply : replies_)
         replies_by_client_[reply.ticket.client].push_back(std::move(reply));
-    replies.clear();
+    replies_.clear();
 
     std::vector<std::pair<std::shared_ptr<ClientHandle>, std::vector<Reply>>> out;
     {
@@ -241,6 +304,7 @@ void LocalStore::post(const std::shared_ptr<ClientHandle>& handle, std::vector<R
 
 void LocalStore::forget_closed(const std::vector<std::uint32_t>& ids) {
     if (ids.empty()) return;
+    std::erase_if(old_retries_, [&](const Command& command) { return contains(ids, command.ticket.client); });
     const std::lock_guard lock(mutex_);
     for (const std::uint32_t id : ids)
         clients_.erase(id);

@@ -5,6 +5,12 @@
 // Group commit needs no timer: commands accumulate while a sync runs, and slightly longer after
 // a large round (local/commit_delay.h).
 //
+// Retries of archived keys read the disk, and so have a queue of their own. While other commands wait, that
+// queue gets half of the thread's time.
+//
+// A log store is "stalled" while its thread has been busy with the same work for operation_timeout. A call to
+// the disk cannot be interrupted, so the clients and the main thread then reply in the store's place.
+//
 // Bounds: with max_waiting + kCommandsMax commands outstanding, a client's further claims get StoreFailed.
 // Reports, whose number follows from the exchanges in flight, are refused at twice that bound.
 #pragma once
@@ -12,6 +18,7 @@
 #include <chrono>
 #include <condition_variable>
 #include <cstdint>
+#include <deque>
 #include <functional>
 #include <map>
 #include <memory>
@@ -20,6 +27,7 @@
 #include <thread>
 #include <vector>
 
+#include "base/log_throttle.h"
 #include "base/result.h"
 #include "base/uv/loop.h"
 #include "base/wal/posix_files.h"
@@ -60,6 +68,7 @@ class LocalStore final : public Store {
     void resolve(const Digest& key, const Resolution& resolution,
                  std::function<void(Result<Resolved>)> done) override;
     void status(std::function<void(StoreStatus)> done) override;
+    std::uint64_t backlog() const override { return overdue_commands_; }
     std::uint64_t local_memory() const override { return memory_bytes_.load(std::memory_order_relaxed); }
 
   private:
@@ -76,31 +85,45 @@ class LocalStore final : public Store {
         LocalClient* client = nullptr;
     };
 
-    // Runs between two rounds, and may add to the replies of the earlier round.
-    using AdminTask = std::function<void(LocalEngine&, std::vector<Reply>&)>;
+    // Runs between two rounds, and may add to replies_.
+    using AdminTask = std::function<void()>;
 
     LocalStore(std::unique_ptr<LocalEngine> engine, const config::StoreSettings& settings, uv::Loop& main);
 
-    // Any thread may call these functions. enqueue() leaves `commands` empty.
+    // Runs `work` on the store's thread. `done` gets its result on the main thread, or an error after `wait`.
+    template <typename T, typename Work>
+    void ask(Duration wait, std::function<void(Result<T>)> done, Work work);
+
+    // Any thread may call these functions. enqueue() leaves `commands` empty. stalls_at() returns the
+    // earliest time at which the store can be stalled.
+    Instant stalls_at(Instant now) const;
+    bool stalled(Instant now) const { return now >= stalls_at(now); }
+    std::string stall_problem() const;
     void enqueue(std::vector<Command>& commands);
     void submit(AdminTask task);
     void wake_if_idle(std::unique_lock<std::mutex>& lock);
 
     // These functions run on the store's thread.
     void run();
+    void run_rounds(std::span<Command> commands);
+
+    // Moves the claims that read the archive from `commands` to old_retries_.
+    void set_old_retries_aside(std::vector<Command>& commands);
+
+    // Serves at least one of old_retries_, and further ones for about `time`.
+    void serve_old_retries(Duration time);
 
     // Returns false when the store is stopping and no work is left.
     bool wait_for_work(std::vector<Command>& commands, std::vector<AdminTask>& tasks);
 
     void yield_for_more_commands(std::unique_lock<std::mutex>& lock);
-    void dispatch_replies(std::vector<Reply>& replies);
+    void dispatch_replies();
     static void post(const std::shared_ptr<ClientHandle>& handle, std::vector<Reply> replies);
     void forget_closed(const std::vector<std::uint32_t>& ids);
 
     const std::unique_ptr<LocalEngine> engine_;
 
-    // Only a store of kind log has a directory.
-    const std::string directory_;
+    const config::StoreSettings settings_;
 
     // A client with this many outstanding commands refuses further claims.
     const std::size_t commands_max_;
@@ -108,19 +131,34 @@ class LocalStore final : public Store {
     uv::Loop& main_;
     std::atomic<std::uint64_t> memory_bytes_{engine_->memory_bytes()};
 
+    // The thread's present work has waited since this time. Instant::max() means that the thread is idle, or
+    // loads the archive.
+    std::atomic<Instant> busy_since_{Instant::max()};
+
+    // Counts the outstanding commands for which no request waits any more.
+    std::atomic<std::uint64_t> overdue_commands_{0};
+
+    LogThrottle stall_log_;
+
+    // Only the main thread uses this status. Its callbacks may outlive the store.
+    const std::shared_ptr<StoreStatus> last_status_ = std::make_shared<StoreStatus>(engine_->status());
+
     // The mutex guards the members of this group.
     std::mutex mutex_;
     std::condition_variable wake_;
     std::vector<Command> queue_;
+    Instant queued_at_{};  // of the first command
     std::vector<AdminTask> tasks_;
     std::map<std::uint32_t, std::shared_ptr<ClientHandle>> clients_;
     std::uint32_t last_client_ = 0;
     bool idle_ = false;
     bool stopping_ = false;
 
-    CommitDelay commit_delay_;  // store thread only
-
-    // Groups one round's replies by client. Only the store's thread uses it.
+    // Only the store's thread uses the members of this group.
+    CommitDelay commit_delay_;
+    Instant loaded_at_{};
+    std::deque<Command> old_retries_;
+    std::vector<Reply> replies_;
     std::map<std::uint32_t, std::vector<Reply>> replies_by_client_;
 
     // The thread is declared last, because it uses the other members from its start.

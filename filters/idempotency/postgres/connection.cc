@@ -31,6 +31,7 @@ constexpr const char* kIsolationSql = "SET transaction_isolation = 'read committ
 //   * If our machine vanishes halfway through a batch, only TCP's timers free the locks of the batch's keys.
 //     By default those timers take two hours.
 //   * Without a generic plan, the server would plan the first five calls of each function in each batch.
+//   * A role may hide warnings, but on_notice() needs them.
 constexpr const char* kSetUpSql =
     "SELECT outrider.version(), current_setting('transaction_read_only') = 'on', "
     "set_config('statement_timeout', $1, true), "
@@ -38,7 +39,7 @@ constexpr const char* kSetUpSql =
     "ELSE coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on') END, true), "
     "set_config('tcp_keepalives_idle', '10', true), set_config('tcp_keepalives_interval', '5', true), "
     "set_config('tcp_user_timeout', '20000', true), set_config('plan_cache_mode', 'force_generic_plan', "
-    "true)";
+    "true), set_config('client_min_messages', 'warning', true)";
 
 // Plain SQL cannot raise an error. So a division by zero aborts the batch if the schema has another version.
 constexpr const char* kGuardSql = "SELECT 1 / (outrider.version() = $1)::integer";
@@ -79,9 +80,8 @@ Problem problem_of(std::string_view where, const Rows& error) {
     return server_problem(where, sqlstate, message);
 }
 
-template <typename Calls>
-void fail_all(Calls calls, const Failure& failure) {
-    for (auto& call : calls) {
+void fail_all(const std::vector<Call>& calls, const Failure& failure) {
+    for (const Call& call : calls) {
         if (call.done) call.done(failure);
     }
 }
@@ -101,17 +101,14 @@ Connection::~Connection() {
 // ---- Connecting -------------------------------------------------------------------------------------------
 
 void Connection::connect() {
-    connector_.emplace(loop_, settings_, password_, [this](Result<Handle> connected) {
-        on_connect_result(std::move(connected));
-        arm_reply_deadline();
-    });
+    connector_.emplace(loop_, settings_, password_,
+                       [this](Result<Handle> connected) { on_connect_result(std::move(connected)); });
     // This leaves time to pass over two dead hosts.
     loop_.schedule(connect_deadline_, 3 * timeout_per_host(settings_));
 }
 
 // The attempt goes on, and no other starts, so hanging lookups cannot pile up threads.
-void Connection::on_connect_deadline(Instant now) {
-    expire_calls(now);
+void Connection::on_connect_deadline() {
     connect_failed(connect_problem("no connection within connect_timeout; check DNS and the store's url"));
 }
 
@@ -131,16 +128,21 @@ void Connection::on_connect_result(Result<Handle> connected) {
         return;
     }
     poll_ = std::move(*poll);
-    send_batch();
+    PQsetNoticeReceiver(handle_.get(), on_notice, this);
+    send_batch(
+        {{.statement = Statement(kHungCommitSql).micros(settings_.operation_timeout), .done = nullptr}});
+}
+
+// The warning has no SQLSTATE of its own, and its text may be translated.
+void Connection::on_notice(void* connection, const PGresult* notice) {
+    const char* const source = PQresultErrorField(notice, PG_DIAG_SOURCE_FUNCTION);
+    if (source != nullptr && std::string_view(source) == "SyncRepWaitForLSN")
+        static_cast<Connection*>(connection)->listener_.on_unreplicated_commit();
 }
 
 void Connection::connect_failed(const Problem& problem) {
     connect_failure_ = problem;
-    queued_bytes_ = 0;
-    auto unsent = std::exchange(queue_, {});
-    listener_.on_connect_failed();
-    listener_.on_problem(problem);
-    fail_all(std::move(unsent), {.problem = problem, .in_doubt = false});
+    listener_.on_connect_failed(problem);
 }
 
 void Connection::disconnect(const Problem& problem, bool in_doubt) {
@@ -159,7 +161,7 @@ void Connection::disconnect(const Problem& problem, bool in_doubt) {
     // Servers and poolers close idle connections. That is a problem only if the next attempt fails.
     if (!batch) return;
     listener_.on_problem(problem);
-    fail_all(std::move(batch->calls), {problem, in_doubt});
+    fail_all(batch->calls, {problem, in_doubt});
 }
 
 void Connection::close_socket() {
@@ -186,46 +188,19 @@ void Connection::on_socket_error() {
 
 // ---- Sending ----------------------------------------------------------------------------------------------
 
-std::optional<Problem> Connection::refusal() const {
-    if (queue_.size() < kQueuedMax && queued_bytes_ < kQueuedBytesMax) return connect_failure_;
-    return Problem{"too many statements wait for PostgreSQL; check its load"};
-}
-
-void Connection::submit(Statement statement, std::function<void(Reply)> done) {
-    require(!refusal(), "a statement needs a connection that accepts it");
-    queued_bytes_ += statement.size();
-    queue_.push_back({.statement = std::move(statement),
-                      .done = std::move(done),
-                      .deadline = loop_.now() + settings_.operation_timeout});
-    loop_.add_turn_end(*this);
-}
-
-void Connection::on_turn_end() {
-    if (tested_ && !batch_ && !queue_.empty()) send_batch();
-    arm_reply_deadline();
-}
-
-void Connection::send_batch() {
+void Connection::send_batch(std::vector<Call> calls) {
+    require(!batch_, "a connection runs one batch at a time");
     Batch& batch = batch_.emplace(Batch{});
+    batch.calls = std::move(calls);
     batch.broken_at = loop_.now() + std::max(2 * settings_.operation_timeout, kBrokenBatchMin);
-
-    std::size_t bytes = 0;
-    bool flush = false;
-    while (tested_ && !queue_.empty() && batch.calls.size() < kBatchMax && bytes < kBatchBytesMax) {
-        bytes += queue_.front().statement.size();
-        flush |= queue_.front().statement.flush() == Flush::kYes;
-        batch.calls.push_back(std::move(queue_.front()));
-        queue_.pop_front();
-    }
-    queued_bytes_ -= bytes;
+    arm_reply_deadline();
+    const bool flush = std::ranges::any_of(
+        batch.calls, [](const Call& call) { return call.statement.flush() == Flush::kYes; });
 
     // Grouping equal statements saves work: the server parses the SQL again whenever it differs from the
     // previous statement's.
     std::stable_partition(batch.calls.begin(), batch.calls.end(),
                           [](const Call& call) { return !call.statement.goes_last(); });
-    if (!tested_)
-        batch.calls.push_back(
-            {.statement = Statement(kHungCommitSql).micros(settings_.operation_timeout), .done = nullptr});
 
     PGconn* const connection = handle_.get();
     bool sent = true;
@@ -323,7 +298,7 @@ void Connection::finish_batch() {
     }
 
     Batch batch = *std::exchange(batch_, std::nullopt);
-    loop_.add_turn_end(*this);
+    loop_.cancel(reply_deadline_);
     if (!committed) {
         roll_back(std::move(batch), failed);
         return;
@@ -348,39 +323,29 @@ void Connection::roll_back(Batch batch, std::size_t failed) {
     listener_.on_problem(problem);
     const std::size_t culprit = failed - kPreambleSize;
     if (problem.kind != Problem::Kind::kStatement || culprit >= batch.calls.size()) {
-        fail_all(std::move(batch.calls), {.problem = problem, .in_doubt = false});
+        fail_all(batch.calls, {.problem = problem, .in_doubt = false});
         return;
     }
 
-    // One request's values must not fail the other statements, so those return to the queue's
-    // front, in their order.
-    for (std::size_t remaining = batch.calls.size(); remaining > 0; --remaining) {
-        const std::size_t i = remaining - 1;
-        if (i == culprit || !batch.calls[i].done) continue;
-        queued_bytes_ += batch.calls[i].statement.size();
-        queue_.push_front(std::move(batch.calls[i]));
-    }
-    std::ranges::stable_sort(queue_, {}, &Call::deadline);
-    if (batch.calls[culprit].done) batch.calls[culprit].done(Failure{.problem = problem, .in_doubt = false});
+    // One request's values must not fail the other statements.
+    const auto done = std::exchange(batch.calls[culprit].done, nullptr);
+    std::erase_if(batch.calls, [](const Call& call) { return !call.done; });
+    listener_.on_rolled_back(std::move(batch.calls));
+    if (done) done(Failure{.problem = problem, .in_doubt = false});
 }
 
 // ---- Time -------------------------------------------------------------------------------------------------
 
-// All calls have the same timeout, so the queue expires in order.
 void Connection::arm_reply_deadline() {
-    Instant due = queue_.empty() ? Instant::max() : queue_.front().deadline;
-    if (batch_) {
-        due = std::min(due, batch_->broken_at);
-        for (const Call& call : batch_->calls) {
-            if (call.done) due = std::min(due, call.deadline);
-        }
-    }
-
-    if (due == Instant::max()) {
+    if (!batch_) {
         loop_.cancel(reply_deadline_);
-    } else {
-        loop_.timers().schedule(reply_deadline_, due);
+        return;
     }
+    Instant due = batch_->broken_at;
+    for (const Call& call : batch_->calls) {
+        if (call.done) due = std::min(due, call.deadline);
+    }
+    loop_.timers().schedule(reply_deadline_, due);
 }
 
 void Connection::on_reply_deadline(Instant now) {
@@ -392,26 +357,18 @@ void Connection::on_reply_deadline(Instant now) {
 }
 
 void Connection::expire_calls(Instant now) {
-    std::vector<std::function<void(Reply)>> sent;
-    if (batch_) {
-        for (Call& call : batch_->calls) {
-            if (call.done && call.deadline <= now) sent.push_back(std::exchange(call.done, nullptr));
-        }
+    if (!batch_) return;
+    for (Call& call : batch_->calls) {
+        if (!call.done || call.deadline > now) continue;
+        const Problem problem = timeout_problem(where_);
+        listener_.on_problem(problem);
+        std::exchange(call.done, nullptr)(Failure{.problem = problem, .in_doubt = true});
     }
+}
 
-    std::vector<Call> unsent;
-    for (; !queue_.empty() && queue_.front().deadline <= now; queue_.pop_front()) {
-        queued_bytes_ -= queue_.front().statement.size();
-        unsent.push_back(std::move(queue_.front()));
-    }
-    if (sent.empty() && unsent.empty()) return;
-
-    const Problem problem = handle_ != nullptr ? timeout_problem(where_)
-                                               : connect_problem("no connection within operation_timeout");
-    listener_.on_problem(problem);
-    for (const auto& done : sent)
-        done(Failure{.problem = problem, .in_doubt = true});
-    fail_all(std::move(unsent), {.problem = problem, .in_doubt = false});
+Problem Connection::wait_problem() const {
+    return handle_ != nullptr ? timeout_problem(where_)
+                              : connect_problem("no connection within operation_timeout");
 }
 
 }  // namespace outrider::idempotency::postgres

@@ -1,9 +1,8 @@
 // One thread's connection to PostgreSQL. It runs statements in batches, and reconnects whenever it breaks.
 //
-// The statements of one turn of the loop form a batch, in libpq's pipeline mode. A batch ends with one Sync,
-// so it is one transaction with one flush of the server's log. Statements that come while a batch is in
-// flight form the next batch. A second Sync in flight would confuse PgBouncer, and the server runs one batch
-// at a time anyway.
+// A batch uses libpq's pipeline mode. It ends with one Sync, so it is one transaction with one flush of the
+// server's log. A second Sync in flight would confuse PgBouncer, and the server runs one batch at a time
+// anyway. So other statements wait in the Batcher (postgres/batcher.h).
 //
 // Each batch begins with a preamble, which sets up its transaction and checks the schema's version. So
 // nothing depends on the session, and PgBouncer's transaction mode works. The first batch of a connection
@@ -14,18 +13,17 @@
 //
 // Invariants
 //   * A statement gets rows only after its batch has committed.
-//   * Each statement gets exactly one reply within operation_timeout, unless the Connection is destroyed.
+//   * Each call gets one reply by its deadline, or is handed back, unless the Connection is destroyed.
 //   * Statements run in order, apart from Statement::go_last(). One runs again only if its batch is known to
 //     be rolled back.
-//   * Callbacks run inside a Loop::Event, never from within submit() or the constructor. They may submit, but
-//     must not destroy the Connection.
+//   * Callbacks run inside a Loop::Event, and must not destroy the Connection.
 #pragma once
 
 #include <cstddef>
-#include <deque>
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <variant>
 #include <vector>
@@ -50,17 +48,14 @@ struct Failure {
 
 using Reply = std::variant<Failure, Rows>;
 
-class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
+struct Call {
+    Statement statement;
+    std::function<void(Reply)> done;  // null: timed out
+    Instant deadline{};
+};
+
+class Connection final : private uv::Poll::Handler {
   public:
-    // These bound the statements that wait for a batch, and the bytes of their parameters.
-    static constexpr std::size_t kQueuedMax = 10'000;
-    static constexpr std::size_t kQueuedBytesMax = std::size_t{64} << 20;
-
-    // These bound one batch.
-    // A claim holds two slots of the server's lock table, which the application needs too.
-    static constexpr std::size_t kBatchMax = 64;
-    static constexpr std::size_t kBatchBytesMax = std::size_t{1} << 20;
-
     class Listener {
       public:
         // A new connection has passed its test.
@@ -68,14 +63,19 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
 
         // An attempt to connect has failed. A connection that breaks causes this call only if the next
         // attempt fails.
-        virtual void on_connect_failed() {}
+        virtual void on_connect_failed(const Problem& problem) = 0;
 
         // A batch has committed, perhaps after its statements have timed out.
-        virtual void on_committed() {}
+        virtual void on_committed() = 0;
 
-        // An attempt to connect, a batch or a statement has failed.
-        // This call precedes the statements' callbacks.
-        virtual void on_problem(const Problem& /*problem*/) {}
+        // A commit has stopped waiting for its synchronous standby, so a failover may lose it.
+        virtual void on_unreplicated_commit() = 0;
+
+        // A batch or a statement has failed. This call precedes the statements' callbacks.
+        virtual void on_problem(const Problem& problem) = 0;
+
+        // Another statement has made the server roll these calls back. They must run again.
+        virtual void on_rolled_back(std::vector<Call> calls) = 0;
 
       protected:
         ~Listener() = default;
@@ -84,22 +84,26 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
     // Starts connecting. The arguments must outlive the connection.
     Connection(uv::Loop& loop, const config::StoreSettings& settings, const Password& password,
                Listener& listener);
-    ~Connection() override;
+    ~Connection();
 
-    // Returns nullopt if submit() may be called. Otherwise the last attempt to connect has failed, or the
-    // queue is full. Statements are accepted during the first attempt to reconnect, so that a closed idle
-    // connection fails no request.
-    std::optional<Problem> refusal() const;
+    // Returns why the last attempt to connect has failed, or nullopt if it has not.
+    const std::optional<Problem>& connect_failure() const { return connect_failure_; }
 
-    // Queues a statement for the next batch. `done` gets its rows or a Failure. refusal() must be nullopt.
-    void submit(Statement statement, std::function<void(Reply)> done);
+    bool connected() const { return tested_; }
+    bool idle() const { return tested_ && !batch_; }
+
+    // Returns the calls that the server may be running, even those that have timed out.
+    std::span<const Call> in_flight() const {
+        return batch_ ? std::span(batch_->calls) : std::span<const Call>();
+    }
+
+    // Describes why calls wait for this connection in vain.
+    Problem wait_problem() const;
+
+    // The connection must be idle. If its socket fails, the callbacks run at once.
+    void send_batch(std::vector<Call> calls);
 
   private:
-    struct Call {
-        Statement statement;
-        std::function<void(Reply)> done;  // null: timed out
-        Instant deadline{};
-    };
     struct Batch {
         std::vector<Call> calls;
         std::vector<Rows> results;  // the preamble's come first
@@ -110,9 +114,9 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
 
     void connect();
     void on_connect_result(Result<Handle> connected);
-    void on_connect_deadline(Instant now);
+    void on_connect_deadline();
 
-    // Tells the listener, and fails the queued statements. Unlike disconnect(), this plans no new attempt.
+    // Tells the listener. Unlike disconnect(), this plans no new attempt.
     void connect_failed(const Problem& problem);
 
     // Ends a connection or an attempt to connect. `in_doubt` applies to the batch in flight.
@@ -121,7 +125,7 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
     void close_socket();
     void on_socket_error();
 
-    void send_batch();
+    static void on_notice(void* connection, const PGresult* notice);
     void flush_output();
     void read_input();
     void take_results();
@@ -141,7 +145,6 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
 
     void on_readable() override { read_input(); }
     void on_writable() override { flush_output(); }
-    void on_turn_end() override;
 
     uv::Loop& loop_;
     const config::StoreSettings& settings_;
@@ -163,8 +166,6 @@ class Connection final : private uv::Poll::Handler, private uv::TurnEnd {
     std::string where_;    // host and port, for messages
     bool tested_ = false;  // the first batch has succeeded
 
-    std::deque<Call> queue_;
-    std::size_t queued_bytes_ = 0;
     std::optional<Batch> batch_;  // the batch in flight
 
     // Fires when the next reply is overdue, to a single call or to the whole batch.

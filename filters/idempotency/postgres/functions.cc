@@ -111,7 +111,7 @@ Statement call_claim(const Claim& claim) {
     Statement statement(request.person ? kClaimContentSql : kClaimSql,
                         claim.policy.on_unknown == OnUnknown::kFence ? Flush::kNo : Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
-    statement.bigint(claim.token.value);
+    statement.bigint(claim.token.value).about(request.label.key);
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
     statement.bytes(sql_name_of(claim.policy.on_unknown));
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
@@ -153,7 +153,7 @@ std::optional<ClaimReply> read_claim(const Rows& rows, const Digest& key) {
 Statement call_renew(const Claim& claim, Generation generation) {
     Statement statement("SELECT outrider.renew($1, $2, $3, $4)", Flush::kNo);
     statement.bytes(claim.request.key.raw()).bigint(claim.token.value).bigint(generation.value);
-    statement.micros(claim.policy.lease);
+    statement.micros(claim.policy.lease).about(claim.request.label.key);
     return statement;
 }
 
@@ -190,7 +190,7 @@ Statement call_settle(const Settlement& settlement) {
                                      : std::max(policy.window, policy.attempt) - settlement.age;
     // A NULL for on_unknown keeps the server from restoring a person's lost claim.
     statement.optional_bytes(request.person ? std::nullopt : std::optional(sql_name_of(policy.on_unknown)));
-    statement.micros(window_left);
+    statement.micros(window_left).about(request.label.key);
     return statement;
 }
 
@@ -210,7 +210,7 @@ std::optional<SettleReply> read_settle(const Rows& rows, bool released_before) {
 // This needs no flush.
 // A crash also disconnects the sidecars, which then replay no older key of a person (shared/client.h).
 Statement call_overtake(const Digest& person) {
-    return Statement("SELECT outrider.overtake($1)", Flush::kNo).bytes(person.hex());
+    return Statement("SELECT outrider.overtake($1)", Flush::kNo).bytes(person.hex()).about(person.hex());
 }
 
 bool read_overtake(const Rows& rows) {
@@ -271,11 +271,23 @@ Result<Resolved> read_resolve(const Rows& rows) {
 }
 
 Statement call_survey() {
-    return Statement("SELECT outrider.count_unknown(), current_setting('fsync') = 'on'");
+    return Statement(
+        "SELECT outrider.count_unknown(), current_setting('fsync') = 'on', "
+        "has_function_privilege(to_regprocedure('outrider.identity()'), 'EXECUTE')");
 }
 
 Result<Survey> read_survey(const Rows& rows) {
-    return Survey{.unknown = rows[0].number(0), .fsync = rows[0].boolean(1)};
+    return Survey{
+        .unknown = rows[0].number(0), .fsync = rows[0].boolean(1), .has_identity = rows[0].boolean(2)};
+}
+
+Statement call_identity() {
+    return Statement("SELECT * FROM outrider.identity()");
+}
+
+Result<StoreIdentity> read_identity(const Rows& rows) {
+    return StoreIdentity{.id = std::string(rows[0].bytes(0)),
+                         .created = {static_cast<std::int64_t>(rows[0].number(1))}};
 }
 
 Statement call_delete_expired(std::uint32_t rows_max) {

@@ -10,7 +10,7 @@
 #include "base/log.h"
 #include "base/log_throttle.h"
 #include "base/member_timer.h"
-#include "filters/idempotency/postgres/connection.h"
+#include "filters/idempotency/postgres/batcher.h"
 #include "filters/idempotency/postgres/functions.h"
 #include "filters/idempotency/postgres/mailbox.h"
 #include "filters/idempotency/postgres/pool.h"
@@ -18,6 +18,7 @@
 #include "filters/idempotency/shared/backend.h"
 #include "filters/idempotency/shared/client.h"
 #include "filters/idempotency/shared/counts.h"
+#include "filters/idempotency/shared/identity_watch.h"
 
 namespace outrider::idempotency {
 namespace postgres {
@@ -27,18 +28,14 @@ namespace {
 constexpr Duration kDeleteInterval = std::chrono::seconds(5);
 constexpr std::uint32_t kDeleteRowsMax = 200;
 
-// Runs one worker's commands (shared/backend.h) on a connection. It has no notifications, because LISTEN does
+// Runs one worker's commands (shared/backend.h) in the pool. It has no notifications, because LISTEN does
 // not work through PgBouncer. Waiting duplicates poll.
 class PostgresBackend final : public Backend {
   public:
     PostgresBackend(uv::Loop& loop, StoreState& state, Pool& pool, Backend::Listener& listener)
-        : loop_(loop),
-          state_(state),
-          listener_(listener),
-          pool_(pool),
-          mailbox_(loop),
-          connection_(
-              pool.add_client(mailbox_.wrap<bool>([this](bool connected) { on_connect(connected); }))) {}
+        : loop_(loop), state_(state), listener_(listener), pool_(pool), mailbox_(loop) {
+        pool.add_client(mailbox_.wrap<bool>([this](bool connected) { on_connect(connected); }));
+    }
 
     bool ready() const override { return up_; }
 
@@ -64,7 +61,7 @@ class PostgresBackend final : public Backend {
             const auto* const rows = std::get_if<Rows>(&reply);
             done(rows != nullptr && read_overtake(*rows));
         };
-        pool_.submit(connection_, call_overtake(person), mailbox_.wrap<Reply>(on_reply));
+        pool_.submit(call_overtake(person), mailbox_.wrap<Reply>(on_reply));
         return true;
     }
 
@@ -89,7 +86,7 @@ class PostgresBackend final : public Backend {
                 reply_to(CommandFailed{});
             }
         };
-        pool_.submit(connection_, std::move(statement), mailbox_.wrap<Reply>(on_reply));
+        pool_.submit(std::move(statement), mailbox_.wrap<Reply>(on_reply));
         return true;
     }
 
@@ -111,13 +108,12 @@ class PostgresBackend final : public Backend {
     bool up_ = false;
     bool tried_ = false;
     Mailbox mailbox_;
-    std::size_t connection_;
 };
 
 StoreStatus status_of(const StoreState& state, const Result<Survey>& survey) {
     StoreStatus status;
     status.kind = "postgres";
-    status.problem = survey ? state.problems.current() : survey.error().message;
+    status.problem = survey ? state.problems.current().sentence : survey.error().message;
     status.ok = status.problem.empty();
     status.waiting = state.counts.waiting;
     status.clients = state.counts.clients;
@@ -134,13 +130,13 @@ StoreStatus status_of(const StoreState& state, const Result<Survey>& survey) {
 
 }  // namespace
 
-class PostgresStore final : public Store, private Connection::Listener {
+class PostgresStore final : public Store, private Batcher::Listener {
   public:
     PostgresStore(const config::StoreSettings& settings, uv::Loop& main, const StoreMetrics& metrics)
         : main_(main),
           state_(std::make_shared<StoreState>(settings)),
           metrics_(metrics),
-          connection_(main, state_->settings, state_->password, *this) {}
+          batcher_(main, state_->settings, state_->password, /*connections_max=*/1, *this) {}
 
     std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreMetrics& metrics) override {
         return std::make_unique<SharedClient>(
@@ -150,6 +146,11 @@ class PostgresStore final : public Store, private Connection::Listener {
             });
     }
     bool settled(unsigned clients) const override { return state_->counts.tried >= clients; }
+    std::optional<StartProblem> start_problem() const override {
+        if (state_->has_worked) return std::nullopt;
+        const Problem problem = state_->problems.current();
+        return StartProblem{.sentence = problem.sentence, .refused = problem.kind == Problem::Kind::kRefused};
+    }
     std::uint64_t backlog() const override { return state_->counts.backlog; }
     void set_passwords(const Passwords& passwords) override { state_->password.set(passwords.server); }
 
@@ -169,13 +170,35 @@ class PostgresStore final : public Store, private Connection::Listener {
         ask(call_resolve(key, resolution), read_resolve, std::move(done));
     }
     void status(std::function<void(StoreStatus)> done) override {
-        ask<Survey>(call_survey(), read_survey,
-                    [state = state_, report = std::move(done)](Result<Survey> survey) {
-                        report(status_of(*state, survey));
-                    });
+        // This callback may run after the store is destroyed.
+        if (const std::optional<Problem> refusal = batcher_.refusal()) {
+            main_.post([done, found = describe(Error{refusal->sentence})] { done(found); });
+            return;
+        }
+        ask<Survey>(call_survey(), read_survey, [this, done](const Result<Survey>& survey) {
+            const auto finish = [this, done, survey](const Result<StoreIdentity>& identity) {
+                if (survey && identity) identity_.observe(*identity, main_.now());
+                done(describe(survey));
+            };
+            if (!survey || !survey->has_identity) {
+                finish(StoreIdentity{});
+            } else if (const std::optional<Problem> refusal = batcher_.refusal()) {
+                finish(Error{refusal->sentence});
+            } else {
+                ask<StoreIdentity>(call_identity(), read_identity, finish);
+            }
+        });
     }
 
   private:
+    StoreStatus describe(const Result<Survey>& survey) const {
+        StoreStatus found = status_of(*state_, survey);
+        identity_.describe(found, longest_window, main_.now());
+        if (state_->unreplicated_commit_at.load() > main_.now() - longest_window)
+            found.risks.emplace_back(kUnreplicatedCommitRisk);
+        return found;
+    }
+
     template <typename T>
     void fail_later(std::function<void(Result<T>)> done, const std::string& why) {
         main_.post([fail = std::move(done), why] { fail(Error{why}); });
@@ -184,11 +207,11 @@ class PostgresStore final : public Store, private Connection::Listener {
     // Runs a statement on the main thread's connection. `done` always runs later.
     template <typename T>
     void ask(Statement statement, Result<T> (*read)(const Rows&), std::function<void(Result<T>)> done) {
-        if (const auto refusal = connection_.refusal()) {
+        if (const auto refusal = batcher_.refusal()) {
             fail_later(std::move(done), refusal->sentence);
             return;
         }
-        connection_.submit(std::move(statement), [this, read, reply_to = std::move(done)](Reply reply) {
+        batcher_.submit(std::move(statement), [this, read, reply_to = std::move(done)](Reply reply) {
             const auto* const failure = std::get_if<Failure>(&reply);
             if (failure == nullptr) {
                 reply_to(read(std::get<Rows>(reply)));
@@ -212,7 +235,7 @@ class PostgresStore final : public Store, private Connection::Listener {
     void delete_expired_keys() {
         main_.schedule(delete_timer_, kDeleteInterval);
         // This needs no warning, because the workers log a server that is down.
-        if (connection_.refusal()) return;
+        if (batcher_.refusal()) return;
         ask<std::uint64_t>(call_delete_expired(kDeleteRowsMax), read_delete_expired,
                            [this](const Result<std::uint64_t>& deleted) { on_deleted(deleted); });
     }
@@ -230,7 +253,8 @@ class PostgresStore final : public Store, private Connection::Listener {
     LogThrottle delete_warnings_;
     MemberTimer<&PostgresStore::delete_expired_keys> delete_timer_{*this};
     Pool pool_{*state_};
-    Connection connection_;
+    IdentityWatch identity_{state_->settings.name};
+    Batcher batcher_;
 };
 
 }  // namespace postgres

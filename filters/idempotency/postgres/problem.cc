@@ -50,13 +50,16 @@ Problem connect_problem(std::string_view message) {
         return {
             fmt::format("PostgreSQL refused the login; check user and password in the store's url, or its "
                         "password_file ({})",
-                        text)};
+                        text),
+            Kind::kRefused};
     }
     if (has("session is read-only")) {
         return {fmt::format("only a standby or a read-only PostgreSQL is reachable; {} ({})", kNameThePrimary,
                             text)};
     }
-    return {"cannot connect to PostgreSQL: " + text};
+    const bool refused = has("pg_hba.conf") || has("does not exist") || has("no such database") ||
+                         has("permission denied") || has("not permitted to log in");
+    return {"cannot connect to PostgreSQL: " + text, refused ? Kind::kRefused : Kind::kOther};
 }
 
 Problem server_problem(std::string_view where, std::string_view sqlstate, std::string_view message) {
@@ -65,11 +68,12 @@ Problem server_problem(std::string_view where, std::string_view sqlstate, std::s
     };
 
     if (sqlstate == kInvalidSchemaName || sqlstate == kUndefinedFunction || sqlstate == kUndefinedTable)
-        return problem(fmt::format("lacks outrider's schema; {}", kApplySchema));
+        return problem(fmt::format("lacks outrider's schema; {}", kApplySchema), Kind::kRefused);
     if (sqlstate == kInsufficientPrivilege) {
         return problem(
             "denies permission; run GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO ROLE, where ROLE is "
-            "the user of the store's url");
+            "the user of the store's url",
+            Kind::kRefused);
     }
     if (sqlstate == kReadOnlySqlTransaction) return read_only_problem(where);
     if (sqlstate == kDiskIsFull) return problem("has a full disk; free some space", Kind::kDiskFull);
@@ -104,10 +108,11 @@ Problem read_only_problem(std::string_view where) {
 
 Problem version_problem(std::string_view where, std::uint64_t version) {
     const bool older = version < kSchemaVersion;
-    return {fmt::format(
-        "PostgreSQL at {} has {} schema (version {}) than this outrider (version {}); {}", where,
-        older ? "an older" : "a newer", version, kSchemaVersion,
-        older ? fmt::format("stop the older sidecars, and {}", kApplySchema) : "update outrider")};
+    return {
+        fmt::format("PostgreSQL at {} has {} schema (version {}) than this outrider (version {}); {}", where,
+                    older ? "an older" : "a newer", version, kSchemaVersion,
+                    older ? fmt::format("stop the older sidecars, and {}", kApplySchema) : "update outrider"),
+        Kind::kRefused};
 }
 
 void ProblemLog::on_problem(const Problem& problem, Instant now) {
@@ -136,9 +141,9 @@ void ProblemLog::on_success(bool stored_new_key) {
     logged_ = false;
 }
 
-std::string ProblemLog::current() const {
+Problem ProblemLog::current() const {
     const std::lock_guard lock(mutex_);
-    return current_.sentence;
+    return current_;
 }
 
 }  // namespace outrider::idempotency::postgres

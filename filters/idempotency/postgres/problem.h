@@ -16,10 +16,15 @@ namespace outrider::idempotency::postgres {
 // The version of schema.sql that this code calls.
 inline constexpr std::uint32_t kSchemaVersion = 3;
 
+inline constexpr std::string_view kUnreplicatedCommitRisk =
+    "PostgreSQL cancelled a commit's wait for its synchronous standby, so a failover may lose keys, and "
+    "retries are executed again; check pg_stat_replication, and cancel no commit of a sidecar";
+
 // Describes a failure. The sentence is for the log and the status, and the kind is for the code.
 struct Problem {
     enum class Kind : std::uint8_t {
         kOther,
+        kRefused,  // a wrong login or schema
         kDiskFull,
         kStatement,  // one statement's values caused it
     };
@@ -65,8 +70,8 @@ class ProblemLog {
     // succeed without free space.
     void on_success(bool stored_new_key);
 
-    // Returns the current problem's sentence, or an empty string.
-    std::string current() const;
+    // Without a problem, the sentence is empty.
+    Problem current() const;
 
   private:
     const std::string store_;

@@ -7,9 +7,6 @@
 --
 --     GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO sidecar;
 --
--- The text converts the table of outrider 0.3, and keeps its keys. It locks that table while it builds two
--- indexes. Stop the sidecars of 0.3 first, because they refuse the converted table.
---
 -- The functions follow the rules of outrider's other stores, by the database's clock. Durations are in
 -- microseconds, and times in microseconds since 1970.
 --
@@ -26,8 +23,6 @@
 BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL client_min_messages = warning;
 SET LOCAL search_path = pg_catalog, pg_temp;
--- A conversion may take longer than the application's role allows.
-SET LOCAL statement_timeout = 0;
 
 -- Replicas that apply this text take turns. The numbers spell "outrider"; no key's lock has two numbers.
 DO $$ BEGIN PERFORM pg_advisory_xact_lock(1869968498, 1768187250); END $$;
@@ -41,20 +36,31 @@ BEGIN
     END IF;
 END $$;
 
--- This block creates what the versions 2 and 3 have in common.
 DO $$ BEGIN
     IF to_regprocedure('outrider.version()') IS NOT NULL THEN
         IF outrider.version() > 3 THEN
             RAISE 'the schema outrider has version %, which is newer than this text', outrider.version();
-        ELSIF outrider.version() < 2 THEN
+        ELSIF outrider.version() < 3 THEN
             RAISE 'the schema outrider has version %, which this text cannot convert. When its keys have '
                   'expired, run "DROP SCHEMA outrider CASCADE", and apply this text again.',
                   outrider.version();
         END IF;
-        RETURN;
     END IF;
-
     IF to_regnamespace('outrider') IS NULL THEN CREATE SCHEMA outrider; END IF;
+END $$;
+
+-- In a full table, each index with random values costs a key whole pages of WAL. So one small index finds
+-- both operations and client keys. An operation has only one client key. Tags collide, so a query also
+-- compares the whole values. This function must never change, because the index stores its results.
+CREATE OR REPLACE FUNCTION outrider.tag_of(client_key bytea, operation bytea) RETURNS bigint
+LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
+    SELECT ('x' || encode(substr(sha256(client_key), 1, 3) || substr(operation, 1, 5), 'hex'))
+           ::bit(64)::bigint
+$$;
+
+-- CREATE INDEX IF NOT EXISTS would lock the table of running sidecars, even if the index exists.
+DO $$ BEGIN
+    IF to_regclass('outrider.keys') IS NOT NULL THEN RETURN; END IF;
     CREATE SEQUENCE outrider.generations;
     CREATE TYPE outrider.key_view AS (
         id bytea, route bytea, client_key bytea, request_id bytea, state text, cause text, status integer,
@@ -90,45 +96,15 @@ DO $$ BEGIN
     ) WITH (vacuum_truncate = false,       -- truncation locks the table
             autovacuum_vacuum_scale_factor = 0.02);
     CREATE INDEX keys_by_expiry ON outrider.keys (expires);
+    -- No index names `marked`: an index write would let unrelated serializable transactions conflict.
+    CREATE INDEX keys_by_tag ON outrider.keys (outrider.tag_of(client_key, operation));
+    CREATE INDEX keys_not_done ON outrider.keys (generation) WHERE state <> 'done';
 
     -- Each renewal adds a row, and so needs no lock.
     CREATE TABLE outrider.renewals (generation bigint NOT NULL, lease_end timestamptz NOT NULL)
         WITH (vacuum_truncate = false);
     CREATE INDEX renewals_by_generation ON outrider.renewals (generation, lease_end);
     CREATE INDEX renewals_by_expiry ON outrider.renewals (lease_end);
-END $$;
-
--- In a full table, each index with random values costs a key whole pages of WAL. So one small index finds
--- both operations and client keys. An operation has only one client key. Tags collide, so a query also
--- compares the whole values. This function must never change, because the index stores its results.
-CREATE OR REPLACE FUNCTION outrider.tag_of(client_key bytea, operation bytea) RETURNS bigint
-LANGUAGE sql IMMUTABLE PARALLEL SAFE AS $$
-    SELECT ('x' || encode(substr(sha256(client_key), 1, 3) || substr(operation, 1, 5), 'hex'))
-           ::bit(64)::bigint
-$$;
-
--- This block adds the rest of version 3. CREATE INDEX IF NOT EXISTS would lock the table of running sidecars,
--- even if the index exists.
-DO $$ DECLARE
-    converting constant boolean := to_regprocedure('outrider.version()') IS NOT NULL;
-BEGIN
-    IF to_regclass('outrider.upkeep') IS NOT NULL THEN RETURN; END IF;
-    IF converting THEN
-        -- While this lock waits, for example for pg_dump, all claims and marks wait behind it.
-        SET LOCAL lock_timeout = '5s';
-        LOCK outrider.keys;
-        DROP INDEX outrider.keys_by_operation, outrider.keys_by_client_key, outrider.keys_not_done;
-        DROP FUNCTION outrider.take_operation;
-    END IF;
-    -- No index names `marked`: an index write would let unrelated serializable transactions conflict.
-    CREATE INDEX keys_by_tag ON outrider.keys (outrider.tag_of(client_key, operation));
-    CREATE INDEX keys_not_done ON outrider.keys (generation) WHERE state <> 'done';
-    IF converting THEN ANALYZE outrider.keys; END IF;
-    -- After a recent mark, PostgreSQL may withhold a new index until all older writers have ended.
-    IF (SELECT indcheckxmin FROM pg_index WHERE indexrelid = 'outrider.keys_by_tag'::regclass)
-       AND pg_snapshot_xmin(pg_current_snapshot()) < pg_current_xact_id() THEN
-        RAISE WARNING 'claims will be slow until the transactions from before this conversion have ended';
-    END IF;
 
     -- These two tables are explained under "Upkeep".
     CREATE TABLE outrider.stragglers (generation bigint PRIMARY KEY) WITH (vacuum_truncate = false);
@@ -140,15 +116,10 @@ BEGIN
         checked       bigint NOT NULL DEFAULT 0,      -- the last straggler checked
         deleted_until timestamptz NOT NULL DEFAULT '-infinity'
     ) WITH (vacuum_truncate = false);
-    INSERT INTO outrider.stragglers SELECT DISTINCT generation FROM outrider.keys WHERE state <> 'done';
-    INSERT INTO outrider.upkeep (swept, horizon)
-        SELECT last_value - 1, last_value - 1 FROM outrider.generations;
-END $$;
+    INSERT INTO outrider.upkeep (swept, horizon) VALUES (0, 0);
 
--- In content mode, a person's newest row names the claim that no other write has overtaken. Rows are only
--- inserted and deleted, so concurrent writes of one person need no common lock.
-DO $$ BEGIN
-    IF to_regclass('outrider.last_writes') IS NOT NULL THEN RETURN; END IF;
+    -- In content mode, a person's newest row names the claim that no other write has overtaken. Rows are only
+    -- inserted and deleted, so concurrent writes of one person need no common lock.
     CREATE TABLE outrider.last_writes (
         generation bigint NOT NULL,
         expires    timestamptz NOT NULL,
@@ -158,6 +129,13 @@ DO $$ BEGIN
     ) WITH (vacuum_truncate = false);
     CREATE INDEX last_writes_by_expiry ON outrider.last_writes (expires);
 END $$;
+
+-- A sidecar that sees this row change knows that the keys are lost.
+CREATE TABLE IF NOT EXISTS outrider.store (
+    id       integer PRIMARY KEY DEFAULT 1,  -- the only row
+    identity uuid NOT NULL DEFAULT gen_random_uuid(),
+    created  timestamptz NOT NULL DEFAULT now());
+INSERT INTO outrider.store DEFAULT VALUES ON CONFLICT DO NOTHING;
 
 CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE plpgsql AS 'BEGIN RETURN 3; END';
 
@@ -709,6 +687,12 @@ SET enable_bitmapscan = off SET jit = off AS $$
     SELECT count(*) FROM outrider.open_keys(0, 1000000) k WHERE outrider.state_of(k) = 'unknown'
 $$;
 
+-- Returns no row if the schema was restored without its data.
+CREATE OR REPLACE FUNCTION outrider.identity() RETURNS TABLE (identity text, created bigint)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT s.identity::text, outrider.micros(s.created - to_timestamp(0)) FROM outrider.store s
+$$;
+
 -- Settles an unknown key. With `force` and not `executed`, it also frees a key that is done. Returns
 -- resolved, absent, not_unknown or too_early; or busy, to ask again.
 CREATE OR REPLACE FUNCTION outrider.resolve(id bytea, executed boolean, force boolean) RETURNS text
@@ -867,8 +851,7 @@ BEGIN
         SELECT acl.grantee FROM pg_proc p, aclexplode(p.proacl) acl
             WHERE p.pronamespace = 'outrider'::regnamespace AND p.proname = 'claim' AND acl.grantee <> 0
     LOOP
-        EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.claim_content, outrider.overtake, '
-                       'outrider.resolve_with TO %s', sidecar);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.identity, outrider.resolve_with TO %s', sidecar);
     END LOOP;
 END $$;
 

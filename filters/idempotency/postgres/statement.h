@@ -3,6 +3,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -37,6 +38,13 @@ class Statement {
     // Lets the other statements of a batch run before this one.
     void go_last() { goes_last_ = true; }
 
+    // Statements about one client's key, or one person, never run on two connections at once.
+    Statement& about(std::string_view key) {
+        subject_ = std::hash<std::string_view>{}(key);
+        return *this;
+    }
+
+    std::size_t subject() const { return subject_; }
     bool goes_last() const { return goes_last_; }
     Flush flush() const { return flush_; }
 
@@ -54,6 +62,7 @@ class Statement {
     const char* sql_;
     Flush flush_;
     bool goes_last_ = false;
+    std::size_t subject_ = 0;
     std::string values_;
     std::vector<int> lengths_;  // -1: NULL
 };

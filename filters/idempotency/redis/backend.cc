@@ -76,7 +76,8 @@ bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> don
 
     // A server that has come back may have lost the format's marker, so claims wait for the check. A cluster
     // does not wait, because one master must not delay the others.
-    const bool format_checked = shared_.converted && (!checking_format_ || router_.names().sharded);
+    const bool format_checked =
+        shared_.format == RedisFormat::kCurrent && (!checking_format_ || router_.names().sharded);
     const auto owner = behind_owners_.find(claim.request.operation);
     if (format_checked && owner == behind_owners_.end()) {
         return run_redis_transaction(loop_, router_, {.claim = claim, .intent = RedisTransaction::Claiming{}},
@@ -146,9 +147,9 @@ bool RedisBackend::overtake(const Digest& person, std::function<void(bool record
 void RedisBackend::check_format() {
     if (checking_format_) return;
     checking_format_ = true;
-    check_redis_format(router_, shared_, [this] {
+    check_redis_format(loop_, router_, shared_, [this] {
         checking_format_ = false;
-        send_deferred(std::exchange(behind_format_check_, {}), shared_.converted);
+        send_deferred(std::exchange(behind_format_check_, {}), shared_.format == RedisFormat::kCurrent);
     });
 }
 

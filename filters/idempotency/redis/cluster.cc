@@ -1,5 +1,6 @@
 #include "filters/idempotency/redis/cluster.h"
 
+#include <algorithm>
 #include <cstdint>
 
 #include "base/bytes.h"
@@ -24,7 +25,7 @@ std::optional<config::HostPort> node_at(std::string_view host, std::uint64_t por
     return config::HostPort{host.empty() ? from.host : std::string(host), static_cast<std::uint16_t>(port)};
 }
 
-// A node is [host, port, …].
+// A node is [host, port, id, …].
 std::optional<config::HostPort> read_cluster_node(const redisReply& reply, const config::HostPort& from) {
     const auto fields = elements_of(reply);
     if (fields.size() < 2) return std::nullopt;
@@ -96,9 +97,22 @@ RedisSlots read_cluster_slots(const redisReply& reply, const config::HostPort& f
             const auto node = read_cluster_node(*field, from);
             const bool is_new = node && !contains(table.nodes, *node);
             if (is_new && table.nodes.size() < kClusterNodesMax) table.nodes.push_back(*node);
+            if (const auto parts = elements_of(*field); parts.size() > 2)
+                table.ids.emplace(text_of(*parts[2]));
         }
     }
     return table;
+}
+
+bool RedisMembership::admits(const std::set<std::string>& ids, Instant now) {
+    const auto is_known = [this](const std::string& id) { return known_.contains(id); };
+    if (!known_.empty() && std::ranges::none_of(ids, is_known)) {
+        if (!only_strangers_since_) only_strangers_since_ = now;
+        if (now - *only_strangers_since_ < kRebuiltAfter) return false;
+    }
+    only_strangers_since_.reset();
+    known_ = ids;
+    return true;
 }
 
 }  // namespace outrider::idempotency

@@ -12,12 +12,14 @@
 #include <cstddef>
 #include <cstdint>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include <hiredis/hiredis.h>
 
+#include "base/time.h"
 #include "config/text/values.h"
 
 namespace outrider::idempotency {
@@ -30,7 +32,7 @@ std::uint16_t hash_slot(std::string_view name);
 // Returns true if `name` has a hash tag: a text in braces that alone determines the slot.
 bool has_hash_tag(std::string_view name);
 
-// Adds a hash tag to `prefix` unless it has one, exactly as version 0.3 did (redis/format.h).
+// Adds a hash tag to `prefix` unless it has one. The name of the store's marker depends on this.
 std::string with_hash_tag(std::string_view prefix);
 
 struct RedisRedirect {
@@ -61,6 +63,24 @@ struct RedisSlots {
 
     // These are masters and replicas, at most kClusterNodesMax.
     std::vector<config::HostPort> nodes;
+
+    // These are the random ids of the masters and replicas.
+    std::set<std::string> ids;
+};
+
+// Tells the nodes of a store's cluster from strangers, which get their addresses when pods move. A server
+// belongs to the cluster if its table has the id of any known node.
+class RedisMembership {
+  public:
+    // If only strangers respond for this long, the cluster has been rebuilt. Each link retries sooner.
+    static constexpr Duration kRebuiltAfter = std::chrono::seconds(5);
+
+    // Takes the ids in a server's table, and returns true if that server may be used.
+    bool admits(const std::set<std::string>& ids, Instant now);
+
+  private:
+    std::set<std::string> known_;
+    std::optional<Instant> only_strangers_since_;
 };
 
 // Parses the reply of the server `from` to CLUSTER SLOTS, and skips malformed ranges. For any other reply the

@@ -135,6 +135,10 @@ std::string describe_redis_error(RedisError kind, std::string_view where, std::s
             return redis +
                    " is not a node of a cluster, but the url lists several servers: name only the master, or "
                    "use a redis-sentinel:// url";
+        case RedisError::kForeignNode:
+            return redis +
+                   " is not used, because it knows no node of this store's cluster: another server has "
+                   "taken the address of a node";
         case RedisError::kBusy:
             return redis + " is busy with a script of another client that runs too long";
         case RedisError::kRefused:
@@ -175,6 +179,12 @@ void RedisErrorLog::on_risks(std::vector<std::string> risks) {
         if (!contains(risks_, risk)) log_warning("store {}: {}", store_, risk);
     }
     risks_ = std::move(risks);
+}
+
+bool RedisErrorLog::refused() const {
+    using enum RedisError;
+    const std::lock_guard lock(mutex_);
+    return contains(std::array{kCredentials, kNotPermitted, kCrossSlot, kNoCluster, kTooOld}, current_kind_);
 }
 
 std::string RedisErrorLog::problem() const {

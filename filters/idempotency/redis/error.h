@@ -30,6 +30,7 @@ enum class RedisError : std::uint8_t {
     kClusterDown,    // CLUSTERDOWN
     kCrossSlot,      // CROSSSLOT: no common hash tag
     kNoCluster,      // the url lists independent servers
+    kForeignNode,    // knows none of our nodes
     kBusy,           // BUSY: another client's slow script
     kNoScript,       // NOSCRIPT: restart or flush; harmless
     kRefused,        // too many clients, protected mode
@@ -69,6 +70,9 @@ class RedisErrorLog {
 
     // Returns the current error as a sentence, or an empty string.
     std::string problem() const;
+
+    // Returns true if only a change of the store's or the server's settings can end the current error.
+    bool refused() const;
 
   private:
     mutable std::mutex mutex_;

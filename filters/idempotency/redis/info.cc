@@ -23,6 +23,7 @@ RedisInfo read_redis_info(std::string_view text) {
     info.major_version = parse_decimal(version.substr(0, version.find('.')));
     info.outside_cluster = field("cluster_enabled") == "0";
     info.replica = field("role") == "slave" || field("role") == "replica";
+    info.has_online_replica = text.find(",state=online") != std::string_view::npos;
     if (const auto enabled = parse_decimal(field("aof_enabled"))) info.append_only = *enabled != 0;
     info.eviction_policy = field("maxmemory_policy");
     info.memory_bytes = parse_decimal(field("used_memory")).value_or(0);
@@ -44,6 +45,10 @@ std::vector<std::string> redis_risks(const RedisInfo& info, const config::StoreS
     if (info.append_only.has_value() && !*info.append_only) {
         add("Redis has no append-only file, so after its restart recent requests are executed again: set "
             "appendonly to yes");
+    }
+    if (info.has_online_replica && settings.wait_replicas == 0) {
+        add("Redis has a replica that may lack the newest keys, so after a failover their requests are "
+            "executed again: run two replicas and set wait_replicas = 1");
     }
     if (info.eviction_policy.empty() || !info.append_only.has_value()) {
         add("Redis does not report whether it evicts keys and has an append-only file: allow this user INFO");

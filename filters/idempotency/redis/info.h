@@ -16,6 +16,7 @@ namespace outrider::idempotency {
 struct RedisInfo {
     std::optional<std::uint64_t> major_version;
     bool replica = false;
+    bool has_online_replica = false;
 
     // This is true only if the server says that cluster mode is off.
     bool outside_cluster = false;

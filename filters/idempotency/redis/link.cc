@@ -120,7 +120,13 @@ void RedisLink::on_handshake_reply(const redisReply& reply) {
         fail(failure->kind, failure->error);
         return;
     }
-    if (handshake_->done()) become_ready();
+    if (!handshake_->done()) return;
+
+    if (master_.admits(handshake_->slots().ids, loop_.now())) {
+        become_ready();
+    } else {
+        fail(RedisError::kForeignNode, {});
+    }
 }
 
 void RedisLink::become_ready() {

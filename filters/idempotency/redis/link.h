@@ -83,6 +83,7 @@ class RedisLink final : private RedisConnection::Listener {
 
     // Returns the error that any thread currently has with this server, or an empty string.
     std::string problem() const { return error_log_.problem(); }
+    bool refused() const { return error_log_.refused(); }
 
     // Returns the number of writes to the current connection's socket.
     std::uint64_t writes() const { return connection_ != nullptr ? connection_->writes() : 0; }

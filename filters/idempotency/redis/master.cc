@@ -71,6 +71,11 @@ void RedisMaster::set_nodes(std::vector<config::HostPort> nodes) {
     nodes_ = std::move(nodes);
 }
 
+bool RedisMaster::admits(const std::set<std::string>& ids, Instant now) {
+    const std::lock_guard lock(mutex_);
+    return membership_.admits(ids, now);
+}
+
 tls::Options RedisMaster::tls_for(const config::StoreSettings& settings,
                                   const config::HostPort& server) const {
     if (!settings.url.tls) return {};

@@ -9,6 +9,7 @@
 
 #include "base/tls/options.h"
 #include "base/uv/loop.h"
+#include "filters/idempotency/redis/cluster.h"
 #include "filters/idempotency/redis/sentinel_choice.h"
 #include "filters/idempotency/store.h"
 
@@ -47,6 +48,9 @@ class RedisMaster {
     // Replaces the known nodes of the cluster, for entries().
     void set_nodes(std::vector<config::HostPort> nodes);
 
+    // Applies RedisMembership::admits() for all links together.
+    bool admits(const std::set<std::string>& ids, Instant now);
+
     Passwords passwords() const;
 
     // Replaces the passwords, and notifies the subscribers.
@@ -70,6 +74,7 @@ class RedisMaster {
     MasterChoice choice_;
     Passwords passwords_;
     std::vector<config::HostPort> nodes_;
+    RedisMembership membership_;
     std::shared_ptr<const tls::Identity> roots_;
     std::vector<const Subscription*> subscriptions_;
 };

@@ -45,6 +45,10 @@ bool RedisRouter::tried() const {
     return std::ranges::all_of(masters_, &RedisLink::tried);
 }
 
+bool RedisRouter::refused() const {
+    return entry_->refused() || std::ranges::any_of(masters_, &RedisLink::refused);
+}
+
 RedisNames RedisRouter::names() const {
     const std::string& prefix = shared_.settings.prefix;
     return {.prefix = prefix, .sharded = !owners_.empty() && !has_hash_tag(prefix)};
@@ -102,6 +106,7 @@ void RedisRouter::on_link_changed(RedisLink& link) {
 // An empty table is ignored, because it may come from a node that has left its cluster.
 void RedisRouter::use_table(const RedisSlots& table) {
     if (table.ranges.empty() || owners_.empty()) return;
+    if (!shared_.master.admits(table.ids, loop_.now())) return;
     has_table_ = true;
     shared_.master.set_nodes(table.nodes);
 

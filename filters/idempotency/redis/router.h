@@ -111,6 +111,9 @@ class RedisRouter {
     // Returns what any thread has last found wrong with the master of a slot, or an empty string.
     std::string problem(std::uint16_t slot) const { return owner_of(slot).problem(); }
 
+    // Returns true if a server's current problem is one that only a change of settings can end.
+    bool refused() const;
+
     // Logs an error about a reply that the caller could not use, as a problem of the slot's master.
     void report(std::uint16_t slot, const Error& error);
 

@@ -103,29 +103,28 @@ if record == '' then redis.pcall('SREM', open, key) end
 return {record, redis.call('PTTL', key)}
 )lua";
 
-// Returns the format in the store's `marker` (redis/format.h), or "other" if the marker is not ours.
+// Returns a list with the identity in the store's `marker` (redis/format.h), or "other" if the store has
+// another format. Writes `format` and `identity` where they are missing. A server that refuses writes must
+// still replay, so its identity may stay empty.
 //
-// Without a marker, the script reads the `counter` of version 0.3. If the counter is absent or equals
-// `expected`, the script deletes all KEYS, writes `format` into the marker, and returns that format.
-// Otherwise it returns the counter and, if `cursor` is not empty, a page of the names that match `pattern`.
-constexpr std::string_view kConvert = R"lua(
-local marker, counter = KEYS[1], KEYS[2]
-local format, expected, cursor, pattern = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-if redis.call('EXISTS', marker) == 1 then
-  return redis.call('TYPE', marker).ok == 'hash' and redis.call('HGET', marker, 'format') or 'other'
+// A full Redis lets a script go on writing after a first write that needs no memory, such as DEL.
+constexpr std::string_view kMarker = R"lua(
+local marker, former = KEYS[1], KEYS[2]
+local format, identity = ARGV[1], ARGV[2]
+if redis.call('EXISTS', marker, former) == 0 then
+  redis.call('DEL', marker)
+  redis.call('HSET', marker, 'format', format)
 end
-local claims = redis.call('GET', counter)
-if claims and claims ~= expected then
-  return {claims, cursor ~= '' and redis.call('SCAN', cursor, 'MATCH', pattern, 'COUNT', '1000')}
+if redis.call('TYPE', marker).ok ~= 'hash' or redis.call('HGET', marker, 'format') ~= format then
+  return 'other'
 end
-redis.call('DEL', unpack(KEYS))
-redis.call('HSET', marker, 'format', format)
-return format
+if not redis.call('HGET', marker, 'identity') then redis.pcall('HSET', marker, 'identity', identity) end
+return {redis.call('HGET', marker, 'identity') or ''}
 )lua";
 
 // The order is that of RedisScript.
 constexpr std::array<std::string_view, kRedisScripts> kAll{kClaim, kClaimContent, kRead,
-                                                           kSwap,  kPeek,         kConvert};
+                                                           kSwap,  kPeek,         kMarker};
 
 }  // namespace lua
 

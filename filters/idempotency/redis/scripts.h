@@ -20,7 +20,7 @@
 namespace outrider::idempotency {
 
 // scripts.cc describes the keys, the arguments and the reply of each script.
-enum class RedisScript : std::uint8_t { kClaim, kClaimContent, kRead, kSwap, kPeek, kConvert };
+enum class RedisScript : std::uint8_t { kClaim, kClaimContent, kRead, kSwap, kPeek, kMarker };
 inline constexpr std::size_t kRedisScripts = 6;
 
 // Returns the script's Lua source, which is static.

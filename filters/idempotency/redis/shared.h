@@ -10,8 +10,12 @@
 #include "filters/idempotency/redis/error.h"
 #include "filters/idempotency/redis/master.h"
 #include "filters/idempotency/shared/counts.h"
+#include "filters/idempotency/shared/identity_watch.h"
 
 namespace outrider::idempotency {
+
+// Says what the store's marker has shown (redis/format.h). Only kCurrent allows claims.
+enum class RedisFormat : std::uint8_t { kUnread, kCurrent, kOther };
 
 class RedisShared : public SharedCounts {
   public:
@@ -36,12 +40,8 @@ class RedisShared : public SharedCounts {
     // The links to what the url names share this log.
     RedisErrorLog error_log;
 
-    // This is true if the store has this version's format, and so may take claims (redis/format.h).
-    std::atomic<bool> converted = false;
-
-    // This is true once the process has read the format's marker itself, and no longer
-    // trusts the marker's copies.
-    std::atomic<bool> has_read_marker = false;
+    std::atomic<RedisFormat> format = RedisFormat::kUnread;
+    IdentityWatch identity{settings.name};
 
   private:
     std::mutex mutex_;

@@ -46,8 +46,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
           shared_(std::make_shared<RedisShared>(settings)),
           metrics_(metrics),
           router_(main, *shared_, *this),
-          search_(main, router_),
-          former_keys_(main, router_, *shared_) {
+          search_(main, router_) {
         require(settings.kind == config::StoreKind::kRedis, "a Redis store needs settings of kind redis");
         if (!settings.ca.empty()) {
             roots_.emplace(main, "store " + settings.name);
@@ -59,7 +58,6 @@ class RedisStore final : public Store, private RedisRouter::Listener {
         }
 
         if (settings.url.sentinel) sentinels_.emplace(main, shared_->settings, shared_->master);
-        when_connected([this] { former_keys_.resume(); });
     }
 
     std::unique_ptr<StoreClient> connect(uv::Loop& loop, const StoreMetrics& metrics) override {
@@ -68,8 +66,13 @@ class RedisStore final : public Store, private RedisRouter::Listener {
         };
         return std::make_unique<SharedClient>(loop, shared_->settings, shared_, metrics, make_backend);
     }
-    bool settled(unsigned clients) const override {
-        return shared_->tried >= clients && (!former_keys_.delays_start() || shared_->connected == 0);
+    bool settled(unsigned clients) const override { return shared_->tried >= clients; }
+    std::optional<StartProblem> start_problem() const override {
+        if (shared_->format == RedisFormat::kCurrent) return std::nullopt;
+        if (shared_->format == RedisFormat::kOther)
+            return StartProblem{.sentence = other_format_problem(router_.names()), .refused = true};
+        return StartProblem{.sentence = router_.problem(router_.shards().front()),
+                            .refused = router_.refused()};
     }
     std::uint64_t backlog() const override { return shared_->backlog; }
     void set_passwords(const Passwords& passwords) override { shared_->master.set_passwords(passwords); }
@@ -143,7 +146,9 @@ class RedisStore final : public Store, private RedisRouter::Listener {
     }
 
     void on_links_changed() override { main_.schedule(pending_timer_, Duration(0)); }
-    void on_master_up() override { former_keys_.resume(); }
+    void on_master_up() override {
+        check_redis_format(main_, router_, *shared_, [] {});
+    }
 
     void count_error() const {
         if (metrics_.errors != nullptr) metrics_.errors->add();
@@ -185,13 +190,11 @@ class RedisStore final : public Store, private RedisRouter::Listener {
     MemberTimer<&RedisStore::start_pending> pending_timer_{*this};
     RedisRouter router_;
     RedisSearch search_;
-    FormerKeySearch former_keys_;
     CallbackScope posted_;
 };
 
-// Asks each master for INFO, then counts the unknown keys, and then calls `done`.
+// Asks each master for INFO, reads the marker, counts the unknown keys, and then calls `done`.
 void RedisStore::read_status(const std::function<void(StoreStatus)>& done) {
-    former_keys_.resume();
     const auto status = std::make_shared<StoreStatus>();
     const std::vector<std::uint16_t> shards = router_.shards();
 
@@ -221,24 +224,27 @@ void RedisStore::read_status(const std::function<void(StoreStatus)>& done) {
         }
         shared_->error_log.on_risks(status->risks);
         // A count may cache its result in Redis, but a store of another version must stay untouched.
-        if (!shared_->converted) {
+        if (shared_->format != RedisFormat::kCurrent) {
             finish(std::nullopt);
             return;
         }
         search_.count_unknown(finish);
     };
 
-    router_.ask_all({.count = shards.size(), .make = ask_info, .take = take_info, .done = count});
+    const auto read_marker = [this, count] { check_redis_format(main_, router_, *shared_, count); };
+    router_.ask_all({.count = shards.size(), .make = ask_info, .take = take_info, .done = read_marker});
 }
 
 void RedisStore::finish_status(StoreStatus& status) const {
     for (const std::uint16_t slot : router_.shards()) {
         if (status.problem.empty()) status.problem = router_.problem(slot);
     }
-    if (status.problem.empty()) status.problem = former_keys_.problem();
+    if (status.problem.empty() && shared_->format == RedisFormat::kOther)
+        status.problem = other_format_problem(router_.names());
     if (status.problem.empty() && router_.has_slots_without_master())
         status.problem = "some slots of the cluster have no master: run `redis-cli --cluster check`";
 
+    shared_->identity.describe(status, longest_window, main_.now());
     status.kind = "redis";
     status.ok = status.problem.empty();
     status.waiting = shared_->waiting;

@@ -3,11 +3,12 @@
 //
 // The guarantees of ../store.h hold only while Redis keeps what it has acknowledged. Redis can lose data:
 //   * Replication is asynchronous, so a fail-over may lose the last claims and responses. Those keys are
-//     absent, and a duplicate executes again. wait_replicas prevents that if it counts every replica.
+//     absent, and a duplicate executes again. wait_replicas prevents that while a replica with
+//     the key can be promoted.
 //   * appendfsync decides what is on disk: everything ("always"), all but the last second ("everysec"), or
 //     the last snapshot (no AOF). A killed and restarted Redis may have lost claims in flight.
 //   * Every maxmemory-policy except noeviction evicts keys.
-// The status names an eviction policy and a missing append-only file as risks (redis/info.h).
+// The status names these risks (redis/info.h), and a store that has come back empty (redis/format.h).
 // If you cannot accept that, use kind = "log" and one sidecar per service, or
 // make the application idempotent.
 #pragma once
@@ -20,8 +21,7 @@
 namespace outrider::idempotency {
 
 // Creates a store of kind redis, which starts connecting. Call this on the thread of `main`, to which
-// `metrics` belong. The call cannot fail: the store's status reports an unreachable or unusable server. The
-// store looks for keys of version 0.3 once it is connected, and again with each status() (redis/format.h).
+// `metrics` belong. The call cannot fail: the store's status reports an unreachable or unusable server.
 std::unique_ptr<Store> make_redis_store(const config::StoreSettings& settings, uv::Loop& main,
                                         const StoreMetrics& metrics);
 

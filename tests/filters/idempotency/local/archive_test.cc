@@ -204,7 +204,7 @@ TEST_F(LocalArchive, AFullDiskGivesUpTheOldestResponsesAndRefusesKeysLast) {
 
 TEST_F(LocalArchive, TakesHalfOfTheRoomByDefaultAndNeverMoreThanTheDiskHas) {
     disk_.capacity = 4 << 20;
-    store_.free_bytes = [this] { return disk_.capacity - disk_.used(); };
+    store_.measure_volume = [this] { return Volume{disk_.used(), disk_.capacity - disk_.used()}; };
     restart();
     fill(0, 500, 10'000, 1s);
     EXPECT_THAT(disk_.used(), testing::AllOf(testing::Gt(1u << 20), testing::Le(2u << 20)));
@@ -212,6 +212,84 @@ TEST_F(LocalArchive, TakesHalfOfTheRoomByDefaultAndNeverMoreThanTheDiskHas) {
     restart();
     fill(500, 1000, 10'000, 1s);
     EXPECT_EQ(replayed(850, 1000), 150u);
+}
+
+TEST_F(LocalArchive, ANeighbourCostsOnlyResponsesOlderThanAnHourAndThenNewKeys) {
+    constexpr std::uint64_t kSize = 64 << 20;
+    bool filled = false;
+    store_.measure_volume = [&] {
+        return filled ? Volume{kSize, 0} : Volume{disk_.used(), kSize - disk_.used()};
+    };
+    restart();
+    fill(0, 200, 10'000);
+    store_.pass_time(2h);
+    fill(200, 500, 10'000);
+    filled = true;
+    store_.pass_time(1min);
+    restart();
+    EXPECT_EQ(replayed(0, 190), 0u);
+    EXPECT_EQ(replayed(200, 500), 300u);
+    EXPECT_NE(result_in<StoreFull>(store_.ask(500)), nullptr);
+    EXPECT_THAT(status().problem, HasSubstr("other files fill the disk"));
+    filled = false;
+    store_.pass_time(2s);
+    EXPECT_TRUE(pay(500));
+}
+
+TEST_F(LocalArchive, AMissingPackIsNoticedUnlessItHasExpired) {
+    restart();
+    store_.policy.window = 1h;
+    fill(0, 600);
+    store_.policy.window = 24h;
+    fill(600, 1800);
+    store_.time += 2h;
+    for (const std::uint64_t key : {0, 900}) {
+        EXPECT_THAT(status().damage, testing::IsEmpty());
+        const std::string pack = pack_of(key);
+        store_.stop();
+        for (const char* suffix : {".keys", ".index", ".responses"})
+            disk_.erase(pack + suffix);
+        restart();
+    }
+    restart();
+    EXPECT_THAT(status().damage, testing::ElementsAre(HasSubstr(".keys is missing")));
+    EXPECT_TRUE(replays(1799));
+    disk_.erase("/log/missing.damaged");
+    restart();
+    EXPECT_THAT(status().damage, testing::IsEmpty());
+}
+
+TEST(LocalManifest, NoticesEachMissingSegmentAndItsOwnDamage) {
+    for (std::size_t victim = 0; victim < 3; ++victim) {
+        wal::VirtualDisk disk(1);
+        EngineOnDisk store(disk);
+        ASSERT_EQ(store.start(), "");
+        for (std::uint64_t key = 0; store.engine->status().segments < 2; ++key)
+            store.ask(key);
+        store.stop();
+        if (victim < 2) {
+            disk.erase(disk.paths()[victim]);
+        } else {
+            disk.put("/log/manifest", "garbage");
+        }
+        ASSERT_EQ(store.start(), "");
+        EXPECT_THAT(store.engine->status().damage, testing::ElementsAre(HasSubstr("missing"))) << victim;
+    }
+}
+
+TEST_F(LocalArchive, ExpiredFilesLeaveADiskWithoutRoomAndAreNoLoss) {
+    restart();
+    const std::string identity = status().identity.id;
+    fill(0, 1000);
+    ASSERT_GT(status().segments, 1u);
+    disk_.capacity = 0;
+    store_.time += 26h;
+    store_.pass_time(1s);
+    EXPECT_LT(disk_.used(), 20u << 10);
+    disk_.capacity = UINT64_MAX;
+    restart();
+    EXPECT_THAT(status().damage, testing::IsEmpty());
+    EXPECT_EQ(status().identity.id, identity);
 }
 
 TEST_F(LocalArchive, AFullIndexRefusesNewKeysAndKeepsAllResponses) {
@@ -278,7 +356,7 @@ TEST_F(LocalArchive, ADamagedOrMissingIndexLosesNothing) {
         }
         if (round % 2 == 1) restart();
         ASSERT_EQ(replayed(0, 600), 600u) << round;
-        EXPECT_THAT(status().risks, testing::IsEmpty());
+        EXPECT_THAT(status().damage, testing::IsEmpty());
     }
 }
 
@@ -300,7 +378,7 @@ TEST_F(LocalArchive, ADamagedKeyOrResponseIsNotExecutedAgain) {
     ASSERT_EQ(store_.start(), "");
     EXPECT_NE(result_in<OutcomeUnknown>(store_.ask(200)), nullptr);
     EXPECT_NE(result_in<OutcomeUnknown>(store_.ask(6)), nullptr);
-    EXPECT_EQ(status().risks.size(), 3u) << "one for each damaged or missing file";
+    EXPECT_EQ(status().damage.size(), 3u) << "one for each damaged or missing file";
 }
 
 TEST_F(LocalArchive, AFailedReadAsksForARetryAndAFailedLoadIsRepeated) {
@@ -358,7 +436,7 @@ TEST_F(LocalArchive, AnIndexThatIsBrieflyUnreadableStillProtectsItsDamagedKeys) 
 
 TEST_F(LocalArchive, NoPowerLossWhileFilesAreDeletedOrAKeyIsFreedLosesAnotherKey) {
     std::uint64_t free = 8 << 20;
-    store_.free_bytes = [&] { return free; };
+    store_.measure_volume = [&] { return Volume{disk_.used(), free}; };
     bool died = true;
     for (std::uint64_t changes = 1; died; ++changes) {
         SCOPED_TRACE(changes);
@@ -380,6 +458,7 @@ TEST_F(LocalArchive, NoPowerLossWhileFilesAreDeletedOrAKeyIsFreedLosesAnotherKey
         for (std::uint64_t key = 11; key < 20; ++key)
             ASSERT_FALSE(pay(key));
         ASSERT_TRUE(replays(19));
+        ASSERT_THAT(status().damage, testing::IsEmpty());
     }
     EXPECT_FALSE(replays(11));
 }

@@ -93,6 +93,8 @@ class Model {
                 ADD_FAILURE() << "a key that was released is not free";
             }
         }
+        for (const std::string& damage : store.engine->status().damage)
+            EXPECT_EQ(damage.find("missing"), std::string::npos) << "a crash looks like a loss: " << damage;
     }
 
     std::size_t parked() const { return asked_.size(); }

@@ -46,7 +46,7 @@ class EngineOnDisk {
 
     Counter errors;
     std::optional<Bytes> memory_limit;
-    std::function<std::optional<std::uint64_t>()> free_bytes;
+    std::function<std::optional<Volume>()> measure_volume;
     std::uint64_t pack_bytes = Archiver::kFileBytesMax;
     std::uint64_t segment_bytes = 16 << 10;
 
@@ -64,7 +64,7 @@ class EngineOnDisk {
                                          .delay = [this](Duration d) { delayed += d; },
                                          .metrics = {.errors = &errors},
                                          .memory_limit = memory_limit,
-                                         .free_bytes = free_bytes,
+                                         .measure_volume = measure_volume,
                                          .pack_bytes_max = pack_bytes,
                                          .segment_bytes_max = segment_bytes});
         if (!opened) return opened.error().message;

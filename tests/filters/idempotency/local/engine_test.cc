@@ -379,7 +379,7 @@ TEST_F(LocalEngineTest, ADamagedLogServesItsOtherKeysAndReportsTheLossUntilItsFi
     const std::string bytes = disk_.read(name);
     for (int life = 0; life < 3; ++life) {
         restart();
-        EXPECT_THAT(store_.engine->status().risks, testing::ElementsAre(testing::HasSubstr(name)));
+        EXPECT_THAT(store_.engine->status().damage, testing::ElementsAre(testing::HasSubstr(name)));
         if (life == 0) continue;  // stops before any key has moved
         store_.pass_time(1s);
         for (std::uint64_t key = 0; key < 100; ++key)
@@ -388,7 +388,7 @@ TEST_F(LocalEngineTest, ADamagedLogServesItsOtherKeysAndReportsTheLossUntilItsFi
         EXPECT_EQ(disk_.read(name + ".damaged"), bytes);
     }
     disk_.erase(name + ".damaged");
-    EXPECT_THAT(store_.engine->status().risks, testing::IsEmpty());
+    EXPECT_THAT(store_.engine->status().damage, testing::IsEmpty());
 }
 
 TEST_F(LocalEngineTest, DamageThatAReopeningFindsIsMendedFromMemory) {
@@ -400,7 +400,7 @@ TEST_F(LocalEngineTest, DamageThatAReopeningFindsIsMendedFromMemory) {
     disk_.faults.sync_error = 0;
     damage("receipt");
     store_.pass_time(5s);
-    EXPECT_EQ(store_.engine->status().risks.size(), 1u);
+    EXPECT_EQ(store_.engine->status().damage.size(), 1u);
     restart();
     EXPECT_NE(result_in<Replay>(store_.ask(1)), nullptr);
 }
@@ -413,58 +413,7 @@ TEST_F(LocalEngineTest, ADamagedClaimAtTheEndOfTheLogIsNotTakenForATornWrite) {
     store_.stop();
     damage("order-2");
     start();
-    EXPECT_EQ(store_.engine->status().risks.size(), 1u);
-}
-
-// Version 0.3 opened its log with these options.
-Result<std::unique_ptr<wal::Wal>> open_as_version_0_3(wal::FileSystem& disk) {
-    return wal::Wal::open(disk, "/log", {.skip_damage = true},
-                          [](const wal::Entry&) { return Result<void>(); });
-}
-
-void write_as_version_0_3(wal::FileSystem& disk, std::uint64_t keys, Duration time) {
-    const auto in = [&](Duration d) { return WallTime{(time + d) / 1us}; };
-    auto log = open_as_version_0_3(disk);
-    for (std::uint64_t key = 1; key <= keys; ++key) {
-        const StoredKey stored{.key = digest(key),
-                               .fingerprint = digest(99),
-                               .generation = {key},
-                               .claimed = in(0s),
-                               .attempt_end = in(30s),
-                               .expires = in(1h),
-                               .window_end = in(1h),
-                               .operation = digest(key)};
-        std::string bytes;
-        append_record(bytes, DoneRecord{.stored = stored, .status = 200, .response = response("old")});
-        const wal::Record record{.type = 2, .payload = bytes};
-        ASSERT_TRUE((*log)->append({&record, 1}).ok());
-    }
-    ASSERT_TRUE((*log)->sync().ok());
-}
-
-TEST(LocalConversion, KeepsTheKeysOfVersion03AtEveryPowerLossAndLocksThatVersionOut) {
-    for (const std::uint64_t keys : {0, 30}) {
-        bool died = true;
-        for (std::uint64_t changes = 1; died; ++changes) {
-            wal::VirtualDisk disk(changes);
-            EngineOnDisk store(disk);
-            store.pack_bytes = 4 << 10;
-            write_as_version_0_3(disk, keys, store.time);
-            disk.die_after(changes);
-            const bool started = store.start().empty();
-            if (started) store.pass_time(1s);
-            died = disk.dead();
-            store.stop();
-            disk.power_loss();
-            if (started) {
-                EXPECT_THAT(error_message(open_as_version_0_3(disk)), testing::HasSubstr("format version 2"));
-            }
-            ASSERT_EQ(store.start(), "");
-            for (std::uint64_t key = 1; key <= keys; ++key)
-                ASSERT_NE(result_in<Replay>(store.ask(key)), nullptr) << changes;
-            EXPECT_EQ(store.engine->status().done, keys);
-        }
-    }
+    EXPECT_EQ(store_.engine->status().damage.size(), 1u);
 }
 
 TEST_F(LocalEngineTest, ALogAboveTheMemoryLimitIsNotOpenedAndLosesNoKey) {

@@ -58,6 +58,7 @@ class LocalStoreTest : public testing::Test {
   protected:
     LocalStoreTest() {
         settings_.name = "test";
+        settings_.operation_timeout = 1h;
         settings_.kind = config::StoreKind::kLog;
         settings_.path = testing::TempDir() + "local_store_" + std::to_string(::getpid());
         std::filesystem::remove_all(settings_.path);
@@ -141,6 +142,34 @@ TEST_F(LocalStoreTest, AKeyIsForwardedRecordedAndReplayedAlsoAfterARestart) {
     EXPECT_EQ(now.kind, "log");
     EXPECT_EQ(now.done, 1u);
     EXPECT_GT(now.disk_bytes, 0u);
+}
+
+TEST_F(LocalStoreTest, ANewKeyOvertakesRetriesThatReadTheDisk) {
+    settings_.max_memory = {1 << 20};
+    settings_.sync = config::SyncMode::kNone;
+    ASSERT_EQ(open(), "");
+    for (std::uint64_t key = 0; key < 100; ++key) {
+        Asker owner;
+        ask(owner, key);
+        ASSERT_TRUE(got_replies(owner));
+        tell(owner, key, owner.heard<Forward>()->owner, Completed{{200, response(std::string(10'000, 'x'))}});
+        ASSERT_TRUE(got_replies(owner, 2));
+    }
+
+    std::vector<Asker> retries(64);
+    Asker fresh;
+    fresh.then = [&] { EXPECT_EQ(retries.front().replies, 0); };
+    run_.in_event([&] {
+        const auto arrive = [&](Asker& asker, std::uint64_t key) {
+            client_->arrive(asker, {digest(key), digest(99), digest(key)}, policy_, uv::read_clock());
+        };
+        for (std::size_t key = 0; key < retries.size(); ++key)
+            arrive(retries[key], key);
+        arrive(fresh, 1000);
+    });
+    ASSERT_TRUE(got_replies(retries.back()));
+    EXPECT_NE(fresh.heard<Forward>(), nullptr);
+    EXPECT_TRUE(std::ranges::all_of(retries, &Asker::heard<Replay>));
 }
 
 TEST_F(LocalStoreTest, ADuplicateOfAnotherClientWaitsAndParkedTimeIsNotTheStores) {

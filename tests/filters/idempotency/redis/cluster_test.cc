@@ -147,5 +147,18 @@ TEST(RedisReplicas, AServerThatRefusesWaitGetsNoRequestThrough) {
     EXPECT_NE(worker.shared->error_log.problem().find("'WAIT'"), std::string::npos);
 }
 
+TEST(RedisMembership, AStrangerIsRefusedWhileAKnownNodeResponds) {
+    RedisMembership cluster;
+    Instant now{};
+    for (int round = 0; round < 3; ++round) {
+        now += RedisMembership::kRebuiltAfter;
+        EXPECT_TRUE(cluster.admits({"a", std::to_string(round)}, now));
+        EXPECT_FALSE(cluster.admits({"x", "y"}, now));
+        EXPECT_FALSE(cluster.admits({}, now));
+    }
+    EXPECT_TRUE(cluster.admits({"x", "y"}, now + RedisMembership::kRebuiltAfter));
+    EXPECT_FALSE(cluster.admits({"a"}, now + RedisMembership::kRebuiltAfter));
+}
+
 }  // namespace
 }  // namespace outrider::idempotency::test::redis_cluster_test

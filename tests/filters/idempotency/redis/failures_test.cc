@@ -196,7 +196,8 @@ TEST(RedisFailures, AClaimAfterAReconnectWaitsForTheCheckOfTheFormat) {
     server.ask({"INCR", "outrider:v2:generation"});
     server.ask({"CLIENT", "KILL", "TYPE", "normal"});
     // A stalled loop may reconnect before it looks at ready().
-    ASSERT_TRUE(worker.run.until([&] { return !worker.client->ready() || !worker.shared->converted; }));
+    ASSERT_TRUE(worker.run.until(
+        [&] { return !worker.client->ready() || worker.shared->format == RedisFormat::kOther; }));
     ASSERT_TRUE(worker.run.until([&] { return worker.client->ready(); }));
     TestCall call;
     EXPECT_NE(worker.asked(call, "k").as<StoreFailed>(), nullptr);

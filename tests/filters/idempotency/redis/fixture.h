@@ -103,7 +103,8 @@ class Worker {
             });
         std::signal(SIGPIPE, SIG_IGN);
         if (wait) {
-            EXPECT_TRUE(run.until([&] { return client->ready() && shared->converted; }));
+            EXPECT_TRUE(
+                run.until([&] { return client->ready() && shared->format == RedisFormat::kCurrent; }));
         }
     }
     ~Worker() {

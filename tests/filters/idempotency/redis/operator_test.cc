@@ -58,7 +58,6 @@ struct Operator : Worker {
         EXPECT_TRUE(run.until([&] { return call.results == 1; }));
         return call.as<Forward>() != nullptr;
     }
-    // Each status() moves the search for keys of 0.3 on.
     bool comes_to_say(const std::string& text) {
         for (int i = 0; i < 100; ++i) {
             const std::string problem = status().problem;
@@ -71,15 +70,6 @@ struct Operator : Worker {
     unsigned clients = 0;
     int steps = 0;  // of the last listing
 };
-
-// Writes what version 0.3 leaves of a claim, as far as this version reads it.
-void add_former_key(const RedisServer& server, const std::string& key, const std::string& expires) {
-    const std::string name = "outrider:v2:" + digest(key).hex();
-    server.ask({"INCR", "outrider:v2:generation"});
-    server.ask({"HSET", name, "state", "done"});
-    server.ask({"EXPIREAT", name, expires});
-}
-constexpr const char* kIn2100 = "4102488000";  // at noon
 
 void add_foreign_names(const RedisServer& server) {
     server.ask({"EVAL", "for i = 1, 5000 do redis.call('SET', 'cache:' .. i, '') end", "0"});
@@ -175,7 +165,6 @@ TEST(RedisOperator, ThePermissionsOfTheRecipeSuffice) {
                           "+scan",    "+type",   "+hget",        "+hset", "+info"}),
               "OK");
     add_foreign_names(server);
-    add_former_key(server, "expired", "1");
     config::StoreSettings settings = settings_for(server);
     settings.url.user = "ada";
     settings.url.password = "pw";
@@ -192,51 +181,6 @@ TEST(RedisOperator, ThePermissionsOfTheRecipeSuffice) {
     server.ask({"ACL", "SETUSER", "ada", "-sadd"});
     EXPECT_FALSE(admin.claims("forbidden"));
     EXPECT_EQ(admin.inspect("forbidden").phase, KeyPhase::kAbsent);
-}
-
-TEST(RedisFormerKeys, OneLiveKeyInALargeDatabaseStopsClaimsUntilItIsGone) {
-    const LogText log;
-    const RedisServer server;
-    add_foreign_names(server);
-    add_former_key(server, "expired", "1");
-    add_former_key(server, "live", kIn2100);
-    server.ask({"SAVE"});
-    Operator admin(settings_for(server));
-    EXPECT_TRUE(admin.comes_to_say("at least until 2100-01-01T"));
-    EXPECT_FALSE(admin.claims("new"));
-    EXPECT_FALSE(admin.comes_to_say(""));
-    EXPECT_EQ(log.count("at least until"), 1u) << log.text();
-    EXPECT_NE(server.ask({"INFO"}).find("rdb_changes_since_last_save:0"), std::string::npos);
-
-    server.ask({"DEL", "outrider:v2:" + digest("live").hex()});
-    EXPECT_TRUE(admin.comes_to_say(""));
-    EXPECT_TRUE(admin.claims("new"));
-}
-
-TEST(RedisFormerKeys, AFormerSidecarThatUsesAnEmptiedRedisIsNoticedAndItsKeysCanBeGivenUp) {
-    const RedisServer server;
-    Operator admin(settings_for(server));
-    admin.report("first", Released{});
-    EXPECT_TRUE(admin.status().ok);
-    server.ask({"FLUSHALL"});
-    add_former_key(server, "live", kIn2100);
-    EXPECT_TRUE(admin.comes_to_say("`DEL outrider:v2:generation`"));
-    EXPECT_FALSE(admin.claims("new"));
-    server.ask({"DEL", "outrider:v2:generation"});
-    EXPECT_TRUE(admin.claims("new"));
-    EXPECT_TRUE(admin.status().ok);
-    // Version 0.3 sends this command before each claim.
-    EXPECT_TRUE(server.ask({"GET", "outrider:generation"}).starts_with("WRONGTYPE"));
-}
-
-TEST(RedisFormerKeys, AClaimDuringTheSearchPreventsTheConversion) {
-    const RedisServer server;
-    const std::string script(script_text(RedisScript::kConvert));
-    server.ask({"SET", "counter", "2"});
-    EXPECT_NE(server.ask({"EVAL", script, "2", "marker", "counter", "3", "1", "", ""}), "3");
-    EXPECT_EQ(server.ask({"KEYS", "*"}), "counter\n");
-    EXPECT_EQ(server.ask({"EVAL", script, "2", "marker", "counter", "3", "2", "", ""}), "3");
-    EXPECT_EQ(server.ask({"KEYS", "*"}), "marker\n");
 }
 
 TEST(RedisOperator, ManyUnknownKeysAreListedInStepsAndTheirCountIsShared) {

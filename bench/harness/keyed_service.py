@@ -1,0 +1,110 @@
+"""What a key costs an Express application at 30 keys a second, where nothing is batched.
+
+One contestant runs at a time, so that its idle work counts too. Every store syncs each write.
+"""
+
+import concurrent.futures
+import contextlib
+import dataclasses
+import http.client
+import os
+import random
+import statistics
+import subprocess
+import sys
+import threading
+import time
+import uuid
+
+from harness.keyed import KeyedPeer, Redis, Variant
+from harness.keyed_postgres import BIN, Server
+from harness.measure import in_turns, notice
+from harness.peers import BENCH
+from harness.processes import Child, free_port, run_seconds, wait_for_port
+from harness.report import median, number, table
+
+NAME = "service"
+RATE = 30
+KEYS_PER_SECOND = 150  # of --seconds
+NODE_MODULES = "/usr/local/lib/outrider-tests/node_modules"
+FIGURES = {"p50": "p50 ms", "p90": "p90 ms", "own_cpu": "CPU ms: application and sidecar",
+           "store_cpu": "CPU ms: store's server"}
+
+
+def send_keys(port, path, count, rate):
+    """Returns the milliseconds of each request. Arrivals are a Poisson process."""
+    own = threading.local()
+
+    def send():
+        if not hasattr(own, "connection"):
+            own.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
+        fields = {"Idempotency-Key": str(uuid.uuid4()), "Content-Type": "application/json"}
+        began = time.perf_counter()
+        own.connection.request("POST", path, b'{"item": 1}', fields)
+        if len(own.connection.getresponse().read()) != 1024:
+            sys.exit("bench/idempotency: a request failed")
+        return (time.perf_counter() - began) * 1000
+
+    arrivals, sent = random.Random(1), []
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        for _ in range(count):
+            time.sleep(arrivals.expovariate(rate))
+            sent.append(pool.submit(send))
+    return [one.result() for one in sent]
+
+
+def measure_one(session, database_url, server=None, path="/orders", middleware="", store=None):
+    """`store` has the lines of a sidecar's store, and `server` is the process that keeps the keys."""
+    port, keys = free_port(set()), max(10, int(session.arguments.seconds * KEYS_PER_SECOND))
+    with contextlib.ExitStack() as stack:
+        own = [Child(["env", f"PORT={port}", f"DATABASE_URL={database_url}", f"MIDDLEWARE={middleware}",
+                      f"NODE_PATH={NODE_MODULES}", "node", f"{BENCH}/peers/fence-shop.js"], None)]
+        stack.callback(own[0].stop)
+        wait_for_port(port, own[0])
+        if store is not None:
+            peer = KeyedPeer(Variant(NAME, store), dataclasses.replace(session.place, backend=port), "24h")
+            own.append(peer.start(None) or sys.exit(f"bench/idempotency: no sidecar; see {peer.log} (--keep)"))
+            stack.callback(own[1].stop)
+            port = peer.port
+
+        send_keys(port, path, keys, 5 * RATE)  # warms up
+        groups = {"own_cpu": [child.pid for child in own], "store_cpu": server.child.pids() if server else []}
+        before = {pid: run_seconds([pid]) for pids in groups.values() for pid in pids}
+        millis = send_keys(port, path, keys, RATE)
+        # A pool may close an idle connection, whose process then reports no time.
+        cpu = {name: sum(max(0, run_seconds([pid]) - before[pid]) for pid in pids) * 1000 / keys
+               for name, pids in groups.items()}
+    return {"p50": statistics.median(millis), "p90": statistics.quantiles(millis, n=10)[-1], **cpu}
+
+
+def measure(session):
+    if BIN is None or not os.path.isdir(f"{NODE_MODULES}/express-idempotency"):
+        return notice("note: service is left out: its peers are not installed (scripts/setup bench)")
+    postgres = Server(None, session.place.run)
+    redis = Redis(None, session.place.run, options=("--appendonly", "yes", "--appendfsync", "always"))
+    session.children += [postgres, redis]
+    postgres.start()
+    outrider = os.path.join(session.arguments.build, "cli", "outrider")
+    postgres.sql(subprocess.check_output([outrider, "schema", "postgres"], text=True)
+                 + "CREATE TABLE resources (key text PRIMARY KEY, resource jsonb);")
+    contestants = {
+        "no keys": {},
+        "INSERT and UPDATE by hand": {"server": postgres, "path": "/orders-with-own-keys"},
+        "express-idempotency, postgres": {"server": postgres, "middleware": "postgres"},
+        "outrider, postgres": {"server": postgres, "store": f'url = "{postgres.url}"'},
+        "outrider, redis": {"server": redis, "store": f'url = "redis://127.0.0.1:{redis.port}"'},
+        "outrider, log": {"store": 'kind = "log"\npath = "{DIRECTORY}"'},
+    }
+    for turn in range(session.arguments.rounds):
+        for name, options in in_turns(list(contestants.items()), turn):
+            session.record(NAME, "first use", name, measure_one(session, postgres.url, **options))
+
+
+def print_table(records):
+    runs = {}
+    for record in records:
+        if record["part"] == NAME:
+            runs.setdefault(record["peer"], []).append(record)
+    if runs:
+        table(f"A fresh key at {RATE} keys a second", ["", *FIGURES.values()],
+              [[name, *(number(median(own, figure), 2) for figure in FIGURES)] for name, own in runs.items()])
