@@ -10,7 +10,7 @@ from harness import clock, faulty_disk
 from harness.keyed import (ALL_KINDS, SHARED, StoreKind, assert_replay, key_path, keyed_body, post, posted,
                            problem_of, sidecar_with, store_page)
 from harness.postgres import Postgres
-from harness.postgres_store import SESSIONS, sidecar_on
+from harness.postgres_store import SESSIONS, rows_of, sidecar_on
 from harness.redis_servers import Server, sidecar_for
 from harness.resilience import Gate, echo, endpoints, heads
 from harness.sidecar import wait_until
@@ -72,11 +72,15 @@ def test_a_cancelled_synchronous_commit_is_a_risk():
     with Postgres(synchronous_standby_names="*", synchronous_commit="local",
                   client_min_messages="error") as server:
         server.sql("ALTER ROLE sidecar SET synchronous_commit = on")
-        cancel = f"SELECT pg_cancel_backend(pid) {SESSIONS} AND wait_event = 'SyncRep'"
-        with sidecar_on(server.url()) as sidecar, posted(sidecar, "key"):
-            wait_until(lambda: server.sql(cancel))
-            wait_until(lambda: "synchronous standby" in str(store_page(sidecar)["risks"]))
-            sidecar.kill()
+
+        def is_done_after_a_cancel():
+            server.sql(f"SELECT pg_cancel_backend(pid) {SESSIONS} AND wait_event = 'SyncRep'")
+            return rows_of(server, "key") == [("done",)]
+
+        with sidecar_on(server.url()) as sidecar, posted(sidecar, "key") as client:
+            wait_until(is_done_after_a_cancel)
+            assert client.response().status == 200
+            assert "synchronous standby" in str(store_page(sidecar)["risks"])
 
 
 def test_a_log_whose_folder_vanishes_refuses_new_keys(shop):

@@ -7,7 +7,7 @@ import contextlib
 import pytest
 
 from harness.clock import DEADLINE
-from harness.keyed import fresh_key, post, posted, problem_of, store_page
+from harness.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
 from harness.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query
 from harness.postgres_store import SESSIONS, assert_refuses, assert_works, post_all, rows_of, sidecar_on
 from harness.resilience import resets

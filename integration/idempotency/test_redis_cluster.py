@@ -184,7 +184,7 @@ def test_another_cluster_at_a_masters_address_is_used_only_when_ours_is_gone(bac
         assert stranger.ask("DBSIZE") == 0
 
         ours.owner.kill()
-        assert once_available(sidecar, "in a rebuilt cluster").status == 200
+        assert once_available(sidecar, "rebuilt").status == 200
         wait_until(lambda: "emptied or replaced" in str(store_page(sidecar).get("risks")))
 
 

@@ -77,8 +77,12 @@ Result<void> Manifest::release(wal::Index record) {
     content_.first_record = record.value;
     if (save()) return {};
 
-    const wal::IoError removal = files_.remove(path(kManifestName));
-    if (removal && removal.code != ENOENT) return wal::failed("delete", path(kManifestName), removal);
+    // The new name keeps the alert for a loss whose report found no room.
+    const std::string file = path(kManifestName);
+    const wal::IoError removal = unsaved_loss_.empty()
+                                     ? files_.remove(file)
+                                     : files_.rename(file, file + std::string(wal::kDamagedSuffix));
+    if (removal && removal.code != ENOENT) return wal::failed("delete", file, removal);
     if (const wal::IoError error = files_.sync_directory(directory_))
         return wal::failed("sync", directory_, error);
     return {};

@@ -23,6 +23,9 @@ constexpr Duration kSleepMax = std::chrono::seconds(1);
 // If the store's thread takes longer, the last status is shown.
 constexpr Duration kStatusWaitMax = std::chrono::seconds(1);
 
+// A longer load counts as a problem, although no request fails.
+constexpr Duration kQuietLoadMax = std::chrono::seconds(15);
+
 std::optional<Volume> volume_of(const std::string& directory) {
     std::error_code error;
     const std::filesystem::space_info space = std::filesystem::space(directory, error);
@@ -89,14 +92,21 @@ void LocalStore::ask(Duration wait, std::function<void(Result<T>)> done, Work wo
             const auto first = std::exchange(*waiting, nullptr);
             if (first) first(result);
         };
-    const auto give_up = [finish, problem = stall_problem()] { finish(Error{problem}); };
+    const auto wanted = std::make_shared<std::atomic<bool>>(true);
+    const auto give_up = [finish, wanted, problem = stall_problem()] {
+        const bool begun = !wanted->exchange(false);
+        finish(Error{begun ? problem + ". The operation may still take effect" : problem});
+    };
     if (stalled(main_.now())) {
         main_.post(give_up);
         return;
     }
 
     if (settings_.kind == config::StoreKind::kLog) main_.after(wait, give_up);
-    submit([this, finish, work] { main_.post([finish, result = work()] { finish(result); }); });
+    submit([this, finish, wanted, work] {
+        if (!wanted->exchange(false)) return;
+        main_.post([finish, result = work()] { finish(result); });
+    });
 }
 
 void LocalStore::inspect(const Digest& key, std::function<void(Result<KeyView>)> done) {
@@ -119,6 +129,9 @@ void LocalStore::status(std::function<void(StoreStatus)> done) {
         fallback.ok = false;
         fallback.full = false;
         fallback.problem = stall_problem();
+    } else if (loaded_at_.load() == Instant::max() && main_.now() - opened_at_ >= kQuietLoadMax) {
+        fallback.ok = false;
+        fallback.problem = "requests with a key wait, because the store is still loading; check its disk";
     }
     const auto report = [last = last_status_, fallback, done = std::move(done)](Result<StoreStatus> found) {
         if (found) *last = *found;
@@ -131,7 +144,8 @@ void LocalStore::status(std::function<void(StoreStatus)> done) {
 
 Instant LocalStore::stalls_at(Instant now) const {
     if (settings_.kind != config::StoreKind::kLog) return Instant::max();
-    return std::min(busy_since_.load(), now) + settings_.operation_timeout;
+    const Instant oldest_work = std::min(busy_since_.load(), queued_at_.load());
+    return std::min(std::max(oldest_work, loaded_at_.load()), now) + settings_.operation_timeout;
 }
 
 std::string LocalStore::stall_problem() const {
@@ -178,7 +192,7 @@ void LocalStore::wake_if_idle(std::unique_lock<std::mutex>& lock) {
 // ---- The store's thread -----------------------------------------------------------------------------------
 
 void LocalStore::run() {
-    run_rounds({});  // loads the archive
+    run_rounds({}, {});  // loads the archive
     loaded_at_ = uv::read_clock();
 
     std::vector<Command> commands;
@@ -190,26 +204,24 @@ void LocalStore::run() {
             if (std::holds_alternative<ClientGone>(command.what)) closed.push_back(command.ticket.client);
         }
         set_old_retries_aside(commands);
-        run_rounds(commands);
+        run_rounds(commands, std::exchange(tasks, {}));
         commands.clear();
         forget_closed(std::exchange(closed, {}));
-
-        for (const AdminTask& task : std::exchange(tasks, {}))
-            task();
         serve_old_retries(uv::read_clock() - begin);
-        dispatch_replies();
     }
     engine_->finish();
 }
 
-void LocalStore::run_rounds(std::span<Command> commands) {
+void LocalStore::run_rounds(std::span<Command> commands, std::vector<AdminTask> tasks) {
     do {
         const std::size_t taken = engine_->round(commands, replies_);
         commands = commands.subspan(taken);
         commit_delay_.finished(taken, engine_->waited_for_disk());
+        for (const AdminTask& task : std::exchange(tasks, {}))
+            task();
 
         // A client that has its reply must not find the store stalled by that same command.
-        if (commands.empty() && busy_since_.load() != Instant::max()) busy_since_ = uv::read_clock();
+        if (commands.empty()) busy_since_ = uv::read_clock();
         dispatch_replies();
         engine_->maintain();
         memory_bytes_.store(engine_->memory_bytes(), std::memory_order_relaxed);
@@ -229,7 +241,7 @@ void LocalStore::serve_old_retries(Duration time) {
     for (const Instant end = now + time; !old_retries_.empty() && now <= end; now = uv::read_clock()) {
         busy_since_ = now;
         Command& command = old_retries_.front();
-        const Instant arrived = std::max(std::get<ClaimCommand>(command.what).arrived, loaded_at_);
+        const Instant arrived = std::max(std::get<ClaimCommand>(command.what).arrived, loaded_at_.load());
         if (now - arrived < settings_.operation_timeout) {
             engine_->round({&command, 1}, replies_);
         } else {
@@ -256,7 +268,8 @@ bool LocalStore::wait_for_work(std::vector<Command>& commands, std::vector<Admin
     }
 
     yield_for_more_commands(lock);
-    busy_since_ = queue_.empty() ? uv::read_clock() : std::max(queued_at_, loaded_at_);
+    busy_since_ = std::min(queued_at_.load(), uv::read_clock());
+    queued_at_ = Instant::max();
     commands.swap(queue_);
     tasks.swap(tasks_);
     return !stopping_ || !commands.empty() || !tasks.empty();

@@ -8,7 +8,7 @@
 // Retries of archived keys read the disk, and so have a queue of their own. While other commands wait, that
 // queue gets half of the thread's time.
 //
-// A log store is "stalled" while its thread has been busy with the same work for operation_timeout. A call to
+// A log store is "stalled" while some work has waited for operation_timeout, not counting the load. A call to
 // the disk cannot be interrupted, so the clients and the main thread then reply in the store's place.
 //
 // Bounds: with max_waiting + kCommandsMax commands outstanding, a client's further claims get StoreFailed.
@@ -105,7 +105,7 @@ class LocalStore final : public Store {
 
     // These functions run on the store's thread.
     void run();
-    void run_rounds(std::span<Command> commands);
+    void run_rounds(std::span<Command> commands, std::vector<AdminTask> tasks);
 
     // Moves the claims that read the archive from `commands` to old_retries_.
     void set_old_retries_aside(std::vector<Command>& commands);
@@ -131,9 +131,12 @@ class LocalStore final : public Store {
     uv::Loop& main_;
     std::atomic<std::uint64_t> memory_bytes_{engine_->memory_bytes()};
 
-    // The thread's present work has waited since this time. Instant::max() means that the thread is idle, or
-    // loads the archive.
+    // These say since when the thread's present work and the queue's first command have waited, and when the
+    // archive was loaded. Instant::max() means that there is no such time.
     std::atomic<Instant> busy_since_{Instant::max()};
+    std::atomic<Instant> queued_at_{Instant::max()};
+    std::atomic<Instant> loaded_at_{Instant::max()};
+    const Instant opened_at_ = uv::read_clock();
 
     // Counts the outstanding commands for which no request waits any more.
     std::atomic<std::uint64_t> overdue_commands_{0};
@@ -147,7 +150,6 @@ class LocalStore final : public Store {
     std::mutex mutex_;
     std::condition_variable wake_;
     std::vector<Command> queue_;
-    Instant queued_at_{};  // of the first command
     std::vector<AdminTask> tasks_;
     std::map<std::uint32_t, std::shared_ptr<ClientHandle>> clients_;
     std::uint32_t last_client_ = 0;
@@ -156,7 +158,6 @@ class LocalStore final : public Store {
 
     // Only the store's thread uses the members of this group.
     CommitDelay commit_delay_;
-    Instant loaded_at_{};
     std::deque<Command> old_retries_;
     std::vector<Reply> replies_;
     std::map<std::uint32_t, std::vector<Reply>> replies_by_client_;

@@ -162,7 +162,11 @@ void RedisRouter::maintain() {
 
     if (refreshing_) return;
     const auto refreshed = [this] { refreshing_ = false; };
-    if (table_is_stale_ || !std::ranges::all_of(masters_, &RedisLink::ready)) {
+
+    // Any link that reconnects may reach a stranger. The tables then show that our own nodes still respond.
+    const bool reconnects =
+        !entry_->ready() || std::ranges::any_of(nodes_, [](const Node& node) { return !node.link->ready(); });
+    if (table_is_stale_ || reconnects) {
         table_is_stale_ = false;
         refreshing_ = true;
         refresh(refreshed);

@@ -3,7 +3,7 @@
 //
 // The entry link reaches the server that the url or the Sentinels name. Outside a cluster it takes all
 // requests. In a cluster it supplies the table of slots, and each master has a link of its own. The router
-// asks for that table again after a redirect, while a master is down, and twice a minute.
+// asks for that table again after a redirect, while a link is down, and twice a minute.
 //
 // A request follows MOVED and ASK. After TRYAGAIN, or until a new link has connected, only that request
 // waits. It then starts again at the owner of its slot, for at most kMoveTimeouts times operation_timeout.

@@ -450,6 +450,7 @@ TEST_F(LocalArchive, NoPowerLossWhileFilesAreDeletedOrAKeyIsFreedLosesAnotherKey
         disk_.die_after(changes);
         const bool freed = resolve(10, Resolution::kForceNotExecuted).ok();
         free = 0;
+        store_.time += 1h;
         store_.pass_time(3min);
         died = disk_.dead();
         free = 8 << 20;
