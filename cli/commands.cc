@@ -23,6 +23,7 @@
 #include "base/uv/rotation_signal.h"
 #include "cli/common/admin_client.h"
 #include "cli/exec/application.h"
+#include "cli/inject/file_changes.h"
 #include "cli/inject/inject.h"
 #include "cli/postgres_schema.h"
 #include "config/load.h"
@@ -253,7 +254,15 @@ int validate(const std::string& config_path) {
     return 0;
 }
 
-int inject_manifests(const std::vector<std::string>& paths, const InjectOptions& options) {
+int inject_manifests(const std::vector<std::string>& paths, const std::string& config_file, InjectOptions options) {
+    if (!config_file.empty()) {
+        const Result<std::string> text = config::read_file(config_file);
+        if (!text) return failed(config_file + " " + text.error().message);
+        const Result<std::string> changes = canonical_changes(*text, config_file);
+        if (!changes) return failed(changes.error().message);
+        options.changes = *changes;
+    }
+
     std::vector<ManifestFile> files;
     for (const std::string& path : paths) {
         const std::set<std::string> names = manifest_files(path);

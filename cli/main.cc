@@ -10,6 +10,7 @@
 #include "base/expect.h"
 #include "base/units.h"
 #include "base/uv/rotation_signal.h"
+#include "cli/check/check.h"
 #include "cli/common/admin_client.h"
 #include "cli/common/commands.h"
 #include "cli/common/name_service.h"
@@ -53,6 +54,11 @@ std::string signal_number(const std::string& text) {
             return std::to_string(number);
     }
     throw CLI::ValidationError("expected TERM, INT, QUIT, HUP, USR1, USR2, WINCH or KILL");
+}
+
+// An unset shell variable must not turn an option off unnoticed.
+std::string check_not_empty(const std::string& text) {
+    return text.empty() ? "is empty" : "";
 }
 
 std::string check_name(const std::string& text) {
@@ -164,10 +170,6 @@ void CommandLine::add_run() {
     auto* to = run->add_option("--to", shorthand_.to,
                                "Serve this application without a file: PORT, HOST:PORT, URL or unix:/path")
                    ->excludes(file);
-    // An unset shell variable must not turn the keys off unnoticed.
-    const auto not_empty = [](const std::string& text) {
-        return std::string(text.empty() ? "is empty" : "");
-    };
     run->add_option(
            "--listen", shorthand_.listen,
            "Where clients connect (default 127.0.0.1:8080; with a command, $PORT or 8080 on all addresses)")
@@ -176,16 +178,16 @@ void CommandLine::add_run() {
            "--keys", shorthand_.keys,
            "Keep idempotency keys in this directory, or at this postgres://, redis:// or rediss:// URL")
         ->needs(to)
-        ->check(not_empty);
+        ->check(check_not_empty);
     run->add_option("--service", shorthand_.service,
                     "The service's name, the same for all replicas; required if --keys is a URL")
         ->needs(to)
-        ->check(not_empty);
+        ->check(check_not_empty);
     run->add_option(
            "--hold", shorthand_.hold,
            "How long requests wait for an application that is down (default 5s); 0 closes the port meanwhile")
         ->needs(to)
-        ->check(not_empty);
+        ->check(check_not_empty);
     run->add_option("--admin", shorthand_.admin, "Admin endpoint (default 127.0.0.1:9901, or any free port)")
         ->needs(to);
     run->add_flag("--behind-proxy", shorthand_.behind_proxy,
@@ -237,10 +239,12 @@ void CommandLine::add_inject() {
         ->add_option("--image", inject_options_.image,
                      "The sidecar's image, where your cluster pulls it from")
         ->check(check_with(cli::is_image, "the name of an image"));
-    inject
+    auto* keys_secret = inject
         ->add_option("--keys-secret", inject_options_.keys_secret,
                      "Share idempotency keys in the store whose URL this Secret has under `url`; or NAME/KEY")
         ->check(check_with(cli::is_secret_reference, "a Secret's NAME or NAME/KEY"));
+    inject->add_flag("--no-keys", inject_options_.no_keys, "Use no idempotency keys: a retry is executed again")
+        ->excludes(keys_secret);
     inject
         ->add_option("--service", inject_options_.service,
                      "The Service to which the keys belong, if the input has none or several")
@@ -256,9 +260,12 @@ void CommandLine::add_inject() {
         ->add_option("--control", inject_options_.control,
                      "Join the quorum in this namespace, for rollouts and gossip")
         ->check(check_with(cli::is_namespace_name, "the name of a namespace"));
-    inject->add_option("--config", inject_options_.config, "Use sidecar.toml of this ConfigMap")
+    auto* config_map = inject->add_option("--config", inject_options_.config, "Use sidecar.toml of this ConfigMap")
         ->check(check_with(cli::is_object_name, "the name of a ConfigMap"));
-    inject->callback([this] { code_ = cli::inject_manifests(manifests_, inject_options_); });
+    inject->add_option("--config-file", config_path_, "Merge this TOML file into the sidecar's configuration")
+        ->excludes(config_map)
+        ->check(check_not_empty);
+    inject->callback([this] { code_ = cli::inject_manifests(manifests_, config_path_, inject_options_); });
 }
 
 void CommandLine::add_admin_commands() {
@@ -382,7 +389,8 @@ void CommandLine::add_top() {
         app_.add_subcommand("top", "Show what is wrong, traffic, routes, clusters and leaders; q ends it");
     cli::add_admin_options(*top, target_);
     top->add_flag("--once", once_, "Print it once, without colours");
-    top->callback([this] { code_ = cli::top(target_, once_); });
+    auto* json = top->add_flag("--json", "Print it once, as JSON");
+    top->callback([=, this] { code_ = json->empty() ? cli::top(target_, once_) : cli::print_overview(target_); });
 }
 
 void CommandLine::add_demo() {
@@ -414,6 +422,7 @@ int CommandLine::run(int argc, char** argv) {
     add_run();
     add_file_commands();
     add_inject();
+    cli::add_check(app_, code_);
     cli::add_secrets(app_, code_);
     add_admin_commands();
     add_wait_and_pause();

@@ -46,6 +46,9 @@ class AcceptedConnection : public Linked {
     // Closes the connection once it is idle. Requests in flight get their responses first.
     virtual void drain() = 0;
 
+    // Calls drain() if this is an HTTP/1.1 connection that was accepted before `time`.
+    virtual void drain_if_accepted_before(Instant /*time*/) {}
+
     // Aborts all requests, and closes the connection now. Their handlers get on_aborted(reason).
     virtual void kill(AbortReason reason) = 0;
 

@@ -203,6 +203,9 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     std::optional<std::string> evict(std::int32_t stream) override;
     unsigned in_flight() const override { return stream_count_; }
     void drain() override;
+    void drain_if_accepted_before(Instant time) override {
+        if (accepted_at_ < time) drain();
+    }
 
     // Refuses a new connection without reading a request. A handler gets on_bad_request(status, reason), and
     // the connection closes after that handler's response.
@@ -370,6 +373,8 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
 
     // The current head, or the current idle period, began at this time.
     Instant phase_began_{};
+
+    const Instant accepted_at_ = loop().now();
 
     Instant window_began_{};  // current rate window
     Instant progress_at_{};   // last progress in a window

@@ -31,8 +31,8 @@ int print_config_schema();
 int print_postgres_schema();
 
 // Prints the manifests in the files and folders ("-": standard input) with the sidecar added to their
-// workloads. Prints nothing if a manifest is invalid.
-int inject_manifests(const std::vector<std::string>& paths, const InjectOptions& options);
+// workloads. Prints nothing if a manifest is invalid. `config_file` is the path of the user's changes, or "".
+int inject_manifests(const std::vector<std::string>& paths, const std::string& config_file, InjectOptions options);
 
 // Says where a sidecar's admin endpoint is: at `address`, or where the configuration file says. If both are
 // empty, the endpoint is the socket in OUTRIDER_SOCKET, or else 127.0.0.1:9901.
@@ -41,7 +41,7 @@ struct AdminTarget {
     std::string config_path;
 };
 
-// Requests `path`, which is /ready or /live, and prints the response's body. Only status 200 is a success.
+// Requests `path`, such as /ready, and prints the response's body. Only status 200 is a success.
 int probe(const AdminTarget& target, const std::string& path, Duration timeout);
 
 // Asks the sidecar to drain. With `inbound`, the sidecar still serves outgoing calls until SIGTERM.
@@ -64,5 +64,8 @@ int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clu
 // Shows the sidecar's overview, and refreshes it each second. With `once`, or if stdout is no terminal, the
 // command prints one overview and returns.
 int top(const AdminTarget& target, bool once);
+
+// Prints the overview once, as the JSON of /overview?brief.
+int print_overview(const AdminTarget& target);
 
 }  // namespace outrider::cli

@@ -8,6 +8,7 @@
 //   * Comments, order, quotes and line ends stay.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -32,6 +33,9 @@ struct InjectOptions {
     // Names the Service to which the idempotency keys belong.
     std::string service{};
     std::string control{};  // the quorum's namespace
+    bool no_keys = false;
+    // Holds the text of --config-file, as canonical_changes() returns it.
+    std::optional<std::string> changes{};
 };
 
 struct Injected {

@@ -8,6 +8,7 @@
 
 #include "base/contains.h"
 #include "cli/inject/control.h"
+#include "cli/inject/file_changes.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/scraping.h"
 #include "cli/inject/sidecar_file.h"
@@ -88,6 +89,66 @@ InjectPlan earlier_options(const Workload& workload) {
     return plan;
 }
 
+// An option applies to a whole folder, so the workload's annotation comes first, and --no-keys takes no store
+// away from a workload that has one.
+void choose_keys(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
+    std::string choice = workload.annotation(kKeysAnnotation);
+    if (choice.empty()) choice = text_of(at(workload.object(), "metadata", "annotations", kKeysAnnotation));
+    if (choice.empty()) choice = options.keys_secret;
+    plan.no_keys = choice == "none" || options.no_keys;
+    if (choice == "none") {
+        plan.keys_secret.clear();
+        return;
+    }
+    if (choice.empty()) {
+        if (options.no_keys && !plan.keys_secret.empty())
+            workload.note(fmt::format("keeps its store; the pod annotation `{}: none` turns keys off", kKeysAnnotation));
+        return;
+    }
+
+    if (!is_secret_reference(choice))
+        throw InjectRefusal{fmt::format("{} must be a Secret's NAME or NAME/KEY, or `none`", kKeysAnnotation)};
+    const std::size_t slash = choice.find('/');
+    if (slash != std::string::npos) {
+        plan.keys_key = choice.substr(slash + 1);
+    } else if (choice != plan.keys_secret) {
+        plan.keys_key = key_in_secret(workload, choice);
+    }
+    plan.keys_secret = choice.substr(0, slash);
+    workload.note(fmt::format("the store's URL (redis://, rediss:// or postgres://) is the key {} of Secret {}",
+                              plan.keys_key, plan.keys_secret));
+}
+
+void require_choice_of_keys(const Workload& workload, const InjectPlan& plan) {
+    if (!plan.inbound || !plan.keys_secret.empty()) return;
+    const std::string earlier = workload.annotation(kFileAnnotation);
+    const bool had_memory_store = workload.annotation(kChangesAnnotation).empty() &&
+                                  earlier.find("kind = \"memory\"") != std::string::npos;
+    if (plan.no_keys && had_memory_store)
+        workload.warn("its memory store is removed: a request that is sent twice is executed twice");
+    if (plan.no_keys || (!earlier.empty() && !had_memory_store)) return;
+
+    throw InjectRefusal{fmt::format(
+        "{0}replicas must share their idempotency keys, or a retry at another pod is executed twice. Put the "
+        "URL of a PostgreSQL or Redis into a Secret, and add --keys-secret {1}-keys:\n"
+        "  outrider schema postgres | psql \"$DATABASE_URL\"    # only for PostgreSQL\n"
+        "  kubectl create secret generic {1}-keys --from-literal=url=\"$DATABASE_URL\"\n"
+        "deploy/kubernetes/example/keys.yaml has a small Redis. If retries need no protection, add --no-keys. "
+        "The pod annotation `{2}: NAME`, or `none`, decides for one workload",
+        had_memory_store ? "inject no longer writes the memory store that this workload has: " : "",
+        name_of(workload.object()), kKeysAnnotation)};
+}
+
+std::string changes_for(const Workload& workload, const InjectOptions& options, const InjectPlan& plan) {
+    if (plan.own_file && options.changes)
+        throw InjectRefusal{"--config-file cannot change your own file; inject your original manifests"};
+    if (plan.own_file) return {};
+    if (options.changes) return *options.changes;
+    const Result<std::string> earlier = canonical_changes(workload.annotation(kChangesAnnotation), kChangesAnnotation);
+    if (!earlier) throw InjectRefusal{earlier.error().message};
+    return *earlier;
+}
+
 // Puts the command line's options over the earlier ones. Returns whether a user's own file now needs other
 // settings than before, or is another file.
 bool take_options(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
@@ -107,24 +168,13 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
     if (!options.lease.empty() && (plan.own_file || !options.config.empty()))
         throw InjectRefusal{"--lease cannot change your own file; set `lease` in its [leadership] table"};
 
-    if (!options.keys_secret.empty()) {
-        const std::size_t slash = options.keys_secret.find('/');
-        plan.keys_secret = options.keys_secret.substr(0, slash);
-        if (slash != std::string::npos) {
-            plan.keys_key = options.keys_secret.substr(slash + 1);
-        } else if (plan.keys_secret != earlier.keys_secret) {
-            plan.keys_key = key_in_secret(workload, plan.keys_secret);
-        }
-        workload.note(
-            fmt::format("the store's URL (redis://, rediss:// or postgres://) is the key {} of Secret {}",
-                        plan.keys_key, plan.keys_secret));
-    }
-
+    choose_keys(workload, options, plan);
     if (!options.config.empty()) {
         plan.own_file = true;
         plan.config_map = options.config;
         plan.file.clear();
     }
+    plan.changes = changes_for(workload, options, plan);
     const Manifest* const config_map =
         plan.config_map.empty() ? nullptr : workload.beside("ConfigMap", plan.config_map);
     if (config_map != nullptr) {
@@ -137,6 +187,7 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
 }
 
 std::string file_title(const InjectPlan& plan) {
+    if (!plan.own_file) return "--config-file";
     if (!plan.config_map.empty()) return "sidecar.toml of ConfigMap " + plan.config_map;
     return plan.file.empty() ? "sidecar.toml of the volume outrider"
                              : fmt::format("the edited annotation {}", kFileAnnotation);
@@ -276,12 +327,21 @@ void refuse_tls(const Workload& workload, const InjectPlan& plan) {
 
 void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     plan.inbound = plan.upstream.has_value();
+    require_choice_of_keys(workload, plan);
     plan.file = write_sidecar_file(workload, plan);
     Result<config::Settings> loaded = load_sidecar_file(workload, plan);
+    if (!loaded && !plan.changes.empty())
+        throw InjectRefusal{"with --config-file, the sidecar's file would be invalid: " + loaded.error().message};
     if (!loaded)
         throw InjectRefusal{"the sidecar's file would be invalid (" + loaded.error().message +
                             "); correct the manifest, or use --config"};
     plan.settings = std::move(*loaded);
+    if (plan.changes.empty()) return;
+
+    refuse_collisions(workload, plan);
+    plan.status_port = plan.settings->admin.status_listen.value_or(config::HostPort{}).port;
+    if (plan.inbound && inbound_path(*plan.settings, plan.port).port != plan.port)
+        throw InjectRefusal{"--config-file must not change `listen` of the listener inbound, to which Services lead"};
 }
 
 // Returns shell commands that name the application's port in the cluster.

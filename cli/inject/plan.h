@@ -19,6 +19,8 @@ namespace outrider::cli {
 
 // These annotations belong to the pod template.
 inline constexpr const char* kFileAnnotation = "outrider/config";
+inline constexpr const char* kChangesAnnotation = "outrider/config-file";
+inline constexpr const char* kKeysAnnotation = "outrider/keys-secret";
 inline constexpr const char* kUpstreamAnnotation = "outrider/upstream";
 inline constexpr const char* kServiceAnnotation = "outrider/service";
 inline constexpr const char* kStandbyAnnotation = "outrider/standby";
@@ -27,8 +29,10 @@ inline constexpr const char* kLeaseTimeAnnotation = "outrider/lease";
 inline constexpr const char* kProbesAnnotation = "outrider/probes";
 
 inline constexpr const char* kKeysVariable = "KEYS_URL";
+inline constexpr const char* kKeysFolder = "/run/outrider-keys";
 inline constexpr const char* kServiceVariable = "SERVICE_NAME";
 inline constexpr const char* kSidecarLabel = "outrider/sidecar";
+inline constexpr const char* kServiceLabel = "outrider/service";
 inline constexpr const char* kStatusPortName = "outrider-status";
 inline constexpr const char* kProbeKeys[] = {"startupProbe", "readinessProbe", "livenessProbe"};
 
@@ -43,6 +47,8 @@ struct InjectPlan {
     // These name the Secret with the store's URL, and its key. Both are empty without a shared store.
     std::string keys_secret;
     std::string keys_key;
+    // True if an option or the annotation has turned keys off.
+    bool no_keys = false;
 
     // The standby is hot with --leader, and cold with --exec.
     std::optional<config::Standby> standby;
@@ -52,6 +58,8 @@ struct InjectPlan {
 
     // Unless the user has an own file, inject writes `file` into the pod's annotation.
     bool own_file = false;
+    // Holds the TOML of --config-file, which is merged into a file that inject writes.
+    std::string changes;
     // Names the ConfigMap that has the own file, if any.
     std::string config_map;
     // The text of sidecar.toml is empty if an own file is outside the input.

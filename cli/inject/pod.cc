@@ -8,6 +8,7 @@
 #include "cli/inject/ports.h"
 #include "cli/inject/resources.h"
 #include "cli/inject/scraping.h"
+#include "cli/inject/shutdown.h"
 #include "cli/inject/sidecar_text.h"
 #include "cli/inject/wrapping.h"
 #include "cli/inject/yaml_reader.h"
@@ -15,8 +16,6 @@
 namespace outrider::cli {
 namespace {
 
-// The application's pause exceeds drain.delay by this margin, and the grace period exceeds the whole drain.
-constexpr std::int64_t kMarginSeconds = 5;
 constexpr const char* kRbacVersion = "rbac.authorization.k8s.io/v1";
 
 // Returns the pod's spec of the embedded template.
@@ -25,12 +24,12 @@ const Json& shipped_pod() {
     return pod;
 }
 
-std::int64_t whole_seconds(Duration time) {
-    return std::chrono::ceil<std::chrono::seconds>(time).count();
-}
-
 void put_named(Json& list, const Json& item) {
     named_entry(list, text_of(at(item, "name"))) = item;
+}
+
+void erase_named(Json& list, const char* name) {
+    std::erase_if(list.get_ref<Json::array_t&>(), [name](const Json& item) { return at(item, "name") == name; });
 }
 
 // The port for requests comes first, because its name varies.
@@ -102,10 +101,27 @@ void set_sidecar_variables(const Workload& workload, const InjectPlan& plan, Jso
         set("UPSTREAM", config::to_string(*plan.upstream));
     // A user's own file may change, or be outside the input, so the sidecar checks its guard.
     if (plan.standby && plan.own_file) set("OUTRIDER_GUARD", plan.lease);
-    if (!plan.keys_secret.empty()) {
-        const Json reference = {{"name", plan.keys_secret}, {"key", plan.keys_key}};
-        put_named(env, {{"name", kKeysVariable}, {"valueFrom", {{"secretKeyRef", reference}}}});
+}
+
+// The variable gives the store's address at the start. The file follows the Secret, and gives the password.
+void pass_keys_secret(const Workload& workload, const InjectPlan& plan, Json& pod) {
+    const char* const volume = "outrider-keys";
+    Json& sidecar = named_entry(pod["initContainers"], "outrider");
+    if (plan.keys_secret.empty()) {
+        const Json& earlier = named(at(workload.earlier_sidecar(), "env"), kKeysVariable);
+        if (at(earlier, "valueFrom", "secretKeyRef").is_null()) return;
+        erase_named(sidecar["env"], kKeysVariable);
+        erase_named(sidecar["volumeMounts"], volume);
+        erase_named(pod["volumes"], volume);
+        return;
     }
+
+    const Json reference = {{"name", plan.keys_secret}, {"key", plan.keys_key}};
+    put_named(sidecar["env"], {{"name", kKeysVariable}, {"valueFrom", {{"secretKeyRef", reference}}}});
+    put_named(sidecar["volumeMounts"], {{"name", volume}, {"mountPath", kKeysFolder}, {"readOnly", true}});
+    Json& source = named_entry(pod["volumes"], volume)["secret"];
+    source["secretName"] = plan.keys_secret;
+    source["items"] = Json::array({{{"key", plan.keys_key}, {"path", "url"}}});
 }
 
 // Returns a downwardAPI source that shows a field of the pod as the file `path`.
@@ -127,8 +143,16 @@ void add_volumes(const InjectPlan& plan, Json& pod_template) {
     }
 }
 
-void annotate(const InjectPlan& plan, Json& pod_template) {
+// The shipped PodMonitor makes this value the job of the sidecar's metrics.
+std::string service_label(const Workload& workload, const InjectPlan& plan) {
+    constexpr std::size_t kLabelMax = 63;
+    const std::string name = (plan.service.empty() ? name_of(workload.object()) : plan.service).substr(0, kLabelMax);
+    return name.substr(0, name.find_last_not_of("-.") + 1);
+}
+
+void annotate(const Workload& workload, const InjectPlan& plan, Json& pod_template) {
     pod_template["metadata"]["labels"][kSidecarLabel] = "true";
+    pod_template["metadata"]["labels"][kServiceLabel] = service_label(workload, plan);
     if (plan.service_is_option) pod_template["metadata"]["annotations"][kServiceAnnotation] = plan.service;
     if (plan.standby)
         pod_template["metadata"]["annotations"][kStandbyAnnotation] = plan.cold() ? "cold" : "hot";
@@ -137,6 +161,11 @@ void annotate(const InjectPlan& plan, Json& pod_template) {
     if (!plan.scrape_paths.empty())
         pod_template["metadata"]["annotations"][kScrapePathsAnnotation] =
             fmt::to_string(fmt::join(plan.scrape_paths, " "));
+    if (!plan.changes.empty()) {
+        pod_template["metadata"]["annotations"][kChangesAnnotation] = plan.changes;
+    } else if (!workload.annotation(kChangesAnnotation).empty()) {
+        pod_template["metadata"]["annotations"].erase(kChangesAnnotation);
+    }
     if (!plan.own_file) pod_template["metadata"]["annotations"][kFileAnnotation] = plan.file;
     if (plan.config_map.empty() || at(pod_template, "metadata", "annotations", kFileAnnotation).is_null())
         return;
@@ -163,32 +192,6 @@ void release_port_name(const std::string& name, Json& container) {
     if (!at(container, "lifecycle").is_object()) return;
     for (Json& hook : container["lifecycle"])
         use_number(hook);
-}
-
-// Requests keep coming for drain.delay after a pod's deletion. All containers pause, because the application
-// may need the others. The pause is added to the grace period, so that each keeps its time after SIGTERM.
-void fit_shutdown(const Workload& workload, const InjectPlan& plan, Json& pod) {
-    const config::DrainSettings drain = plan.settings ? plan.settings->drain : config::DrainSettings{};
-    const std::int64_t pause = whole_seconds(drain.delay) + kMarginSeconds;
-    std::int64_t added = 0;
-    for (Json& container : pod["containers"]) {
-        if (is_wrapped(container) || !plan.inbound) continue;
-        const Json& hook = at(container, "lifecycle", "preStop");
-        if (hook.empty() || (hook.contains("sleep") && pause_of(container) < pause)) {
-            added = std::max(added, pause - pause_of(container));
-            container["lifecycle"]["preStop"]["sleep"]["seconds"] = pause;
-        } else if (hook.dump().find("sleep") == std::string::npos) {
-            workload.warn(
-                fmt::format("container {} keeps its own preStop hook; that hook must wait {} s before the "
-                            "container stops, or requests fail in each rollout",
-                            text_of(at(container, "name")), pause));
-        }
-    }
-
-    const std::int64_t given = grace_seconds_of(pod);
-    const std::int64_t needed =
-        whole_seconds(drain.delay + std::max(drain.timeout, plan.stop_timeout)) + kMarginSeconds;
-    if (added > 0 || given < needed) pod["terminationGracePeriodSeconds"] = std::max(given + added, needed);
 }
 
 // A service account outside the input may mount no token, so the sidecar always brings its own.
@@ -269,9 +272,10 @@ void add_sidecar(const Workload& workload, const InjectPlan& plan, Json& init_co
 
 void change_pod(Workload& workload, const InjectPlan& plan) {
     Json& pod_template = workload.wanted_template();
-    annotate(plan, pod_template);
+    annotate(workload, plan, pod_template);
     add_sidecar(workload, plan, pod_template["spec"]["initContainers"]);
     add_volumes(plan, pod_template);
+    pass_keys_secret(workload, plan, pod_template["spec"]);
     if (plan.cold()) wrap_application(workload, plan);
 
     // With --new, a patch may have given the port this name in the cluster, but not in the manifest. The port

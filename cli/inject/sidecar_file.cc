@@ -10,9 +10,11 @@
 #include "base/sha256.h"
 #include "base/units.h"
 #include "cli/inject/control.h"
+#include "cli/inject/file_changes.h"
 #include "cli/inject/ports.h"
 #include "cli/inject/probes.h"
 #include "cli/inject/services.h"
+#include "cli/inject/shutdown.h"
 #include "cli/inject/wrapping.h"
 #include "config/load.h"
 #include "config/text/field_printer.h"
@@ -25,13 +27,12 @@ namespace {
 // original grace period. With --exec, the program then gets its time to stop.
 Duration hand_over_timeout(const Workload& workload, const InjectPlan& plan) {
     using namespace std::chrono_literals;
-    constexpr Duration kDelayAndMargin = 10s;
     constexpr Duration kGraceMin = 20s;
     constexpr Duration kGraceMax = 1h;
 
     Duration grace = 1s * grace_seconds_of(workload.pod());
     // An earlier injection has added drain.delay, its margin and the stop timeout.
-    if (!workload.earlier_sidecar().is_null()) grace -= kDelayAndMargin;
+    if (!workload.earlier_sidecar().is_null()) grace -= earlier_drain_delay(workload) + kShutdownMargin;
     if (is_wrapped(plan.container())) grace -= plan.stop_timeout;
     return std::clamp<Duration>(plan.inbound ? grace : 0s, kGraceMin, kGraceMax) + plan.stop_timeout;
 }
@@ -130,7 +131,7 @@ std::string forwarding_line(const Workload& workload) {
 }
 
 std::string shared_store_table() {
-    return fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\n", kKeysVariable);
+    return fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\npassword_file = \"{}/url\"\n", kKeysVariable, kKeysFolder);
 }
 
 // These routes have no leader_guard, and stand before the route that has one.
@@ -155,14 +156,14 @@ std::string scrape_routes(const InjectPlan& plan) {
 // exactly if the probe's text is. So it becomes the default of a variable that is never set, where the
 // sidecar reads both ${NAME} and its replacement as plain text.
 std::string protect_variables(std::string_view text) {
-    std::string out = "# \\u0024 is a dollar sign that envsubst and Flux leave alone.\n";
+    std::string out;
     while (!text.empty()) {
         std::size_t length = 1;
         if (text.starts_with("$${")) {
             const std::size_t end = text.find_first_of("}\"\\");
             const bool is_closed = end != std::string_view::npos && text[end] == '}';
             length = is_closed ? end + 1 : std::string_view("$${").size();
-            out += fmt::format("\\u0024{{OUTRIDER_UNSET:-{}}}", text.substr(1, length - 1));
+            out += fmt::format("\\u0024{}{}}}", kUnsetVariable, text.substr(1, length - 1));
         } else if (text.starts_with("${")) {
             out += "\\u0024";
         } else {
@@ -174,9 +175,7 @@ std::string protect_variables(std::string_view text) {
 }
 
 std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
-    // The next leader would not know the keys in a sidecar's memory, so a guarded route refuses that store.
-    const bool shared = !plan.keys_secret.empty();
-    const bool keys = shared || !plan.standby;
+    const bool keys = !plan.keys_secret.empty();
     std::string text = fmt::format("\n[[listener]]\nname   = \"inbound\"\nlisten = \"[::]:{}\"\n", plan.port);
     text += forwarding_line(workload);
     text += scrape_routes(plan);
@@ -190,7 +189,7 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     text += "endpoints = [" + config::toml_string("${UPSTREAM:-" + upstream + "}") + "]\n";
     if (speaks_h2c(workload, plan)) text += "protocol  = \"http2\"\n";
     if (plan.standby) text += "\n[cluster.health]\n" + health_check(workload, plan);
-    if (keys) text += shared ? shared_store_table() : "\n[store.keys]\nkind = \"memory\"\n";
+    if (keys) text += shared_store_table();
     return text;
 }
 
@@ -209,12 +208,14 @@ std::string write_sidecar_file(const Workload& workload, const InjectPlan& plan)
     if (!plan.control.empty()) text += control_settings(plan);
     text += fmt::format("\n[admin]\nlisten        = \"127.0.0.1:{}\"\nstatus_listen = \"[::]:{}\"\n",
                         plan.admin_port, plan.status_port);
-    if (plan.standby)
-        text += "\n[drain]\ntimeout = \"" + to_string(hand_over_timeout(workload, plan)) + "\"\n";
+    text += "\n[drain]\ndelay   = \"" + to_string(drain_delay_for(workload, plan)) + "\"\n";
+    if (plan.standby) text += "timeout = \"" + to_string(hand_over_timeout(workload, plan)) + "\"\n";
     if (plan.standby) text += leadership_table(plan);
     if (plan.upstream) text += routing_tables(workload, plan);
 
     text = protect_variables(text);
+    if (!plan.changes.empty()) text = with_changes(text, plan.changes);
+    text.insert(0, "# \\u0024 is a dollar sign that envsubst and Flux leave alone.\n");
     return first_line_for(text) + text;
 }
 
@@ -247,7 +248,7 @@ Result<config::Settings> load_sidecar_file(const Workload& workload, const Injec
     if (plan.upstream) known["UPSTREAM"] = config::to_string(*plan.upstream);
     if (!plan.control.empty()) known.merge(control_placeholders());
 
-    std::string error;
+    std::vector<config::Diagnostic> fewest;
     // A Secret may hold the URL of either store. Each stand-in is also long enough for a group's secret.
     for (const char* secret :
          {"redis://a-value-that-only-the-cluster-knows", "postgres://a-value-that-only-the-cluster-knows"}) {
@@ -260,12 +261,14 @@ Result<config::Settings> load_sidecar_file(const Workload& workload, const Injec
         };
         config::LoadResult loaded = config::parse(plan.file, "sidecar.toml", lookup, known["POD_NAME"]);
         if (loaded.settings) return std::move(*loaded.settings);
-        for (const config::Diagnostic& diagnostic : loaded.diagnostics) {
-            if (error.empty() && diagnostic.severity == config::Diagnostic::Severity::kError)
-                error = config::to_string(diagnostic);
-        }
+        std::erase_if(loaded.diagnostics,
+                      [](const auto& one) { return one.severity != config::Diagnostic::Severity::kError; });
+        if (fewest.empty() || loaded.diagnostics.size() < fewest.size()) fewest = loaded.diagnostics;
     }
-    return Error{error};
+
+    // The user never sees the lines of a merged file.
+    if (!plan.changes.empty()) fewest.front().line = 0;
+    return Error{config::to_string(fewest.front())};
 }
 
 }  // namespace outrider::cli

@@ -137,6 +137,10 @@ class LiveView {
 
 }  // namespace
 
+int print_overview(const AdminTarget& target) {
+    return probe(target, kOverviewPath, kOverviewTimeout);
+}
+
 int top(const AdminTarget& target, bool once) {
     const auto address = admin_address(target);
     if (!address) return failed(address.error().message);

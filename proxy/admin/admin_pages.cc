@@ -164,6 +164,15 @@ Json batch_json(const RouteEntry& route) {
     return out;
 }
 
+Json keys_json(const RouteEntry& route) {
+    using enum filters::KeyOutcome;
+    const RouteIdempotency& keys = *route.idempotency;
+    return {{"store", route.settings->idempotency->store},
+            {"namespace", route.settings->idempotency->key_namespace},
+            {"executed", keys.total(kFirst)},
+            {"replayed", keys.total(kReplayed) + keys.total(kWaited)}};
+}
+
 void add_policies(Json& entry, const RouteEntry& route) {
     const config::RouteSettings& s = *route.settings;
     const auto& workers = route.policy_metrics;
@@ -185,6 +194,7 @@ void add_policies(Json& entry, const RouteEntry& route) {
                                 {"in_flight", total(workers, &PolicyMetrics::concurrency_in_flight)},
                                 {"shed", total(workers, &PolicyMetrics::shed)}};
     }
+    if (route.idempotency) entry["keys"] = keys_json(route);
     if (s.batch) entry["batch"] = batch_json(route);
     if (s.fault) {
         entry["fault"] = {{"percent", s.fault->percent},
@@ -247,6 +257,10 @@ Json routes_json(const Snapshot& snapshot) {
 Json server_json(Server& server) {
     const config::Settings& s = server.snapshot().settings;
     const Duration uptime = server.loop().now() - server.started_at();
+    Json ports = Json::array();
+    for (const config::ListenerSettings& listener : s.listeners) {
+        if (is_inbound(listener)) ports.push_back(listener.listen.port);
+    }
     return {{"version", OUTRIDER_VERSION},
             {"pid", ::getpid()},
             {"node",
@@ -258,12 +272,13 @@ Json server_json(Server& server) {
             {"ready", server.not_ready_reason().empty()},
             {"not_ready_reason", server.not_ready_reason()},
             {"draining", server.draining()},
-            {"workers", server.worker_count()},
+            {"ports", ports},
+{"workers", server.worker_count()},
             {"connections", server.connections()},
             {"connections_by_worker", server.connections_by_worker()},
             {"in_flight", server.in_flight()},
             {"config",
-             {{"file", server.config_path()},
+             {{"file", server.config_path()}, {"checksum", server.file_checksum()},
               {"generation", server.snapshot().generation},
               {"rejected", server.rejected_configurations()}}},
             {"log_level", log_level()}};

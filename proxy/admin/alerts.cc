@@ -162,12 +162,7 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
                        .details = {*why}});
     }
 
-    const auto total = [&](filters::KeyOutcome outcome) {
-        std::uint64_t sum = 0;
-        for (const auto& worker : route.idempotency->metrics)
-            sum += worker[static_cast<std::size_t>(outcome)]->value();
-        return sum;
-    };
+    const auto total = [&](filters::KeyOutcome outcome) { return route.idempotency->total(outcome); };
     using enum filters::KeyOutcome;
     const auto since_reload = [&](filters::KeyOutcome outcome) {
         return total(outcome) - route.idempotency->counted_before[static_cast<std::size_t>(outcome)];

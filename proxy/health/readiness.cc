@@ -23,6 +23,14 @@ bool Readiness::update_history(const Dependency& dependency, History& history, I
     return history.responded ? history.outage : !was_ready_;
 }
 
+bool Readiness::waits_for_store(const Facts& facts, Instant now) {
+    if (!store_wait_end_) store_wait_end_ = now + kStoreWaitMax;
+    if (facts.store_refuses && *store_wait_end_ != Instant::min()) store_wait_end_ = Instant::max();
+    const bool waits = !facts.store.empty() && now < *store_wait_end_;
+    if (!waits && started_) store_wait_end_ = Instant::min();
+    return waits;
+}
+
 void Readiness::observe(const Facts& facts, Instant now) {
     started_ |= facts.refusal.empty() && facts.starting.empty();
     sidecar_reason_ = facts.refusal;
@@ -36,6 +44,7 @@ void Readiness::observe(const Facts& facts, Instant now) {
     };
     add(facts.alone);
     add(facts.wrong_protocol);
+    if (waits_for_store(facts, now)) add(facts.store);
 
     bool all_watched = true;
     application_fails_at_ = Instant::max();

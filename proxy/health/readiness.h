@@ -67,7 +67,15 @@ class Readiness {
 
         // This reason says that the application's port does not speak plain HTTP.
         std::string wrong_protocol{};
+
+        // This reason says that a store of keys has never worked. It applies only at the start: without limit
+        // once the store has refused the sidecar, and otherwise for kStoreWaitMax.
+        std::string store{};
+        bool store_refuses = false;
     };
+
+    // During a longer outage of the store, new replicas must still come up for the requests without keys.
+    static constexpr Duration kStoreWaitMax = std::chrono::minutes(2);
 
     // Decides anew. Call it after each change of a dependency, and before reason(). An outage is measured
     // from the first call that reports it.
@@ -95,6 +103,9 @@ class Readiness {
     // Updates `history`, and returns true if the dependency makes the sidecar unready.
     bool update_history(const Dependency& dependency, History& history, Instant now) const;
 
+    bool waits_for_store(const Facts& facts, Instant now);
+
+    std::optional<Instant> store_wait_end_;
     std::map<std::string, History> histories_;  // by Dependency::id
     Instant application_fails_at_ = Instant::max();
     bool started_ = false;

@@ -208,6 +208,11 @@ void Call::attempt_head(http::ResponseHead& head) {
     // No rule discards a response below 400, so the usual response needs no decision.
     if ((head.status >= 400 || status >= 400) && discard_response(head)) return;
     accept(kind_of(head), head.status);
+
+    // The client must learn of the close from this response's head.
+    if (!head.keep_alive && attempt_.endpoint()->local && request_->downstream && !request_->late &&
+        request_->body.complete())
+        request_->downstream->on_application_close(head_at_);
     if (accepts_upload(head) && !request_->context.grpc) upload_ = Upload::kMayOutliveResponse;
     if (response_ == Response::kEventStream && end_if_caller_removed(/*response_flows=*/true)) return;
     if (awaits_grpc_status() && head.framing == http::Framing::kNone) return;  // attempt_end() fails the call

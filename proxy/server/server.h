@@ -125,6 +125,9 @@ class Server {
     // in use. Otherwise the result is empty.
     std::string file_difference() const;
 
+    // Identifies the text of the file in use, before its variables are replaced.
+    std::string file_checksum() const;
+
     // Lists the settings that a reload has changed, and that take effect only at the next start.
     std::vector<std::string> pending_restart() const;
 

@@ -15,6 +15,23 @@ namespace {
 constexpr Duration kWatchInterval = std::chrono::seconds(1);
 // A refused connection costs little, and a quick probe keeps a short restart short.
 constexpr Duration kQuickWatchInterval = std::chrono::milliseconds(100);
+
+// A rolling update with a wrong password must not replace the pods that work.
+void add_store_facts(const Snapshot& snapshot, Readiness::Facts& facts) {
+    for (const ListenerEntry& listener : snapshot.listeners) {
+        for (const RouteEntry& route : listener.routes) {
+            if (!route.idempotency || facts.store_refuses) continue;
+            const config::IdempotencySettings& keys = *route.settings->idempotency;
+            if (keys.content() || keys.on_store_error == config::OnStoreError::kForward) continue;
+            const auto problem = route.idempotency->store->start_problem();
+            if (!problem) continue;
+            facts.store = "store " + keys.store + " has not worked yet";
+            if (!problem->sentence.empty()) facts.store += ": " + problem->sentence;
+            facts.store_refuses = problem->refused;
+        }
+    }
+}
+
 }  // namespace
 
 // Readiness waits for the stores. Otherwise the first requests with a key would be refused while the
@@ -48,6 +65,7 @@ std::string Server::starting_reason() const {
 Readiness::Facts Server::readiness_facts() const {
     Readiness::Facts facts{.refusal = refusal_reason(), .dependencies = application_state()};
     if (!readiness_.started()) facts.starting = starting_reason();
+    add_store_facts(*snapshot_, facts);
     std::ranges::move(discovery_->dependencies(snapshot_->reachable_names),
                       std::back_inserter(facts.dependencies));
     for (const ReachWatch::Finding& finding : leadership_->reach_findings()) {

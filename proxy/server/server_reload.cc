@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/log.h"
+#include "base/sha256.h"
 #include "config/guardrails.h"
 #include "config/rules/validate.h"
 #include "config/text/source.h"
@@ -167,6 +168,13 @@ std::string Server::file_difference() const {
     const Result<std::string> text = config::read_file(config_path_);
     if (!text) return text.error().message;
     return would_change_settings(*text) ? "differs from the configuration in use" : "";
+}
+
+std::string Server::file_checksum() const {
+    Sha256 hash;
+    hash.add(own_file_.text);
+    const Sha256::Digest digest = hash.finish();
+    return fmt::format("{:02x}{:02x}{:02x}{:02x}", digest[0], digest[1], digest[2], digest[3]);
 }
 
 std::vector<std::string> Server::pending_restart() const {

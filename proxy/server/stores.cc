@@ -6,6 +6,8 @@
 #include "base/contains.h"
 #include "base/log.h"
 #include "base/secret.h"
+#include "config/text/postgres_url.h"
+#include "config/text/redis_url.h"
 #include "config/text/source.h"
 #include "filters/idempotency/factory/open_store.h"
 
@@ -28,13 +30,25 @@ Result<std::string> read_password(const std::string& path) {
     return text;
 }
 
+// A mounted Secret has the store's whole URL. No error quotes that URL.
+Result<std::string> password_in(const std::string& text) {
+    if (const auto url = config::parse_redis_url(text)) return url->password;
+    if (config::is_for_postgres(text)) {
+        if (const auto url = config::parse_postgres_url(text)) return url->password;
+    }
+    const bool has_scheme = text.starts_with("redis") || text.starts_with("postgres");
+    if (has_scheme && text.find("://") != std::string::npos) return Error{"holds a URL that is not valid"};
+    return text;
+}
+
 Result<idempotency::Passwords> passwords_of(const config::StoreSettings& settings) {
     const bool postgres = settings.kind == config::StoreKind::kPostgres;
     idempotency::Passwords passwords{
         .server = postgres ? settings.postgres_url.password : settings.url.password,
         .sentinel = std::string(bare_secret(settings.sentinel_password))};
     if (settings.password_file.empty()) return passwords;
-    const Result<std::string> from_file = read_password(settings.password_file);
+    const Result<std::string> text = read_password(settings.password_file);
+    const Result<std::string> from_file = text ? password_in(*text) : text;
     if (!from_file) return from_file.error().with_context("store." + settings.name + ".password_file");
     passwords.server = *from_file;
     return passwords;

@@ -56,6 +56,13 @@ class Downstream final : public RefCounted {
     // This function makes no callback, and does nothing after close().
     void drain();
 
+    // Passes the local application's `Connection: close` on to an HTTP/1.1 client, which a balancer can then
+    // move to another replica. A young connection stays, so that not every request costs a TLS handshake.
+    void on_application_close(Instant now) {
+        constexpr Duration kAgeMin = std::chrono::seconds(10);
+        if (!closed()) connection_->drain_if_accepted_before(now - kAgeMin);
+    }
+
     // Adds this client to `clients`, unless the client is already in that list or in kGoawayLinksMax others.
     // The owner of the list must empty the list before destroying it.
     void follow_goaway(List<GoawayLink>& clients);

@@ -43,7 +43,7 @@ FILTERS = folders("filters", "retry limits routing . batch")
 STORES = folders("filters/idempotency", ". shared local redis postgres factory")
 LEADERSHIP = folders("control/leadership", ". handover exec")
 NODE = folders("control/node", "environment storage peers . api process")
-CLI = folders("cli", "common ctl demo exec top .")
+CLI = folders("cli", "common check ctl demo exec top .")
 PROXY = folders("proxy", "failure telemetry kubernetes health snapshot discovery upstream leadership gossip "
                 "rollout request layers server admin")
 

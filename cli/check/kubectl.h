@@ -1,0 +1,16 @@
+// Runs the user's kubectl, so that outrider needs no credentials and no knowledge of their plugins.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "base/result.h"
+#include "cli/inject/value.h"
+
+namespace outrider::cli {
+
+// Returns the JSON object that kubectl prints. Fails with kubectl's message, after 30 s, or above 64 MiB.
+// Several threads may call this at once.
+Result<Json> run_kubectl(std::vector<std::string> arguments);
+
+}  // namespace outrider::cli

@@ -1,0 +1,151 @@
+#include "cli/inject/file_changes.h"
+
+#include <algorithm>
+#include <vector>
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include "config/text/document.h"
+#include "config/text/field_printer.h"
+
+namespace outrider::cli {
+namespace {
+namespace file_changes {
+
+using config::Member;
+using config::Value;
+
+bool is_table(const Value& value) {
+    return value.kind == Value::Kind::kTable;
+}
+
+bool is_array_of_tables(const Value& value) {
+    return !value.elements.empty() && std::ranges::all_of(value.elements, is_table);
+}
+
+// ---- Merging ----
+
+void merge(Value& table, const Value& changes);
+
+void merge_by_name(std::vector<Value>& tables, const std::vector<Value>& changes, bool new_ones_first) {
+    std::vector<Value> added;
+    for (const Value& change : changes) {
+        const Value* const name = config::member_named(change, "name");
+        const auto same = std::ranges::find_if(tables, [name](const Value& table) {
+            const Value* const own = config::member_named(table, "name");
+            return name != nullptr && own != nullptr && own->string == name->string;
+        });
+        if (same == tables.end()) {
+            added.push_back(change);
+        } else {
+            merge(*same, change);
+        }
+    }
+    tables.insert(new_ones_first ? tables.begin() : tables.end(), added.begin(), added.end());
+}
+
+void merge(Value& table, const Value& changes) {
+    for (const Member& change : changes.members) {
+        const auto own = std::ranges::find(table.members, change.key, &Member::key);
+        if (own == table.members.end()) {
+            table.members.push_back(change);
+        } else if (is_table(own->value) && is_table(change.value)) {
+            merge(own->value, change.value);
+        } else if (is_array_of_tables(own->value) && is_array_of_tables(change.value)) {
+            merge_by_name(own->value.elements, change.value.elements, change.key == "route");
+        } else {
+            own->value = change.value;
+        }
+    }
+}
+
+// ---- Writing ----
+
+std::string protected_string(std::string_view text) {
+    std::string out;
+    for (const char c : config::toml_string(text))
+        out += c == '$' && !out.ends_with(kUnsetVariable) ? "\\u0024" : std::string(1, c);
+    return out;
+}
+
+std::string key_of(const Member& member) {
+    constexpr std::string_view kBare = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-";
+    const bool is_bare = !member.key.empty() && member.key.find_first_not_of(kBare) == std::string::npos;
+    return is_bare ? member.key : protected_string(member.key);
+}
+
+std::string literal(const Value& value) {
+    std::vector<std::string> parts;
+    switch (value.kind) {
+        case Value::Kind::kString:
+            return protected_string(value.string);
+        case Value::Kind::kInteger:
+            return fmt::to_string(value.integer);
+        case Value::Kind::kNumber:
+            return fmt::to_string(value.number);
+        case Value::Kind::kBoolean:
+            return value.boolean ? "true" : "false";
+        case Value::Kind::kTime:
+            return "00:00:00";  // no setting takes a time
+        case Value::Kind::kArray:
+            for (const Value& element : value.elements)
+                parts.push_back(literal(element));
+            return fmt::format("[{}]", fmt::join(parts, ", "));
+        case Value::Kind::kTable:
+            break;
+    }
+    for (const Member& member : value.members)
+        parts.push_back(key_of(member) + " = " + literal(member.value));
+    return config::inline_table(parts);
+}
+
+std::string section(const std::string& header, const Value& table) {
+    std::string text = "\n[" + header + "]\n";
+    for (const Member& member : table.members)
+        text += key_of(member) + " = " + literal(member.value) + "\n";
+    return text;
+}
+
+std::string document_text(const Value& root) {
+    std::string loose_keys;
+    std::string sections;
+    for (const Member& member : root.members) {
+        const Value& value = member.value;
+        if (is_array_of_tables(value)) {
+            for (const Value& table : value.elements)
+                sections += section("[" + key_of(member) + "]", table);
+        } else if (!is_table(value)) {
+            loose_keys += key_of(member) + " = " + literal(value) + "\n";
+        } else if (!value.members.empty() && std::ranges::all_of(value.members, is_table, &Member::value)) {
+            for (const Member& inner : value.members)
+                sections += section(key_of(member) + "." + key_of(inner), inner.value);
+        } else {
+            sections += section(key_of(member), value);
+        }
+    }
+    return loose_keys.empty() ? sections.erase(0, 1) : loose_keys + sections;
+}
+
+}  // namespace file_changes
+}  // namespace
+
+Result<std::string> canonical_changes(std::string_view text, const std::string& name) {
+    // A pod's annotations have 256 KiB, and hold the changes twice.
+    constexpr std::size_t kChangesMax = std::size_t{100} << 10;
+    if (text.size() > kChangesMax) return Error{name + ": is larger than 100 KiB; use --config instead"};
+
+    config::Diagnostics diagnostics(name);
+    const config::Value changes = config::parse_document(text, diagnostics);
+    if (diagnostics.has_errors()) return Error{config::to_string(diagnostics.take().front())};
+    return file_changes::document_text(changes);
+}
+
+std::string with_changes(std::string_view file, std::string_view changes) {
+    config::Diagnostics none("");
+    config::Value merged = config::parse_document(file, none);
+    file_changes::merge(merged, config::parse_document(changes, none));
+    return file_changes::document_text(merged);
+}
+
+}  // namespace outrider::cli
