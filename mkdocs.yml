@@ -4,8 +4,12 @@ site_name: outrider
 site_dir: build/site
 use_directory_urls: false     # so that the pages also open from the disk
 theme:
-  name: mkdocs
-  highlightjs: false          # it would come from a CDN
-  navigation_depth: 2
+  name: material
+  font: false                 # fonts would come from another host
+  features: [navigation.tabs, navigation.top]
+  palette: { primary: blue grey }
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
 hooks:
   - scripts/lib/mkdocs_hook.py

@@ -216,6 +216,10 @@ int print_config_schema() {
     return print_schema(config::json_schema().c_str());
 }
 
+int print_admin_schema() {
+    return print_schema(proxy::Admin::openapi_text().c_str());
+}
+
 int print_postgres_schema() {
     return print_schema(kPostgresSchema);
 }
@@ -254,7 +258,8 @@ int validate(const std::string& config_path) {
     return 0;
 }
 
-int inject_manifests(const std::vector<std::string>& paths, const std::string& config_file, InjectOptions options) {
+int inject_manifests(const std::vector<std::string>& paths, const std::string& config_file,
+                     InjectOptions options) {
     if (!config_file.empty()) {
         const Result<std::string> text = config::read_file(config_file);
         if (!text) return failed(config_file + " " + text.error().message);

@@ -129,7 +129,9 @@ class CommandLine {
     int run(int argc, char** argv);
 
   private:
+    void add_commands();
     void add_run();
+    void add_control();
     void add_file_commands();
     void add_inject();
     void add_admin_commands();
@@ -137,8 +139,9 @@ class CommandLine {
     void add_exec();
     void add_top();
     void add_demo();
+    void add_help_and_version();
 
-    CLI::App app_{"A proxy beside your service: a payment sent twice is booked once."};
+    CLI::App app_{"A proxy beside your service: a payment sent twice is booked once.", "outrider"};
     std::vector<std::string> arguments_;
     int code_ = 0;
     std::string config_path_;
@@ -206,20 +209,25 @@ void CommandLine::add_run() {
     });
 }
 
-void CommandLine::add_file_commands() {
+void CommandLine::add_control() {
     auto* control = app_.add_subcommand("control", "Run one node of the control plane's quorum");
     control->add_option("-c,--config,file", config_path_, "Configuration file of the node (TOML)")
         ->required();
     control->callback([this] { code_ = cli::run_control(config_path_); });
+}
 
+void CommandLine::add_file_commands() {
     auto* validate = app_.add_subcommand("validate", "Check a configuration; prints OK or every error");
     validate->add_option("-c,--config,file", config_path_, "Configuration file (TOML)")->required();
     validate->callback([this] { code_ = cli::validate(config_path_); });
 
-    auto* schema = app_.add_subcommand("schema", "Print a schema, for editors or for PostgreSQL");
+    auto* schema = app_.add_subcommand("schema", "Print a schema, for editors, scripts or PostgreSQL");
     schema->require_subcommand(1);
     schema->add_subcommand("config", "The JSON Schema of a sidecar's configuration file")->callback([this] {
         code_ = cli::print_config_schema();
+    });
+    schema->add_subcommand("admin", "The admin endpoint in OpenAPI 3.1")->callback([this] {
+        code_ = cli::print_admin_schema();
     });
     schema->add_subcommand("postgres", "The SQL that a store of kind postgres needs")->callback([this] {
         code_ = cli::print_postgres_schema();
@@ -239,11 +247,14 @@ void CommandLine::add_inject() {
         ->add_option("--image", inject_options_.image,
                      "The sidecar's image, where your cluster pulls it from")
         ->check(check_with(cli::is_image, "the name of an image"));
-    auto* keys_secret = inject
-        ->add_option("--keys-secret", inject_options_.keys_secret,
-                     "Share idempotency keys in the store whose URL this Secret has under `url`; or NAME/KEY")
-        ->check(check_with(cli::is_secret_reference, "a Secret's NAME or NAME/KEY"));
-    inject->add_flag("--no-keys", inject_options_.no_keys, "Use no idempotency keys: a retry is executed again")
+    auto* keys_secret =
+        inject
+            ->add_option(
+                "--keys-secret", inject_options_.keys_secret,
+                "Share idempotency keys in the store whose URL this Secret has under `url`; or NAME/KEY")
+            ->check(check_with(cli::is_secret_reference, "a Secret's NAME or NAME/KEY"));
+    inject
+        ->add_flag("--no-keys", inject_options_.no_keys, "Use no idempotency keys: a retry is executed again")
         ->excludes(keys_secret);
     inject
         ->add_option("--service", inject_options_.service,
@@ -260,8 +271,9 @@ void CommandLine::add_inject() {
         ->add_option("--control", inject_options_.control,
                      "Join the quorum in this namespace, for rollouts and gossip")
         ->check(check_with(cli::is_namespace_name, "the name of a namespace"));
-    auto* config_map = inject->add_option("--config", inject_options_.config, "Use sidecar.toml of this ConfigMap")
-        ->check(check_with(cli::is_object_name, "the name of a ConfigMap"));
+    auto* config_map =
+        inject->add_option("--config", inject_options_.config, "Use sidecar.toml of this ConfigMap")
+            ->check(check_with(cli::is_object_name, "the name of a ConfigMap"));
     inject->add_option("--config-file", config_path_, "Merge this TOML file into the sidecar's configuration")
         ->excludes(config_map)
         ->check(check_not_empty);
@@ -389,8 +401,9 @@ void CommandLine::add_top() {
         app_.add_subcommand("top", "Show what is wrong, traffic, routes, clusters and leaders; q ends it");
     cli::add_admin_options(*top, target_);
     top->add_flag("--once", once_, "Print it once, without colours");
-    auto* json = top->add_flag("--json", "Print it once, as JSON");
-    top->callback([=, this] { code_ = json->empty() ? cli::top(target_, once_) : cli::print_overview(target_); });
+    auto* json = top->add_flag("--json")->description("Print it once, as JSON");
+    top->callback(
+        [=, this] { code_ = json->empty() ? cli::top(target_, once_) : cli::print_overview(target_); });
 }
 
 void CommandLine::add_demo() {
@@ -412,14 +425,31 @@ void CommandLine::add_demo() {
     demo->callback([this] { code_ = cli::demo(demo_options_); });
 }
 
-int CommandLine::run(int argc, char** argv) {
-    arguments_.assign(argv, argv + argc);
-    // Outrider uses none of CLI11's configuration files. In those files, `ctl --key` and the argument `key`
-    // would share a name, which CLI11 2.7 refuses.
-    app_.option_defaults()->configurable(false);
-    app_.set_version_flag("--version", OUTRIDER_VERSION);
-    app_.require_subcommand(1);
+void CommandLine::add_help_and_version() {
+    auto* help = app_.add_subcommand("help", "Print this list, or a command's options: help keys resolve");
+    help->prefix_command()->callback([=, this] {
+        const std::vector<std::string> words = help->remaining();
+        const CLI::App* command = &app_;
+        std::string name = app_.get_name();
+        for (const std::string& word : words) {
+            const auto found =
+                command->get_subcommands([&](const CLI::App* one) { return one->get_name() == word; });
+            if (found.empty()) throw CLI::ValidationError("\"" + word + "\" is not a command of " + name);
+            command = found.front();
+            name += " " + word;
+        }
+        std::fputs(command->get_formatter()->make_help(command, name, CLI::AppFormatMode::Normal).c_str(),
+                   stdout);
+    });
+    app_.add_subcommand("version", "Print the version")->callback([] { std::puts(OUTRIDER_VERSION); });
+}
+
+// The help lists the groups, and the commands of each, in the order in which the commands are added.
+void CommandLine::add_commands() {
+    add_demo();
     add_run();
+    add_top();
+    cli::add_keys(app_, code_);
     add_file_commands();
     add_inject();
     cli::add_check(app_, code_);
@@ -427,11 +457,31 @@ int CommandLine::run(int argc, char** argv) {
     add_admin_commands();
     add_wait_and_pause();
     add_exec();
-    add_top();
-    add_demo();
-    cli::add_keys(app_, code_);
-    outrider::demo::add_ledger(app_, code_);
+    add_control();
     cli::add_ctl(app_, code_);
+    outrider::demo::add_ledger(app_, code_);
+    add_help_and_version();
+
+    const auto group = [this](const char* title, std::initializer_list<const char*> names) {
+        for (const char* name : names)
+            app_.get_subcommand(name)->group(title);
+    };
+    group("Commands to begin with", {"demo", "run", "ledger", "help", "version"});
+    group("Commands for a running sidecar", {"top", "keys", "ready", "live", "drain", "reload"});
+    group("Commands for files", {"validate", "schema"});
+    group("Commands for Kubernetes", {"inject", "check", "secrets"});
+    group("Commands that start your program", {"wait", "pause", "exec"});
+    group("Commands for the quorum", {"control", "ctl"});
+}
+
+int CommandLine::run(int argc, char** argv) {
+    arguments_.assign(argv, argv + argc);
+    // Outrider uses none of CLI11's configuration files. In those files, `ctl --key` and the argument `key`
+    // would share a name, which CLI11 2.7 refuses.
+    app_.option_defaults()->configurable(false);
+    app_.set_version_flag("--version", OUTRIDER_VERSION);
+    app_.require_subcommand(1);
+    add_commands();
 
     // CLI11 must not see the command of `run`, because it would take the first word for the file.
     const bool is_run = argc > 1 && arguments_[1] == "run";

@@ -131,8 +131,10 @@ Result<std::string> secret_manifests(const SecretsArguments& arguments) {
 int print_secrets(const SecretsArguments& arguments) {
     const Result<std::string> text = secret_manifests(arguments);
     if (!text) return failed(text.error().message);
-    std::fputs("outrider: these namespaces trust each other: each can write all keys of the quorum, and join all "
-               "gossip. Give other namespaces a quorum of their own, with another --dir\n", stderr);
+    std::fputs(
+        "outrider: these namespaces trust each other: each can write all keys of the quorum, and join all "
+        "gossip. Give other namespaces a quorum of their own, with another --dir\n",
+        stderr);
     const bool written = std::fputs(text->c_str(), stdout) >= 0 && std::fflush(stdout) == 0;
     return written ? 0 : failed("standard output cannot be written");
 }

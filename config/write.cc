@@ -45,16 +45,14 @@ class TomlWriter final : public FieldPrinter {
 
     void on_value(Key key, const PrintedField& value, const Notes& notes) override {
         if (!notes.shown) return;
-        if (value.empty && !notes.unset.empty()) {
+        if (value.empty && !notes.unset.empty() && notes.given == nullptr) {
             add_line(key, "");
         } else if (value.type == PrintedField::Type::kMap && !inlined_) {
             sections_ += "\n[" + path_of(key) + "]\n";
             for (const auto& [name, entry] : value.entries)
                 sections_ += key_text(name) + " = " + entry + "\n";
         } else if (notes.given != nullptr && !*notes.given) {
-            // The default is written as a comment. If it were loaded again as a key, it would also
-            // limit gRPC calls.
-            add_line(key, "# " + std::string(key) + ": " + value.literal + ", but none for gRPC calls");
+            add_line(key, "# " + std::string(key) + " is " + std::string(notes.unset));
         } else {
             add_line(key, std::string(key) + " = " + value.literal);
         }

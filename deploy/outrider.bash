@@ -7,7 +7,7 @@ _outrider() {
     for word in "${COMP_WORDS[@]:1:COMP_CWORD-1}"; do
         [[ $word != -- ]] || return 0
         # Only names of commands reach the program, so completion never runs what the user has typed.
-        [[ $word == [a-z]* && $help == *$'\nSubcommands:'*$'\n  '"$word "* ]] || continue
+        [[ $word == [a-z]* && $help == *$'\n'@(Subcommands:|Commands )*$'\n  '"$word "* ]] || continue
         path+=("$word")
         help=$("$program" "${path[@]}" --help 2>/dev/null)
         # The options of a command also apply to the commands below it.
@@ -22,7 +22,7 @@ _outrider() {
     elif [[ $current == -* ]]; then
         words=$(sed -nE 's/^ {2,4}(-[^ ]+).*/\1/p' <<<"$helps" | tr , '\n' | sort -u)
     else
-        words=$(sed -nE '/^Subcommands:/,/^$/s/^  ([a-z][a-z0-9-]*).*/\1/p' <<<"$help")
+        words=$(sed -nE '/^(Subcommands|Commands .*):$/,/^$/s/^  ([a-z][a-z0-9-]*).*/\1/p' <<<"$help")
     fi
     mapfile -t COMPREPLY < <(compgen -W "$words" -- "$current")
 }

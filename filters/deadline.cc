@@ -33,7 +33,7 @@ std::optional<Duration> take_grpc_timeout(const Context& context) {
 // request with an idempotency key, whose duplicates wait for it. For other requests, the default limits only
 // the wait until the request is sent upstream.
 bool timeout_is_total(const Context& context) {
-    return context.route->timeout_given || context.key != nullptr;
+    return context.route->timeout.has_value() || context.key != nullptr;
 }
 
 // Returns how long the exchange may take, or nothing if there is no limit.
@@ -47,7 +47,8 @@ std::optional<Duration> time_allowed(const Context& context) {
             if (parsed) incoming = std::min(*parsed, incoming.value_or(*parsed));
         }
     }
-    return timeout_is_total(context) ? exchange_time(context.route->timeout, incoming) : incoming;
+    return timeout_is_total(context) ? exchange_time(context.route->timeout_or_default(), incoming)
+                                     : incoming;
 }
 
 class Deadline final : public Filter {

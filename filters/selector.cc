@@ -135,7 +135,7 @@ Value cookie_value(const Context& context, std::string_view name) {
 std::string_view path_for_keys(const Context& context) {
     const std::string_view path =
         context.route_spelling.empty() ? context.request->path() : context.route_spelling;
-    if (!context.listener->normalize_path || is_plain_path(path)) return path;
+    if (context.listener->passes_every_path() || is_plain_path(path)) return path;
     const Result<std::string> normal = normal_path(path);
     return normal ? context.arena->copy(*normal) : path;
 }

@@ -241,8 +241,9 @@ void Session::submit(Stream& stream) {
                                                       /*ignore_client_signal=*/1);
     }
 
-    if (state.head_ready && !state.head_submitted) {
-        state.head_submitted = true;
+    using Output = Stream::Wire::State::Output;
+    if (state.head == Output::kReady) {
+        state.head = Output::kSubmitted;
         submit_head(stream);
         clear_buffer(stream.wire().head_out);
     } else if (state.deferred && (stream.wire().unsent() != 0 || state.end_ready || state.aborting)) {

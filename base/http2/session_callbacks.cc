@@ -233,7 +233,7 @@ struct Session::Callbacks {
     static int on_stream_closed(nghttp2_session* raw, std::int32_t id, std::uint32_t code, void* user) {
         Stream* const stream = find(raw, id);
         if (stream == nullptr) return 0;
-        if (!stream->wire().state.head_sent) count_reset(self(user), stream);
+        if (stream->wire().state.head != Stream::Wire::State::Output::kSent) count_reset(self(user), stream);
         self(user).mark_closed(*stream, static_cast<ErrorCode>(code));
         return 0;
     }
@@ -310,7 +310,8 @@ struct Session::Callbacks {
         Stream::Wire::State& state = stream->wire().state;
         if (frame->hd.type == NGHTTP2_HEADERS) {
             ++session.useful_frames_;
-            state.head_sent = state.head_submitted;  // otherwise it was a 1xx
+            using Output = Stream::Wire::State::Output;
+            if (state.head == Output::kSubmitted) state.head = Output::kSent;  // otherwise it was a 1xx
         }
         if (ends_stream(*frame)) state.end_sent = true;
         return 0;

@@ -98,7 +98,7 @@ bool Stream::fields_exceed(const http::HeadWriter& fields, std::size_t bytes_max
 void Stream::send_head(const http::HeadWriter& fields, bool bodiless) {
     wire_.head_out.resize(fields.size());
     if (bodiless || wire_.state.closed) return;
-    wire_.state.head_ready = true;
+    wire_.state.head = std::max(wire_.state.head, Wire::State::Output::kReady);
     wire_.state.session->mark_pending(*this);
 }
 
@@ -138,14 +138,14 @@ void Stream::send_end(std::span<const http::Field> trailers) {
     if (wire_.state.closed) return;
     for (const http::Field& f : trailers)
         wire_.trailers_out.append(f.name).append(": ").append(f.value).append("\r\n");
-    wire_.state.head_ready = true;
+    wire_.state.head = std::max(wire_.state.head, Wire::State::Output::kReady);
     wire_.state.end_ready = true;
     wire_.state.session->mark_pending(*this);
 }
 
 void Stream::send_abort() {
     if (wire_.state.closed) return;
-    if (!wire_.state.head_ready || (wire_.state.head_sent && wire_.unsent() == 0)) {
+    if (wire_.state.head == Wire::State::Output::kNone || (head_sent() && wire_.unsent() == 0)) {
         reset(ErrorCode::kInternal);
         return;
     }

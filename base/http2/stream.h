@@ -71,9 +71,8 @@ class Stream : public Linked {
             bool end_dispatched = false;
 
             // Output is made ready by the subclass, submitted to nghttp2, and then sent to the socket.
-            bool head_ready = false;
-            bool head_submitted = false;
-            bool head_sent = false;
+            enum class Output : std::uint8_t { kNone, kReady, kSubmitted, kSent };
+            Output head = Output::kNone;
             bool end_ready = false;
             bool end_sent = false;
 
@@ -162,7 +161,7 @@ class Stream : public Linked {
 
     // These say what has been written to the socket: how many body bytes, the final head, and END_STREAM.
     std::uint64_t payload_sent() const { return wire_.state.payload_sent; }
-    bool head_sent() const { return wire_.state.head_sent; }
+    bool head_sent() const { return wire_.state.head == Wire::State::Output::kSent; }
     bool end_sent() const { return wire_.state.end_sent; }
     std::int32_t id() const { return wire_.state.id; }
     bool stream_closed() const { return wire_.state.closed; }

@@ -36,7 +36,8 @@ struct Arguments {
 };
 
 Result<Json> kubectl(const Arguments& arguments, std::vector<std::string> words) {
-    if (!arguments.kubernetes_namespace.empty()) words.insert(words.begin(), {"-n", arguments.kubernetes_namespace});
+    if (!arguments.kubernetes_namespace.empty())
+        words.insert(words.begin(), {"-n", arguments.kubernetes_namespace});
     return run_kubectl(std::move(words));
 }
 
@@ -60,8 +61,8 @@ void ask_sidecars(const Arguments& arguments, std::vector<AskedPod>& pods) {
     const auto ask = [&] {
         for (std::size_t i = next.fetch_add(1); i < pods.size(); i = next.fetch_add(1)) {
             if (!has_sidecar(pods[i].object)) continue;
-            const Result<Json> overview =
-                kubectl(arguments, {"exec", name_of(pods[i].object), "-c", "outrider", "--", "outrider", "top", "--json"});
+            const Result<Json> overview = kubectl(arguments, {"exec", name_of(pods[i].object), "-c",
+                                                              "outrider", "--", "outrider", "top", "--json"});
             if (overview && overview->contains("alerts")) {
                 pods[i].overview = *overview;
             } else {
@@ -96,7 +97,9 @@ Result<WorkloadSurvey> take_survey(const Arguments& arguments) {
 
     const Result<Json> services = kubectl(arguments, {"get", "services", "-o", "json"});
     if (!services) return services.error();
-    return WorkloadSurvey{.workload = *workload, .pods = std::move(*pods), .services = at(*services, "items"),
+    return WorkloadSurvey{.workload = *workload,
+                          .pods = std::move(*pods),
+                          .services = at(*services, "items"),
                           .now = uv::read_wall_clock()};
 }
 
@@ -168,13 +171,17 @@ int run(const Arguments& arguments) {
 
 void add_check(CLI::App& app, int& code) {
     const auto arguments = std::make_shared<check_command::Arguments>();
-    CLI::App* const command = app.add_subcommand("check", "Check all sidecars of a workload, by kubectl; exit 1 on a finding");
+    CLI::App* const command =
+        app.add_subcommand("check", "Check all sidecars of a workload, by kubectl; exit 1 on a finding");
     command->add_option("workload", arguments->workload, "deployment/NAME or statefulset/NAME")
         ->required()
         ->check([](const std::string& text) {
-            return contains(text, '/') && !text.starts_with('-') ? "" : "expected KIND/NAME, such as deployment/shop";
+            return contains(text, '/') && !text.starts_with('-')
+                       ? ""
+                       : "expected KIND/NAME, such as deployment/shop";
         });
-    command->add_option("-n,--namespace", arguments->kubernetes_namespace, "The workload's namespace (default: kubectl's)");
+    command->add_option("-n,--namespace", arguments->kubernetes_namespace,
+                        "The workload's namespace (default: kubectl's)");
     command->add_flag("--json", arguments->json, "Print JSON");
     command->callback([arguments, &code] { code = check_command::run(*arguments); });
 }

@@ -49,16 +49,21 @@ bool is_ready(const AskedPod& pod) {
 }
 
 bool is_rolling_out(const Json& workload) {
+    const Json& strategy = at(workload, "spec", "updateStrategy");
+    if (at(workload, "spec", "paused") == true || at(strategy, "type") == "OnDelete") return false;
     const Json& status = at(workload, "status");
-    if (number_of(at(status, "observedGeneration")) < number_of(at(workload, "metadata", "generation"))) return true;
+    if (number_of(at(status, "observedGeneration")) < number_of(at(workload, "metadata", "generation")))
+        return true;
     const Json& progress = at(condition(workload, "Progressing"), "reason");
     if (progress == "ProgressDeadlineExceeded") return false;
 
     const std::int64_t updated = number_of(at(status, "updatedReplicas"));
     const std::int64_t wanted = number_of(at(workload, "spec", "replicas"), 1);
-    const bool last_pod_starts = number_of(at(status, "readyReplicas")) < wanted &&
+    const bool last_pod_starts =
+        number_of(at(status, "readyReplicas")) < wanted &&
         (progress == "ReplicaSetUpdated" || at(status, "currentRevision") != at(status, "updateRevision"));
-    return updated < std::max(wanted, number_of(at(status, "replicas"))) || last_pod_starts;
+    const std::int64_t held_back = number_of(at(strategy, "rollingUpdate", "partition"));
+    return updated + held_back < std::max(wanted, number_of(at(status, "replicas"))) || last_pod_starts;
 }
 
 // Such a pod gets no requests yet, and nothing shows that it will fail.
@@ -73,7 +78,8 @@ bool is_starting(const WorkloadSurvey& survey, const AskedPod& pod) {
         }
     }
     std::tm created{};
-    ::strptime(text_of(at(pod.object, "metadata", "creationTimestamp")).c_str(), "%Y-%m-%dT%H:%M:%SZ", &created);
+    ::strptime(text_of(at(pod.object, "metadata", "creationTimestamp")).c_str(), "%Y-%m-%dT%H:%M:%SZ",
+               &created);
     return survey.now.unix_seconds() - ::timegm(&created) < kStartSecondsMax;
 }
 
@@ -123,7 +129,8 @@ class Checks {
 
   private:
     void add(const char* check, CheckResult::Level level, std::string what, std::string action = {}) {
-        results_.push_back({.check = check, .level = level, .what = std::move(what), .action = std::move(action)});
+        results_.push_back(
+            {.check = check, .level = level, .what = std::move(what), .action = std::move(action)});
     }
     void add_brief_finding(const char* check, std::string what, std::string action) {
         add(check, kFinding, std::move(what), std::move(action));
@@ -149,7 +156,8 @@ class Checks {
 void Checks::check_pod(const AskedPod& pod) {
     const std::string name = name_of(pod.object);
     const bool starting = is_starting(survey_, pod);
-    const std::string look = fmt::format("Look at `kubectl describe pod {0}` and `kubectl logs {0} -c outrider`.", name);
+    const std::string look =
+        fmt::format("Look at `kubectl describe pod {0}` and `kubectl logs {0} -c outrider`.", name);
     if (pod.failure.find("pods/exec") != std::string::npos) {
         add("pod", kFinding, name + " cannot be asked: " + pod.failure,
             "Get the right to `create` the resource pods/exec in this namespace.");
@@ -168,7 +176,7 @@ void Checks::check_pod(const AskedPod& pod) {
         const std::string id = text_of(at(alert, "id"));
         const std::string what = name + ": " + text_of(at(alert, "what"));
         if (id.starts_with("store ") || id.starts_with("damaged ")) {
-            add("alert", kFinding, what, "Remove the cause that this pod's alert names.");
+            add_brief_finding("alert", what, "Remove the cause that this pod's alert names.");
         } else if (at(alert, "failing") == true && !starting) {
             add_brief_finding("alert", what, text_of(at(alert, "action")));
         }
@@ -182,11 +190,12 @@ void Checks::check_sidecars() {
     }
     if (!has_sidecar(at(survey_.workload, "spec", "template"))) {
         add("sidecar", kFinding, "the workload has no sidecar", "Apply the output of `outrider inject`.");
+    } else if (asked_.empty()) {
+        add_brief_finding("sidecar", "no sidecar has responded",
+                          "Check again when a pod with a sidecar runs and can be asked.");
     } else if (!without.empty()) {
         add("sidecar", difference_, "these pods have no sidecar: " + listed(without),
             "Let the rollout end, or delete these pods.");
-    } else if (asked_.empty()) {
-        add("sidecar", kFinding, "no sidecar has responded", "Check again when a pod runs and can be asked.");
     } else {
         add("sidecar", kOk, "all pods have a sidecar");
     }
@@ -195,6 +204,7 @@ void Checks::check_sidecars() {
 void Checks::check_stores() {
     PodsByValue by_stores;
     PodsByValue by_namespaces;
+    std::map<std::string, Names> namespaces_by_route;
     Names unidentified;
     for (const AskedPod* pod : asked_) {
         Names stores;
@@ -208,6 +218,7 @@ void Checks::check_stores() {
                     identity = text_of(at(store, "kind")) + " " + text_of(at(store, "identity"));
             }
             stores.insert(identity);
+            namespaces_by_route[text_of(at(route, "name"))].insert(text_of(at(keys, "namespace")));
             namespaces.insert('"' + text_of(at(keys, "namespace")) + '"');
         }
 
@@ -220,14 +231,17 @@ void Checks::check_stores() {
         }
     }
 
-    const char* const share = "Give all pods one Redis or PostgreSQL with `outrider inject --keys-secret`. "
-                              "After a change of that Secret's address, restart all pods.";
+    const char* const share =
+        "Give all pods one Redis or PostgreSQL with `outrider inject --keys-secret`. "
+        "After a change of that Secret's address, restart all pods.";
     const std::string first = by_stores.empty() ? "" : by_stores.begin()->first;
     if (by_stores.size() > 1) {
-        add("store", kFinding, "the pods have different stores, so a retry may be executed twice: " + listed(by_stores), share);
+        add("store", kFinding,
+            "the pods have different stores, so a retry may be executed twice: " + listed(by_stores), share);
     } else if (!unidentified.empty()) {
-        add_brief_finding("store", "the store has shown no identity to " + listed(unidentified),
-                          "Make sure that the store works. Apply `outrider schema postgres` to a PostgreSQL again.");
+        add_brief_finding(
+            "store", "the store has shown no identity to " + listed(unidentified),
+            "Make sure that the store works. Apply `outrider schema postgres` to a PostgreSQL again.");
     } else if (by_namespaces.empty()) {
         add("store", kNote, "no route has idempotency keys, so each retry is executed");
     } else if (first.starts_with("memory")) {
@@ -236,9 +250,13 @@ void Checks::check_stores() {
         add("store", kOk, "the pods share their store: " + first);
     }
 
-    if (by_namespaces.size() > 1) {
-        add("namespace", kFinding,
-            "the pods have different namespaces of keys, so a retry may be executed twice: " + listed(by_namespaces),
+    // A rollout may add a route with a namespace of its own.
+    const bool moves_keys =
+        std::ranges::any_of(namespaces_by_route, [](const auto& route) { return route.second.size() > 1; });
+    if (by_namespaces.size() > 1 || moves_keys) {
+        add("namespace", moves_keys ? kFinding : difference_,
+            "the pods have different namespaces of keys, so a retry may be executed twice: " +
+                listed(by_namespaces),
             "Give all pods the same node.service, and the same `namespace` in their routes.");
     } else if (!by_namespaces.empty()) {
         add("namespace", kOk, "the pods share their namespace of keys: " + by_namespaces.begin()->first);
@@ -259,8 +277,8 @@ void Checks::check_files() {
         add("file", difference_, "the pods serve different files: " + listed(by_file),
             "Let the rollout end. After a change of a ConfigMap, run `kubectl rollout restart`.");
     } else if (by_version.size() > 1) {
-        add("file", on_trial ? kNote : difference_, "the pods serve different versions: " + listed(by_version),
-            "Run `outrider ctl rollout status`.");
+        add("file", on_trial ? kNote : difference_,
+            "the pods serve different versions: " + listed(by_version), "Run `outrider ctl rollout status`.");
     } else {
         add("file", kOk, "the pods serve one file");
     }
@@ -273,12 +291,14 @@ void Checks::check_leaders() {
         for (const Json& group : items_of(at(pod->overview, "leaders"))) {
             std::string leader = text_of(at(group, "leader"));
             if (at(group, "leaderless") == 0) leader = "one for each partition";
-            groups[text_of(at(group, "group"))][leader.empty() ? "no leader" : leader].insert(name_of(pod->object));
+            groups[text_of(at(group, "group"))][leader.empty() ? "no leader" : leader].insert(
+                name_of(pod->object));
         }
     }
     for (const auto& [group, by_leader] : groups) {
         if (by_leader.size() > 1) {
-            add_brief_finding("leader", "the pods disagree on the leader of " + group + ": " + listed(by_leader),
+            add_brief_finding("leader",
+                              "the pods disagree on the leader of " + group + ": " + listed(by_leader),
                               "Give all pods the same [leadership], and check the network between them.");
         } else if (by_leader.contains("no leader")) {
             add_brief_finding("leader", "group " + group + " has no leader",
@@ -300,26 +320,31 @@ void Checks::check_services() {
         if (at(spec, "selector").empty() || at(spec, "clusterIP") == "None") continue;
         for (const AskedPod* pod : asked_) {
             const Json& listeners = items_of(at(pod->overview, "server", "ports"));
-            if (listeners.empty() || !selects(at(spec, "selector"), at(pod->object, "metadata", "labels"))) continue;
+            if (listeners.empty() || !selects(at(spec, "selector"), at(pod->object, "metadata", "labels")))
+                continue;
             selecting.insert(name_of(service));
             for (const Json& port : items_of(at(spec, "ports"))) {
                 if (at(port, "protocol") == "UDP") continue;
                 const std::int64_t target = target_port(port, pod->object);
-                if (std::count(listeners.begin(), listeners.end(), target) != 0) leading.insert(name_of(service));
+                if (std::count(listeners.begin(), listeners.end(), target) != 0)
+                    leading.insert(name_of(service));
                 if (is_application_port(pod->overview, target)) bypassing.insert(name_of(service));
             }
         }
     }
 
-    const char* const action = "Set targetPort to the name of the sidecar's port, or give the Service to `outrider inject` too.";
+    const char* const action =
+        "Set targetPort to the name of the sidecar's port, or give the Service to `outrider inject` too.";
     if (!bypassing.empty()) {
-        add("service", kFinding, "Service " + listed(bypassing) + " leads past the sidecar to the application", action);
+        add("service", kFinding,
+            "Service " + listed(bypassing) + " leads past the sidecar to the application", action);
     } else if (!leading.empty()) {
         add("service", kOk, "Service " + listed(leading) + " leads to the sidecar");
     } else if (!selecting.empty()) {
         add("service", kFinding, "no port of Service " + listed(selecting) + " leads to the sidecar", action);
     } else {
-        add("service", kNote, "no Service with a cluster IP leads to these pods", "Make sure that clients use the sidecar's port.");
+        add("service", kNote, "no Service with a cluster IP leads to these pods",
+            "Make sure that clients use the sidecar's port.");
     }
 }
 

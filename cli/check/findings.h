@@ -1,7 +1,5 @@
 // Compares the sidecars of one Deployment or StatefulSet, and finds what no single sidecar can see.
-// docs/reference/check.md lists the checks. The inputs may have any shape.
-//
-// This code is pure: it reads no clock and touches no socket.
+// docs/reference/check.md lists the checks. The inputs may have any shape. The code does no I/O.
 #pragma once
 
 #include <cstdint>

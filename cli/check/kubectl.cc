@@ -31,7 +31,9 @@ class CapturedOutput {
     ~CapturedOutput() { ::close(fd_); }
 
     int fd() const { return fd_; }
-    std::size_t size() const { return static_cast<std::size_t>(std::max<off_t>(::lseek(fd_, 0, SEEK_CUR), 0)); }
+    std::size_t size() const {
+        return static_cast<std::size_t>(std::max<off_t>(::lseek(fd_, 0, SEEK_CUR), 0));
+    }
 
     std::string last(std::size_t bytes) const {
         std::string text(std::min(size(), bytes), '\0');

@@ -30,9 +30,13 @@ int validate(const std::string& config_path);
 int print_config_schema();
 int print_postgres_schema();
 
+// Prints the OpenAPI document of the admin endpoint.
+int print_admin_schema();
+
 // Prints the manifests in the files and folders ("-": standard input) with the sidecar added to their
 // workloads. Prints nothing if a manifest is invalid. `config_file` is the path of the user's changes, or "".
-int inject_manifests(const std::vector<std::string>& paths, const std::string& config_file, InjectOptions options);
+int inject_manifests(const std::vector<std::string>& paths, const std::string& config_file,
+                     InjectOptions options);
 
 // Says where a sidecar's admin endpoint is: at `address`, or where the configuration file says. If both are
 // empty, the endpoint is the socket in OUTRIDER_SOCKET, or else 127.0.0.1:9901.

@@ -12,8 +12,9 @@ constexpr std::size_t kCrowdClients = 50;
 constexpr std::size_t kCrowdRequests = 500;
 // The ledger serves 16 requests of a connection at once.
 constexpr std::size_t kReadClients = 32;
-// After more reads, a busy machine could make the sidecar try pooled connections (proxy::PipelineSpeed).
-constexpr std::size_t kReadRequests = 64;
+constexpr std::size_t kReadRequests = 1000;
+// After these, the sidecar compares pipelines with pooled connections (proxy::PipelineSpeed).
+constexpr std::size_t kFirstReads = 64;
 
 LoadPlan crowd(const Sidecar& sidecar, std::function<http::FetchRequest(std::size_t)> request) {
     return {.port = sidecar.port,
@@ -32,10 +33,10 @@ std::size_t calls_for_payments(Stage& stage, const Sidecar& sidecar, const Ledge
     return metric(sidecar.admin_port, R"(outrider_upstream_attempts_total{cluster="writes")");
 }
 
-std::size_t connections_for_reads(Stage& stage, const Sidecar& sidecar) {
+std::size_t connections_for_reads(Stage& stage, const Sidecar& sidecar, std::size_t count) {
     const Load reads({.port = sidecar.port,
                       .request = balance_request,
-                      .total = kReadRequests,
+                      .total = count,
                       .interval = 100ms,
                       .per_interval = kReadClients,
                       .in_flight_max = kReadClients});
@@ -75,11 +76,15 @@ void show_batch(Stage& stage) {
     check(is_far_fewer(calls_with, calls_without), "batching saved too few calls");
 
     say("{} clients send {} reads.", kReadClients, kReadRequests);
-    const std::size_t connections_without = connections_for_reads(stage, plain);
+    const std::size_t connections_without = connections_for_reads(stage, plain, kReadRequests);
     report("without pipelining", "{} connections to the ledger", connections_without);
-    const std::size_t connections_with = connections_for_reads(stage, sharing);
-    report("with pipelining", "{} connections to the ledger", connections_with);
-    check(is_far_fewer(connections_with, connections_without), "pipelining saved too few connections");
+    const std::size_t at_first = connections_for_reads(stage, sharing, kFirstReads);
+    const std::size_t later = connections_for_reads(stage, sharing, kReadRequests - kFirstReads);
+    report("with pipelining", "{} connections to the ledger at first, and at most {}", at_first,
+           std::max(at_first, later));
+    say("{} of {} reads were pipelined. Outrider tries pooled connections too, and keeps the quicker way.",
+        metric(sharing.admin_port, R"(outrider_pipeline_requests_total{cluster="reads")"), kReadRequests);
+    check(is_far_fewer(at_first, connections_without), "pipelining saved too few connections");
 }
 
 }  // namespace outrider::cli::tour

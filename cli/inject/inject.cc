@@ -112,8 +112,8 @@ class Injector {
             for_each_workload([&](Workload& workload) { change(workload, options); });
         if (!changed) return changed;
 
-        const bool needs_workload =
-            options.leader || options.exec || !options.keys_secret.empty() || !options.control.empty() || options.changes;
+        const bool needs_workload = options.leader || options.exec || !options.keys_secret.empty() ||
+                                    !options.control.empty() || options.changes;
         if (injected_ == 0 && needs_workload)
             return Error{locate_(0) + ": the input has no workload to which the options can apply" +
                          (notes.empty() ? "" : "; " + notes.front())};

@@ -97,26 +97,36 @@ void choose_keys(const Workload& workload, const InjectOptions& options, InjectP
     if (choice.empty()) choice = options.keys_secret;
     plan.no_keys = choice == "none" || options.no_keys;
     if (choice == "none") {
-        plan.keys_secret.clear();
+        // A user's own file may still need the variable.
+        if (!plan.own_file) plan.keys_secret.clear();
         return;
     }
     if (choice.empty()) {
         if (options.no_keys && !plan.keys_secret.empty())
-            workload.note(fmt::format("keeps its store; the pod annotation `{}: none` turns keys off", kKeysAnnotation));
+            workload.note(fmt::format("keeps its store; the pod annotation `{}: none` turns keys off",
+                                      kKeysAnnotation));
         return;
     }
 
     if (!is_secret_reference(choice))
-        throw InjectRefusal{fmt::format("{} must be a Secret's NAME or NAME/KEY, or `none`", kKeysAnnotation)};
+        throw InjectRefusal{
+            fmt::format("{} must be a Secret's NAME or NAME/KEY, or `none`", kKeysAnnotation)};
     const std::size_t slash = choice.find('/');
     if (slash != std::string::npos) {
         plan.keys_key = choice.substr(slash + 1);
     } else if (choice != plan.keys_secret) {
         plan.keys_key = key_in_secret(workload, choice);
     }
+    if (!plan.keys_secret.empty() && plan.keys_secret != choice.substr(0, slash)) {
+        workload.warn(fmt::format(
+            "its keys were in the store of Secret {0}; in another store, their retries are executed again. "
+            "The pod annotation `{1}: {0}` keeps that Secret",
+            plan.keys_secret, kKeysAnnotation));
+    }
     plan.keys_secret = choice.substr(0, slash);
-    workload.note(fmt::format("the store's URL (redis://, rediss:// or postgres://) is the key {} of Secret {}",
-                              plan.keys_key, plan.keys_secret));
+    workload.note(
+        fmt::format("the store's URL (redis://, rediss:// or postgres://) is the key {} of Secret {}",
+                    plan.keys_key, plan.keys_secret));
 }
 
 void require_choice_of_keys(const Workload& workload, const InjectPlan& plan) {
@@ -126,14 +136,16 @@ void require_choice_of_keys(const Workload& workload, const InjectPlan& plan) {
                                   earlier.find("kind = \"memory\"") != std::string::npos;
     if (plan.no_keys && had_memory_store)
         workload.warn("its memory store is removed: a request that is sent twice is executed twice");
-    if (plan.no_keys || (!earlier.empty() && !had_memory_store)) return;
+    const bool served_without_keys = earlier.find("[[listener]]") != std::string::npos && !had_memory_store;
+    if (plan.no_keys || served_without_keys) return;
 
     throw InjectRefusal{fmt::format(
         "{0}replicas must share their idempotency keys, or a retry at another pod is executed twice. Put the "
         "URL of a PostgreSQL or Redis into a Secret, and add --keys-secret {1}-keys:\n"
         "  outrider schema postgres | psql \"$DATABASE_URL\"    # only for PostgreSQL\n"
         "  kubectl create secret generic {1}-keys --from-literal=url=\"$DATABASE_URL\"\n"
-        "deploy/kubernetes/example/keys.yaml has a small Redis. If retries need no protection, add --no-keys. "
+        "deploy/kubernetes/example/keys.yaml has a small Redis. If retries need no protection, add "
+        "--no-keys. "
         "The pod annotation `{2}: NAME`, or `none`, decides for one workload",
         had_memory_store ? "inject no longer writes the memory store that this workload has: " : "",
         name_of(workload.object()), kKeysAnnotation)};
@@ -144,7 +156,8 @@ std::string changes_for(const Workload& workload, const InjectOptions& options, 
         throw InjectRefusal{"--config-file cannot change your own file; inject your original manifests"};
     if (plan.own_file) return {};
     if (options.changes) return *options.changes;
-    const Result<std::string> earlier = canonical_changes(workload.annotation(kChangesAnnotation), kChangesAnnotation);
+    const Result<std::string> earlier =
+        canonical_changes(workload.annotation(kChangesAnnotation), kChangesAnnotation);
     if (!earlier) throw InjectRefusal{earlier.error().message};
     return *earlier;
 }
@@ -327,11 +340,14 @@ void refuse_tls(const Workload& workload, const InjectPlan& plan) {
 
 void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     plan.inbound = plan.upstream.has_value();
+    // A sidecar is not ready while it has a store's URL that no route uses.
+    if (!plan.inbound && plan.changes.find(kKeysVariable) == std::string::npos) plan.keys_secret.clear();
     require_choice_of_keys(workload, plan);
     plan.file = write_sidecar_file(workload, plan);
     Result<config::Settings> loaded = load_sidecar_file(workload, plan);
     if (!loaded && !plan.changes.empty())
-        throw InjectRefusal{"with --config-file, the sidecar's file would be invalid: " + loaded.error().message};
+        throw InjectRefusal{"with --config-file, the sidecar's file would be invalid: " +
+                            loaded.error().message};
     if (!loaded)
         throw InjectRefusal{"the sidecar's file would be invalid (" + loaded.error().message +
                             "); correct the manifest, or use --config"};
@@ -341,7 +357,8 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     refuse_collisions(workload, plan);
     plan.status_port = plan.settings->admin.status_listen.value_or(config::HostPort{}).port;
     if (plan.inbound && inbound_path(*plan.settings, plan.port).port != plan.port)
-        throw InjectRefusal{"--config-file must not change `listen` of the listener inbound, to which Services lead"};
+        throw InjectRefusal{
+            "--config-file must not change `listen` of the listener inbound, to which Services lead"};
 }
 
 // Returns shell commands that name the application's port in the cluster.

@@ -29,7 +29,8 @@ void put_named(Json& list, const Json& item) {
 }
 
 void erase_named(Json& list, const char* name) {
-    std::erase_if(list.get_ref<Json::array_t&>(), [name](const Json& item) { return at(item, "name") == name; });
+    std::erase_if(list.get_ref<Json::array_t&>(),
+                  [name](const Json& item) { return at(item, "name") == name; });
 }
 
 // The port for requests comes first, because its name varies.
@@ -146,7 +147,8 @@ void add_volumes(const InjectPlan& plan, Json& pod_template) {
 // The shipped PodMonitor makes this value the job of the sidecar's metrics.
 std::string service_label(const Workload& workload, const InjectPlan& plan) {
     constexpr std::size_t kLabelMax = 63;
-    const std::string name = (plan.service.empty() ? name_of(workload.object()) : plan.service).substr(0, kLabelMax);
+    const std::string name =
+        (plan.service.empty() ? name_of(workload.object()) : plan.service).substr(0, kLabelMax);
     return name.substr(0, name.find_last_not_of("-.") + 1);
 }
 

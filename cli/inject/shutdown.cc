@@ -49,9 +49,9 @@ Duration drain_delay_for(const Workload& workload, const InjectPlan& plan) {
     const Json& container = plan.container();
     const Duration delay_min = config::DrainSettings{}.delay;
     const Duration earlier = earlier_drain_delay(workload);
-    const bool lengthened =
-        !workload.earlier_sidecar().is_null() && pause_of(container) == whole_seconds(earlier + kShutdownMargin);
-    if (lengthened || is_wrapped(container)) return earlier;
+    const bool lengthened = !workload.earlier_sidecar().is_null() &&
+                            pause_of(container) == whole_seconds(earlier + kShutdownMargin);
+    if (lengthened || is_wrapped(container)) return std::max(earlier, delay_min);
     if (const auto sleep = commanded_sleep(container)) return std::max(*sleep - kShutdownMargin, delay_min);
     return std::max<Duration>(std::chrono::seconds(pause_of(container)), delay_min);
 }

@@ -130,8 +130,20 @@ std::string forwarding_line(const Workload& workload) {
     return "";
 }
 
-std::string shared_store_table() {
-    return fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\npassword_file = \"{}/url\"\n", kKeysVariable, kKeysFolder);
+std::string shared_store_table(bool rotates) {
+    const std::string table = fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\n", kKeysVariable);
+    return rotates ? table + fmt::format("password_file = \"{}/url\"\n", kKeysFolder) : table;
+}
+
+// Version 0.4 would send the whole URL in password_file as the password. Without --image, an earlier image
+// stays.
+bool can_rotate_password(const Workload& workload, const InjectPlan& plan) {
+    const std::string earlier = workload.annotation(kFileAnnotation);
+    const auto had = [&](const char* text) { return earlier.find(text) != std::string::npos; };
+    const bool was_old = !earlier.empty() && !had(had(kKeysVariable) ? "password_file" : "\ndelay ");
+    const bool is_old = plan.image.empty() ? was_old : plan.image.find(":0.4.") != std::string::npos;
+    if (is_old) workload.warn("the store's password can rotate only with an --image of version 0.5 or newer");
+    return !is_old;
 }
 
 // These routes have no leader_guard, and stand before the route that has one.
@@ -189,7 +201,7 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     text += "endpoints = [" + config::toml_string("${UPSTREAM:-" + upstream + "}") + "]\n";
     if (speaks_h2c(workload, plan)) text += "protocol  = \"http2\"\n";
     if (plan.standby) text += "\n[cluster.health]\n" + health_check(workload, plan);
-    if (keys) text += shared_store_table();
+    if (keys) text += shared_store_table(can_rotate_password(workload, plan));
     return text;
 }
 
@@ -231,7 +243,7 @@ std::string lines_for_options(const InjectPlan& plan) {
     if (plan.standby || joins_quorum) text += "address = \"${POD_IP}\"\n";
     if (joins_quorum) text += control_settings(plan);
     if (plan.standby) text += leadership_table(plan);
-    if (!plan.keys_secret.empty()) text += shared_store_table();
+    if (!plan.keys_secret.empty()) text += shared_store_table(/*rotates=*/true);
     if (plan.standby || !plan.keys_secret.empty()) text += "\n# In the application's [[route]]:\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     if (!plan.keys_secret.empty()) text += "idempotency = { store = \"keys\" }\n";
@@ -255,6 +267,9 @@ Result<config::Settings> load_sidecar_file(const Workload& workload, const Injec
         const auto lookup = [&](const std::string& name) -> std::optional<std::string> {
             if (const auto found = known.find(name); found != known.end()) return found->second;
             const Json& variable = named(at(workload.earlier_sidecar(), "env"), name);
+            const bool is_removed = name == kKeysVariable && plan.keys_secret.empty() &&
+                                    !at(variable, "valueFrom", "secretKeyRef").is_null();
+            if (is_removed) return std::nullopt;
             if (variable.contains("valueFrom") || (name == kKeysVariable && !plan.keys_secret.empty()))
                 return secret;
             return variable.is_null() ? std::nullopt : std::optional(text_of(at(variable, "value")));

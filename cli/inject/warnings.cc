@@ -5,7 +5,9 @@
 #include "base/contains.h"
 #include "base/units.h"
 #include "cli/inject/autoscalers.h"
+#include "cli/inject/sidecar_file.h"
 #include "cli/inject/wrapping.h"
+#include "config/guardrails.h"
 #include "config/rules/reachable_clusters.h"
 #include "config/text/syntax.h"
 
@@ -23,7 +25,7 @@ std::string several_pods(const Workload& workload) {
 }
 
 void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
-    if (plan.inbound && !plan.own_file && plan.settings->stores.empty())
+    if (plan.inbound && !plan.own_file && !plan.no_keys && plan.settings->stores.empty())
         workload.note("idempotency keys are off: a request that is sent twice is executed twice");
     if (!plan.keys_secret.empty() && !plan.own_file && plan.inbound)
         workload.note("the keys belong to the pod's namespace and the Service " + plan.service +
@@ -34,33 +36,54 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
         if (config::is_shared(store.kind)) continue;
         workload.warn(fmt::format(
             "the workload has {}, and each sidecar has its own store, named `{}`. A retry with the same "
-            "Idempotency-Key that reaches another pod is executed twice: a payment is doubled. Use a store of kind redis or postgres",
+            "Idempotency-Key that reaches another pod is executed twice: a payment is doubled. Use a store "
+            "of kind redis or postgres",
             pods, store.name));
+    }
+}
+
+// Only an earlier output in the input shows what the running pods have.
+void warn_about_lost_keys(const Workload& workload, const InjectPlan& plan) {
+    InjectPlan earlier = plan;
+    earlier.file = workload.annotation(kFileAnnotation);
+    if (earlier.file.empty() || !plan.settings) return;
+    const Result<config::Settings> before = load_sidecar_file(workload, earlier);
+    if (!before) return;
+    for (const config::Weakening& loss : config::weakenings(*before, *plan.settings)) {
+        if (loss.guardrail != config::kKeys) continue;
+        workload.warn(fmt::format("a retry across this change may be executed twice: route {} {}",
+                                  before->routes[loss.before].name, loss.reason));
     }
 }
 
 // A new route comes first, and inherits nothing from the route that the options have set up.
 void warn_about_changes(const Workload& workload, const InjectPlan& plan) {
     for (const auto& [route, cluster] : config::reachable_clusters(*plan.settings)) {
-        if (!plan.upstream || (cluster->name != "app" && !config::is_local_destination(
-                cluster->endpoints.empty() ? "" : cluster->endpoints.front().host)))
+        if (!plan.upstream || (cluster->name != "app" &&
+                               !config::is_local_destination(
+                                   cluster->endpoints.empty() ? "" : cluster->endpoints.front().host)))
             continue;
         const std::vector<std::string>& methods = route->match.methods;
         const bool may_need_keys = methods.empty() || contains(methods, "POST") || contains(methods, "PATCH");
         if (!plan.keys_secret.empty() && !route->idempotency && may_need_keys) {
-            workload.warn(fmt::format("route {} leads to the application without keys, so its retries are executed "
-                                      "again; add idempotency = {{ store = \"keys\" }}", route->name));
+            workload.warn(
+                fmt::format("route {} leads to the application without keys, so its retries are executed "
+                            "again; add idempotency = {{ store = \"keys\" }}",
+                            route->name));
         }
         if (plan.standby && route->leader_guard.empty() && !plan.scrape_paths.contains(route->match.path)) {
-            workload.warn(fmt::format("route {} leads to the application of any replica; add leader_guard = \"{}\"",
-                                      route->name, plan.lease));
+            workload.warn(
+                fmt::format("route {} leads to the application of any replica; add leader_guard = \"{}\"",
+                            route->name, plan.lease));
         }
         if (route->idempotency && route->idempotency->on_unknown == config::OnUnknown::kFence)
-            workload.note("route " + route->name + " has `fence`, so its store must be the application's PostgreSQL");
+            workload.note("route " + route->name +
+                          " has `fence`, so its store must be the application's PostgreSQL");
     }
     if (!plan.control.empty()) {
-        workload.warn("a rolled-out version overrides the routes and clusters of --config-file; `outrider ctl "
-                      "rollout undo --to 0` returns to the file");
+        workload.warn(
+            "a rolled-out version overrides the routes and clusters of --config-file; `outrider ctl "
+            "rollout undo --to 0` returns to the file");
     }
 }
 
@@ -125,6 +148,7 @@ void warn_about_cold_standby(const Workload& workload, const InjectPlan& plan) {
 
 void warn_about_plan(const Workload& workload, const InjectPlan& plan) {
     warn_about_keys(workload, plan);
+    warn_about_lost_keys(workload, plan);
     if (!plan.changes.empty()) warn_about_changes(workload, plan);
     if (plan.standby) warn_about_lease(workload, plan);
     if (plan.own_file && plan.inbound && plan.file.find("pass_forwarded") == std::string::npos)

@@ -21,6 +21,7 @@ using namespace std::chrono_literals;
 constexpr Duration kRefresh = 1s;
 constexpr Duration kOverviewTimeout = 5s;
 constexpr const char* kOverviewPath = "/overview?brief";
+constexpr std::size_t kPipeColumns = 100;  // without a terminal
 // Keys and the terminal's size are polled, because libuv would make the shell's stdin non-blocking.
 constexpr Duration kKeysInterval = 50ms;
 
@@ -43,8 +44,7 @@ const char* colour_of(Tone tone) {
 }
 
 Result<std::vector<ScreenLine>> lines_from(const config::HostPort& address,
-                                           const Result<HttpResponse>& response,
-                                           std::optional<std::size_t> columns) {
+                                           const Result<HttpResponse>& response, std::size_t columns) {
     const std::string failure = "no overview from " + config::to_string(address) + ": ";
     if (!response) return Error{failure + response.error().message, response.error().code};
     if (response->status != 200) return Error{failure + "status " + std::to_string(response->status)};
@@ -151,7 +151,7 @@ int top(const AdminTarget& target, bool once) {
     }
 
     const auto lines = lines_from(*address, admin_call(*address, "GET", kOverviewPath, kOverviewTimeout),
-                                  size ? std::optional(size->columns) : std::nullopt);
+                                  size ? size->columns : kPipeColumns);
     if (!lines) return failed(lines.error().message);
     for (const ScreenLine& line : *lines)
         std::puts(line.text.c_str());

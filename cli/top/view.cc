@@ -17,8 +17,6 @@ namespace {
 using Overview = nlohmann::ordered_json;
 using Screen = std::vector<ScreenLine>;
 
-// Output without a terminal is laid out for this width, but no line is wrapped.
-constexpr std::size_t kPipeColumns = 100;
 constexpr std::size_t kColumnsMin = 20;
 constexpr std::size_t kLabelColumns = 10;
 
@@ -359,23 +357,19 @@ void add_certificates(Screen& out, const Overview& overview, std::size_t columns
 
 }  // namespace
 
-Screen fit_lines(const Screen& lines, std::optional<std::size_t> columns) {
+Screen fit_lines(const Screen& lines, std::size_t columns) {
     Screen out;
     for (const ScreenLine& line : lines) {
         // Names, paths and reasons are untrusted, so their control characters must not reach the terminal.
         std::string text = printable_text(line.text);
         text.erase(text.find_last_not_of(' ') + 1);
-        if (columns) {
-            add_wrapped(out, text, line.tone, std::max(*columns, kColumnsMin));
-        } else {
-            out.push_back({std::move(text), line.tone});
-        }
+        add_wrapped(out, text, line.tone, std::max(columns, kColumnsMin));
     }
     return out;
 }
 
-Result<Screen> overview_lines(std::string_view json, std::optional<std::size_t> columns) {
-    const std::size_t width = std::max(columns.value_or(kPipeColumns), kColumnsMin);
+Result<Screen> overview_lines(std::string_view json, std::size_t columns) {
+    const std::size_t width = std::max(columns, kColumnsMin);
     Screen out;
     try {
         const Overview overview = Overview::parse(json);

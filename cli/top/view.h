@@ -2,7 +2,6 @@
 #pragma once
 
 #include <cstddef>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -21,11 +20,11 @@ struct ScreenLine {
 
 // Returns the lines for `json`, the body of GET /overview. The lines contain no control characters.
 //
-// `columns` is the terminal's width, at which longer lines are wrapped. Without it, no line is wrapped. Parts
+// `columns` is the terminal's width, at which longer lines are wrapped. Parts
 // that an older sidecar does not report are left out. A body that is no overview is an error.
-Result<std::vector<ScreenLine>> overview_lines(std::string_view json, std::optional<std::size_t> columns);
+Result<std::vector<ScreenLine>> overview_lines(std::string_view json, std::size_t columns);
 
-// Escapes the control characters in `lines`, and wraps the lines if `columns` has a value.
-std::vector<ScreenLine> fit_lines(const std::vector<ScreenLine>& lines, std::optional<std::size_t> columns);
+// Escapes the control characters in `lines`, and wraps the lines at `columns`.
+std::vector<ScreenLine> fit_lines(const std::vector<ScreenLine>& lines, std::size_t columns);
 
 }  // namespace outrider::cli

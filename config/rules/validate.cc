@@ -246,8 +246,8 @@ class Checks {
             return;
         }
 
-        if (!listener.normalize_path) return;
-        if (!listener.normalize_path_given &&
+        if (listener.passes_every_path()) return;
+        if (!listener.normalize_path.has_value() &&
             percent_decoded(path).value_or(path).find(';') != std::string::npos) {
             warning(key, in_quotes(path) +
                              " matches no request: some applications ignore ';parameters', so such requests "
@@ -289,12 +289,13 @@ class Checks {
             if (!diagnostics_.located(indexed("cluster", i) + ".limits.hold")) continue;
             for (const RouteSettings& route : settings_.routes) {
                 const auto uses = [&](const WeightedCluster& choice) { return choice.name == cluster.name; };
-                if (route.timeout == 0s || route.timeout >= cluster.limits.hold ||
+                if (route.timeout == 0s || route.timeout_or_default() >= cluster.limits.hold ||
                     std::none_of(route.clusters.begin(), route.clusters.end(), uses))
                     continue;
                 warning(indexed("cluster", i) + ".limits.hold",
                         "route " + in_quotes(route.name) + " ends the request earlier, after " +
-                            outrider::to_string(route.timeout) + " (timeout), with 504 instead of 503");
+                            outrider::to_string(route.timeout_or_default()) +
+                            " (timeout), with 504 instead of 503");
                 break;
             }
         }

@@ -139,13 +139,13 @@ class RouteWarnings {
     bool given(const std::string& key) const { return diagnostics_.located(path_ + "." + key); }
 
     void check_timeouts(const IdempotencySettings& keys) {
-        const std::string timeout = outrider::to_string(route_.timeout) + ")";
+        const std::string timeout = outrider::to_string(route_.timeout_or_default()) + ")";
         if (keys.in_flight == InFlightPolicy::kWait && given("idempotency.wait_timeout") &&
-            keys.wait_timeout > route_.timeout) {
+            keys.wait_timeout > route_.timeout_or_default()) {
             warning("idempotency.wait_timeout", "is above the route's timeout (" + timeout +
                                                     ", so a waiting request gets 504 instead of 409");
         }
-        if (keys.key_window() < route_.timeout) {
+        if (keys.key_window() < route_.timeout_or_default()) {
             warning("idempotency.window", "is below the route's timeout (" + timeout +
                                               ": a key is always kept for at least this timeout");
         }

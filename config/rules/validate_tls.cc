@@ -137,7 +137,7 @@ void warn_about_tls(const Settings& settings, Diagnostics& diagnostics) {
             warn("callers",
                  "every request gets 403, because the listener asks for no certificate; set its tls = "
                  "\"mutual\"");
-        } else if (!listener->normalize_path &&
+        } else if (listener->passes_every_path() &&
                    (!route.match.path.empty() || !route.match.path_prefix.empty())) {
             warn("callers",
                  "with normalize_path = false, another spelling of the path reaches a later route instead");

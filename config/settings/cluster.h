@@ -215,10 +215,10 @@ struct ClusterSettings {
     BalancerKind balance = BalancerKind::kLeastRequest;
     std::optional<Selector> hash_key;
     Duration connect_timeout = 2s;
-    Duration read_timeout = 5min;
+    std::optional<Duration> read_timeout;
 
-    // True if the file sets read_timeout. Only then does the timeout apply to gRPC calls.
-    bool read_timeout_given = false;
+    // This default does not apply to gRPC calls. It is no key: only a generated cluster has another one.
+    Duration default_read_timeout = 5min;
 
     Duration idle_timeout = 55s;
     std::optional<HealthSettings> health;
@@ -231,6 +231,9 @@ struct ClusterSettings {
     tls::Mode tls = tls::Mode::kOff;  // never kOptional
     std::string server_name{};
     std::string ca{};  // a path
+
+    Duration read_timeout_or_default() const { return read_timeout.value_or(default_read_timeout); }
+
     friend bool operator==(const ClusterSettings&, const ClusterSettings&) = default;
 };
 
@@ -283,12 +286,13 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
                     "Linux resends a lost SYN after 1 s: with a "
                     "shorter timeout, one lost packet looks like a dead endpoint. A request [waits "
                     "longer](../explanations/http2.md#to-upstreams) for a busy HTTP/2 server."});
-    v.field(
-        "read_timeout", s.read_timeout, {0s, 24h},
-        {.given = &s.read_timeout_given,
+    v.optional_field(
+        "read_timeout", s.read_timeout,
+        {.unset = "unset: 5m, but none for gRPC calls",
          .doc = "The longest silence of the upstream while outrider waits for a response, or while the "
                 "upstream reads nothing of the request. Then the client gets 504, or a cut response. "
-                "`\"0s\"` is none. The default does not apply to [gRPC calls](../recipes/grpc.md#time)."});
+                "`\"0s\"` is none. The default does not apply to [gRPC calls](../recipes/grpc.md#time)."},
+        Range<Duration>{0s, 24h});
     v.field(
         "idle_timeout", s.idle_timeout, {1ms, 24h},
         {.doc = "How long an unused connection stays open. Each worker keeps 64 of them for each endpoint, "

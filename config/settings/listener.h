@@ -18,8 +18,8 @@ struct ListenerSettings {
     HostPort listen;
     Duration header_timeout = 10s;
     Duration idle_timeout = 75s;
-    Duration body_idle_timeout = 5min;
-    Bytes min_body_rate{500};
+    std::optional<Duration> body_idle_timeout;
+    std::optional<Bytes> min_body_rate;
     Bytes min_read_rate{500};
     Bytes max_header_bytes{32 * 1024};
     std::uint32_t max_headers = 100;
@@ -38,19 +38,19 @@ struct ListenerSettings {
     bool pass_forwarded = false;
     std::vector<Network> passed_networks = local_networks();
 
-    bool normalize_path = true;
-
-    // True if the file sets normalize_path. Otherwise a path stays unchanged, unless an application could
-    // read it as a path of another route.
-    bool normalize_path_given = false;
+    // Without a value, a path stays unchanged, unless an application could read it as a path of another
+    // route.
+    std::optional<bool> normalize_path;
 
     bool half_close = false;
-
-    // Each is true if the file sets that key. Only then does the limit apply to gRPC calls.
-    bool body_idle_timeout_given = false;
-    bool min_body_rate_given = false;
-
     tls::Mode tls = tls::Mode::kOff;
+
+    // These two defaults do not apply to gRPC calls.
+    Duration body_idle_timeout_or_default() const { return body_idle_timeout.value_or(5min); }
+    Bytes min_body_rate_or_default() const { return min_body_rate.value_or(Bytes{500}); }
+
+    bool passes_every_path() const { return normalize_path.has_value() && !*normalize_path; }
+
     friend bool operator==(const ListenerSettings&, const ListenerSettings&) = default;
 };
 
@@ -77,18 +77,22 @@ inline void describe(FieldVisitor& v, ListenerSettings& s) {
             {.doc = "A keep-alive connection without a request is closed after this. Longer saves "
                     "handshakes, shorter saves memory. Keep it above that of a load balancer in front, or it "
                     "will reuse a connection that is just being closed."});
-    v.field("body_idle_timeout", s.body_idle_timeout, kClientTimeout,
-            {.given = &s.body_idle_timeout_given,
-             .doc = "A client that sends no byte of the request body for this long gets 408, and one that "
-                    "reads no byte of a waiting response is cut. The time shrinks to 10 s while the budget, "
-                    "`concurrency` or the cluster's `limits` keep other requests out. The default "
-                    "does not apply to [gRPC calls](../recipes/grpc.md#time), nor does that of "
-                    "`min_body_rate`."});
-    v.field("min_body_rate", s.min_body_rate, {Bytes{0}, Bytes{kGiB}},
-            {.given = &s.min_body_rate_given,
-             .doc = "Per second, after 5 s of grace: clients that send a body more slowly are closed, but "
-                    "only while more than half of `runtime.max_connections` is in use. So a slow phone may "
-                    "take its time, and an attack cannot take all connections. `\"0\"` is off."});
+    v.optional_field(
+        "body_idle_timeout", s.body_idle_timeout,
+        {.unset = "unset: 5m, but none for gRPC calls",
+         .doc = "A client that sends no byte of the request body for this long gets 408, and one that "
+                "reads no byte of a waiting response is cut. The time shrinks to 10 s while the budget, "
+                "`concurrency` or the cluster's `limits` keep other requests out. The default "
+                "does not apply to [gRPC calls](../recipes/grpc.md#time), nor does that of "
+                "`min_body_rate`."},
+        kClientTimeout);
+    v.optional_field(
+        "min_body_rate", s.min_body_rate,
+        {.unset = "unset: 500B, but none for gRPC calls",
+         .doc = "Per second, after 5 s of grace: clients that send a body more slowly are closed, but "
+                "only while more than half of `runtime.max_connections` is in use. So a slow phone may "
+                "take its time, and an attack cannot take all connections. `\"0\"` is off."},
+        Range<Bytes>{Bytes{0}, Bytes{kGiB}});
     v.field(
         "min_read_rate", s.min_read_rate, {Bytes{0}, Bytes{kGiB}},
         {.doc =
@@ -127,11 +131,9 @@ inline void describe(FieldVisitor& v, ListenerSettings& s) {
             .or_boolean = &s.pass_forwarded,
             .doc = "The peers whose [forwarding fields](#forwarding-fields) all reach the application as "
                    "they came. Outrider itself does not believe these fields. A list replaces the default."});
-    v.field(
+    v.optional_field(
         "normalize_path", s.normalize_path,
-        {.unset = "only ambiguous paths",
-         .shown = s.normalize_path_given,
-         .given = &s.normalize_path_given,
+        {.unset = "unset: only ambiguous paths",
          .doc = "By default a path [passes as it came](../explanations/http.md#paths), unless an application "
                 "could read it "
                 "as a path of another route. `true` normalises every path, and refuses escaped slashes. "

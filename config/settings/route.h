@@ -214,10 +214,12 @@ struct RouteSettings {
     std::optional<RespondSettings> respond;
     std::optional<RedirectSettings> redirect;
 
-    Duration timeout = 5min;
+    // A value limits the whole exchange of every request.
+    std::optional<Duration> timeout;
 
-    // True if the file sets `timeout`, which then limits the whole exchange of every request.
-    bool timeout_given = false;
+    // This default limits only the wait until a request leaves, unless the request has an idempotency key. It
+    // is no key of the file: only a generated route has another one.
+    Duration default_timeout = 5min;
 
     Bytes buffer_body{0};
     bool upgrade_with_body = false;
@@ -238,6 +240,8 @@ struct RouteSettings {
 
     // Returns whether duplicate requests on this route are counted.
     bool is_observed() const { return observe_duplicates || (idempotency && idempotency->content()); }
+
+    Duration timeout_or_default() const { return timeout.value_or(default_timeout); }
 
     friend bool operator==(const RouteSettings&, const RouteSettings&) = default;
 };
@@ -277,13 +281,15 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
                      s.clusters);
     v.optional_table("respond", s.respond, {.inlined = true, .doc = "Responds at once, without a cluster."});
     v.optional_table("redirect", s.redirect, {.inlined = true, .doc = "Responds with a redirect."});
-    v.field("timeout", s.timeout, {0s, 30 * 24h},
-            {.given = &s.timeout_given,
-             .doc = "The time limit for the whole exchange, from the request's head to the response's last "
-                    "byte: 504, or a cut once the response has begun. `\"0s\"` is none. The default limits "
-                    "only the wait until the request leaves, and `read_timeout` then limits silence. For "
-                    "keyed requests the default also limits the whole exchange, "
-                    "except for a keyed stream or upload."});
+    v.optional_field(
+        "timeout", s.timeout,
+        {.unset = "unset: 5m, for waiting and for keyed requests",
+         .doc = "The time limit for the whole exchange, from the request's head to the response's last "
+                "byte: 504, or a cut once the response has begun. `\"0s\"` is none. The default limits "
+                "only the wait until the request leaves, and `read_timeout` then limits silence. For "
+                "keyed requests the default also limits the whole exchange, "
+                "except for a keyed stream or upload."},
+        Range<Duration>{0s, 30 * 24h});
     v.field("buffer_body", s.buffer_body, {Bytes{0}, Bytes{64 * kMiB}},
             {.shown = !s.clusters.empty(),
              .doc = "Collects this much of a body before the request leaves, so that [slow "

@@ -89,8 +89,7 @@ struct Notes {
     // the output must load again.
     bool shown = true;
 
-    // If not null, this is set to true when the file has a valid value for the key. Some limits need to know,
-    // because their defaults do not apply to gRPC calls.
+    // Only optional_field() sets this. It points to whether the key has a value, which a reader updates.
     bool* given = nullptr;
 
     // Documents the key in Markdown, for the reference and for editors. Links are
@@ -161,6 +160,18 @@ class FieldVisitor {
     virtual void field(Key key, double& value, Range<double> range, const Notes& notes) = 0;
     virtual void field(Key key, Duration& value, Range<Duration> range, const Notes& notes) = 0;
     virtual void field(Key key, Bytes& value, Range<Bytes> range, const Notes& notes) = 0;
+
+    // Declares a key for which no value means the same as leaving it out. `notes.unset` says what applies
+    // then. A boolean has no `range`.
+    template <typename T, typename... Bounds>
+    void optional_field(Key key, std::optional<T>& value, Notes notes, Bounds... range) {
+        T current = value.value_or(T{});
+        bool given = value.has_value();
+        notes.given = &given;
+        field(key, current, range..., notes);
+        // Printers share the settings with other threads, so they must not write.
+        if (given && value != current) value = current;
+    }
 
     // Declares a table whose keys the user chooses. `entries` is only printed; a rule reads the table.
     virtual void map(Key key, const Entries& entries, MapKind kind, const Notes& notes) = 0;

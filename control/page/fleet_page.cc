@@ -90,9 +90,10 @@ std::string sidecar_row(const Fleet::Sidecar& sidecar) {
     return fmt::format(
         R"(<tr><td>{}<small>{}</small><td><span class="dot {}">{}</span><small>{}{}</small>)"
         R"(<td data-label="version">{}{}<small>{}{}</small><td data-label="leads">{}<td>{}</tr>)",
-        html_text(sidecar.name), html_text(sidecar.address), css_class_of(sidecar.severity),
-        sidecar.ready ? "ready" : unready, known ? "app " : "", known ? name_of(sidecar.application) : "",
-        version_name(sidecar), sidecar.canary ? ", canary" : "", sidecar.outrider.empty() ? "" : "outrider ",
+        html_text(sidecar.name), html_text(sidecar.address),
+        sidecar.ready ? "good" : css_class_of(sidecar.severity), sidecar.ready ? "ready" : unready,
+        known ? "app " : "", known ? name_of(sidecar.application) : "", version_name(sidecar),
+        sidecar.canary ? ", canary" : "", sidecar.outrider.empty() ? "" : "outrider ",
         html_text(sidecar.outrider), abbreviated_list(sidecar.leads, sidecar.leads.size()),
         problems.empty() ? "" : "<ul>" + problems + "</ul>");
 }

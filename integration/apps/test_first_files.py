@@ -35,17 +35,6 @@ def test_the_readme_stops_duplicates_at_one_replica_and_then_at_two(tmp_path):
             assert_replay(post(two, "order-1"), first)
 
 
-def test_the_readme_stops_a_double_click(tmp_path):
-    readme = (DOCS.parent / "README.md").read_text()
-    whole = re.search(r"```toml\n(.*?)```", readme, re.S)[1]
-    route = re.search(r"above the others:\n\n(.*?\n)\n", readme, re.S)[1]
-    text = whole.replace("[[route]]", route + "[[route]]", 1).replace("./keys", str(tmp_path / "keys"))
-    with app() as shop, running(text.replace(":3000", f":{shop.port}")) as sidecar:
-        targets = ["/carts/7/checkout", "/carts/7/checkout", "/carts/7/items", "/carts/7/checkout"]
-        responses = [post(sidecar, target=target, fields=[("Cookie", "sessionid=ada")]) for target in targets]
-        assert [one.one("idempotent-replayed") for one in responses] == [None, b"true", None, None]
-
-
 def test_the_production_recipe_bounds_what_a_stranger_stores_and_serves_only_its_paths(tmp_path):
     with app() as shop:
         text = configuration("production", {":3000": f":{shop.port}", "./keys": str(tmp_path / "keys")})

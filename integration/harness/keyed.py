@@ -329,7 +329,7 @@ def state_of(sidecar, key, **where):
 
 
 def forget(sidecar, key_or_id, method="POST"):
-    return sidecar.admin(f"/idempotency/keys/{key_or_id}/forget", method)
+    return sidecar.admin(f"/idempotency/keys/{key_or_id}/resolve?outcome=not-executed", method)
 
 
 def keys_command(sidecar, *words):

@@ -41,6 +41,11 @@ def rule(plural, verbs, name=None):
             **({"resourceNames": [name]} if name else {})}
 
 
+def with_choice_of_keys(*flags):
+    """Adds --no-keys to options of `outrider inject` that name no store."""
+    return flags if "--keys-secret" in flags else (*flags, "--no-keys")
+
+
 def helm_directory(major):
     """Returns the directory that has Helm 3 or 4. Skips the test if that version is missing."""
     directory = f"/usr/local/lib/outrider-tests/helm{major}/bin"
@@ -298,6 +303,14 @@ class Namespace:
         self.kubectl("rollout", "status", workload, f"--timeout={TIMEOUT:.0f}s")
         wait_until(lambda: not any("deletionTimestamp" in pod["metadata"] for pod in self.pods()), TIMEOUT,
                    "the end of the old pods", 0.5)
+
+    def start_redis(self, name="shop-keys"):
+        """Starts the example's Redis, and puts its URL into a Secret of the same name."""
+        self.server.image("redis:7", "redis-server")
+        manifests = (REPOSITORY / "deploy/kubernetes/example/keys.yaml").read_text()
+        self.apply(manifests.replace("ledger-keys", name).replace("ledger", "shop"))
+        self.kubectl("create", "secret", "generic", name, f"--from-literal=url=redis://{name}")
+        self.rollout(f"statefulset/{name}")
 
     def address(self, host, port):
         """`host` is the name of a Service, or an IP address."""

@@ -12,7 +12,7 @@ from harness.sidecar import wait_until
 
 PAGE = (REPOSITORY / "docs/recipes/kubernetes.md").read_text()
 DEPLOYMENT = REPOSITORY / "integration/kubernetes/deployment.yaml"
-IMAGE = "registry.example/outrider:0.4.0"
+IMAGE = "registry.example/outrider:0.5.0"
 NOT_RUN = {
     f"docker build -t {IMAGE} . && docker push {IMAGE}": "needs a registry"}
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)
@@ -36,6 +36,7 @@ class Reader:
 
     def __init__(self, namespace, folder):
         self.namespace, self.folder, self.output = namespace, folder, ""
+        self.database_url = ""
         shutil.copytree(REPOSITORY / "deploy", folder / "deploy")
         shutil.copy(DEPLOYMENT, folder)
         (folder / "bin").mkdir()
@@ -46,7 +47,8 @@ class Reader:
 
     def run(self, lines):
         script = ["set -euo pipefail", "trap 'jobs -p | xargs -r kill' EXIT", f"cd {self.folder}",
-                  "export PATH=$PWD/bin:$PATH KUBECONFIG=$PWD/kubeconfig", "set -x"]
+                  "export PATH=$PWD/bin:$PATH KUBECONFIG=$PWD/kubeconfig",
+                  f"DATABASE_URL={self.database_url}", "set -x"]
         for line in lines:
             # The page calls the namespace `shop`, where a command must name it.
             line = re.sub(r"(-n|namespace|secrets) shop\b", rf"\1 {self.namespace.name}", line)

@@ -190,7 +190,8 @@ def test_a_key_that_was_not_executed_is_freed_after_attempt_end(subject):
         problem_of(post(sidecar, key, fields=[("Authorization", "new")]), 409, "other-credentials")
         subject.store.pass_time(ATTEMPT - TIMEOUT - 10)
         resolve(sidecar, key, "--not-executed")
-        assert sidecar.admin(f"/idempotency/keys/{other}/forget?route=all&host=test", "POST").status == 200
+        path = f"/idempotency/keys/{other}/resolve?outcome=not-executed&route=all"
+        assert sidecar.admin(path, "POST").status == 200
         assert post(sidecar, key, fields=[("Authorization", "new")]).status == 201
         first = post(sidecar, other)
         assert_replay(post(sidecar, other), first)
@@ -206,7 +207,7 @@ def test_only_an_unknown_key_is_resolved(subject):
 
         def statuses():
             return {sidecar.admin(f"/idempotency/keys/{key}/{action}", "POST").status
-                    for action in ("forget", "resolve?outcome=executed", "resolve?outcome=not-executed")}
+                    for action in ("resolve?outcome=executed", "resolve?outcome=not-executed")}
 
         assert statuses() == {404}
         with posted(sidecar, key) as client:

@@ -5,6 +5,7 @@ import math
 import pathlib
 import re
 import shutil
+import subprocess
 import threading
 import urllib.error
 import urllib.parse
@@ -45,7 +46,8 @@ class Prometheus(Process):
         (self.directory / "prometheus.yml").write_text(json.dumps({
             "global": {"scrape_interval": "1s"},
             "scrape_configs": [
-                {"job_name": job, "static_configs": [{"targets": [f"127.0.0.1:{port}" for port in ports]}]}
+                {"job_name": job, "static_configs": [{"targets": [f"127.0.0.1:{port}" for port in ports],
+                                                      "labels": {"namespace": "prod"}}]}
                 for job, ports in self.jobs.items()]}))
         return ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data",
                 f"--web.listen-address=127.0.0.1:{self.port}"]
@@ -164,12 +166,14 @@ def test_the_variables_list_the_targets_and_select_them(scene):
     for name, variable in VARIABLES.items():
         selector, label = re.fullmatch(r"label_values\((.*), (\w+)\)", expand(variable["query"])).groups()
         choices[name] = prometheus.ask(f"label/{label}/values", **{"match[]": selector})
-    assert choices == {"job": ["ledger"], "instance": sorted(addresses), "quorum": ["quorum"]}
+    assert choices == {"namespace": ["prod"], "job": ["ledger"], "instance": sorted(addresses),
+                       "quorum": ["quorum"]}
     assert len(prometheus.shown("Memory")) == 2
     assert len(prometheus.shown("Memory", instance=addresses[0])) == 1
     for title, panel in PANELS.items():
         for target in panel["targets"]:
             assert prometheus.series(target, job="other", quorum="other") == [], title
+            assert prometheus.series(target, namespace="other", quorum="other") == [], title
 
 
 def test_the_first_row_shows_what_is_wrong(scene):
@@ -185,6 +189,36 @@ def test_the_first_row_shows_what_is_wrong(scene):
     application.stop()
     for title in "Not ready", "Endpoints out", "No leader":
         prometheus.waits_to_show(title, 1)
+
+
+@pytest.mark.needs("promtool")
+@pytest.mark.parametrize("neighbour", ['namespace="prod",job="catalog"', 'namespace="staging",job="pay"'])
+def test_a_busy_neighbour_hides_no_failing_service(tmp_path, neighbour):
+    page = (pathlib.Path(__file__).parents[2] / "docs/reference/metrics.md").read_text()
+    rules = re.search(r"```yaml\n(groups:.*?)```", page, re.S)[1]
+    assert all(labels.startswith("namespace, job") for labels in re.findall(r" by \((.*?)\)", rules))
+
+    def series(labels, requests, failures, generation):
+        return [{"series": f"outrider_{name}{{{labels},{own}}}", "values": values} for name, own, values in (
+            ("http_requests_total", 'route="app"', f"0+{requests}x30"),
+            ("http_failures_total", 'route="app"', f"0+{failures}x30"),
+            ("leader_generation", 'group="shop"', f"{generation}+0x30"))]
+
+    def fires(alert, **labels):
+        return {"eval_time": "25m", "alertname": alert,
+                "exp_alerts": [{"exp_labels": {"namespace": "prod", "job": "pay", **labels}}]}
+
+    def shows_one(title):
+        return {"eval_time": "25m", "expr": expand(PANELS[title]["targets"][0]["expr"]),
+                "exp_samples": [{"labels": "{}", "value": 1}]}
+
+    (tmp_path / "rules.yaml").write_text(rules)
+    (tmp_path / "test.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": [{
+        "interval": "1m",
+        "input_series": series('namespace="prod",job="pay"', 25, 25, 0) + series(neighbour, 9000, 0, 7),
+        "alert_rule_test": [fires("OutriderErrorRate", route="app"), fires("OutriderNoLeader", group="shop")],
+        "promql_expr_test": [shows_one("Failed requests"), shows_one("No leader")]}]}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "test.yaml"], check=True, timeout=DEADLINE)
 
 
 def test_each_panel_is_explained_and_has_its_own_place():

@@ -22,7 +22,7 @@ def output_of(*command, **options):
 
 @functools.cache
 def help_of(command):
-    return run(*command, "--help").stdout
+    return re.sub("(?m)^Commands .*:$", "Subcommands:", run(*command, "--help").stdout)
 
 
 def commands_below(command):

@@ -34,7 +34,7 @@ def test_the_quorum_admits_the_pods_that_inject_joins_and_not_the_original_ones(
     (peer,) = clients["from"]
     assert peer["namespaceSelector"] == {} and clients["ports"] == [{"port": 2379}]
     required = peer["podSelector"]["matchLabels"].items()
-    assert required <= labels(run("inject", "-f", original, "--control", "core").stdout)
+    assert required <= labels(run("inject", "-f", original, "--no-keys", "--control", "core").stdout)
     assert not required <= labels(original.read_text())
 
 

@@ -15,6 +15,7 @@ import yaml
 from harness.kubernetes import POLL_INTERVAL, TIMEOUT, Cluster
 from harness.kubernetes_recipe import (BLOCK, DEPLOYMENT, IMAGE, NOT_RUN, PAGE, SCRIPTS, SECTIONS, Reader,
                                        blocks, commands)
+from harness.postgres import Postgres
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
@@ -26,22 +27,25 @@ def test_every_command_is_run_or_has_a_reason():
     assert {name for name, _ in BLOCK.findall(PAGE)} <= {"sh", "yaml", "toml", "text"}
     elsewhere = BLOCK.sub(lambda block: "" if block[1] == "sh" else block[2], PAGE)
     assert not re.findall(r"^ *(?:\$ )?(?:kubectl|docker|curl|outrider \w+ -).*", elsewhere, re.M)
-    assert set(CHECKS) == set(SCRIPTS), "every section with commands needs a check of their effect"
+    assert {*CHECKS, *IN_ORDER} == set(SCRIPTS), "every section with commands needs a check of their effect"
 
 
 # ---- what a section needs before its commands
 
 
 def deploy_shop(reader):
+    reader.namespace.start_redis()
     reader.run(["kubectl apply -f deployment.yaml", "kubectl rollout status deployment shop"])
 
 
 def inject_shop(reader):
-    reader.run([f"outrider inject -f deployment.yaml --image {IMAGE} | kubectl apply -f -",
-                "kubectl rollout status deployment shop"])
+    reader.namespace.start_redis()
+    reader.run([f"outrider inject -f deployment.yaml --image {IMAGE} --keys-secret shop-keys >injected.yaml",
+                "kubectl apply -f injected.yaml", "kubectl rollout status deployment shop"])
 
 
 def write_kustomization(reader):
+    reader.namespace.start_redis()
     folder = reader.folder / "shop"
     folder.mkdir()
     shutil.copy(DEPLOYMENT, folder)
@@ -66,13 +70,6 @@ def the_rendered_folder_has_the_sidecar(reader):
     reader.run(["kubectl apply --server-side -f rendered"])
     reader.await_workloads()
     each_pod_replays(reader)
-
-
-def the_pods_share_their_keys(app):
-    def check(reader):
-        addresses = reader.addresses(app)
-        assert len(addresses) > 1 and reader.executions(addresses) == 1
-    return check
 
 
 def the_example_replays(reader):
@@ -128,12 +125,6 @@ def the_certificates_can_be_mounted(reader):
     reader.await_workloads()
 
 
-def each_sidecar_logs_requests(reader):
-    each_pod_replays(reader)
-    for pod in reader.namespace.pods("app=shop"):
-        assert " debug " in reader.namespace.kubectl("logs", pod["metadata"]["name"], "-c", "outrider").stdout
-
-
 def the_sidecar_has_spoken(reader):
     assert "listener" in reader.output
 
@@ -142,21 +133,21 @@ def the_sidecar_has_spoken(reader):
 CHECKS = {
     "The example": (None, the_example_replays),
     "The example with a leader": (None, one_pod_executes("ledger")),
-    "I have a Deployment": (deploy_shop, the_pods_share_their_keys("shop")),
     "One leader among the replicas": (deploy_shop, one_pod_executes("shop")),
     "A program that may run only once": (deploy_shop, one_program_runs),
     "GitOps": (write_kustomization, the_rendered_folder_has_the_sidecar),
     "Calling another Service": (None, the_account_may_discover),
     "The quorum": (None, the_quorum_has_a_leader),
     "Certificates": (write_certificates, the_certificates_can_be_mounted),
-    "Changing the file": (deploy_shop, each_sidecar_logs_requests),
     "When a pod is ready": (inject_shop, each_pod_replays),
     "What the sidecar expects": (inject_shop, the_sidecar_has_spoken)}
+IN_ORDER = ["I have a Deployment", "Changing the file", "One leader among the replicas",
+            "A program that may run only once"]
 
 
 def load_images(cluster):
     cluster.outrider_image(IMAGE)
-    cluster.outrider_image("outrider:0.4.0")
+    cluster.outrider_image("outrider:0.5.0")
     cluster.image("redis:7", "redis-server")
 
 
@@ -175,9 +166,38 @@ def images(whole_cluster):
     load_images(whole_cluster)
 
 
-@pytest.mark.parametrize("title", SCRIPTS, ids=lambda title: title.lower().replace(" ", "_"))
+@pytest.mark.parametrize("title", CHECKS, ids=lambda title: title.lower().replace(" ", "_"))
 def test_the_commands_of_a_section_do_what_it_says(images, cluster_namespace, tmp_path, title):
     follow(title, cluster_namespace, tmp_path)
+
+
+def test_three_replicas_replay_each_payment_after_each_step(images, cluster_namespace, tmp_path):
+    reader, cluster = Reader(cluster_namespace, tmp_path), cluster_namespace.server
+    (tmp_path / "deployment.yaml").write_text(DEPLOYMENT.read_text().replace("replicas: 2", "replicas: 3"))
+    (tmp_path / "shop.toml").write_text("".join(re.findall(r"(?m)^    .*\n", SECTIONS["Changing the file"])))
+    reader.run(["kubectl apply -f deployment.yaml", "kubectl rollout status deployment shop"])
+    node = cluster_namespace.pods()[0]["status"]["hostIP"]
+
+    with cluster.network(), Postgres(schema=False, listen_addresses="*") as database:
+        with open(database.data / "pg_hba.conf", "a") as rules:
+            rules.write("host all all all scram-sha-256\n")
+        database.sql("ALTER DATABASE shop OWNER TO app; SELECT pg_reload_conf()")
+        reader.database_url = database.url("app").replace("127.0.0.1", node)
+        receipts = {}
+        for title in IN_ORDER:
+            reader.run([*SCRIPTS[title], "outrider check deployment/shop"])
+            reader.await_workloads()
+            addresses = reader.addresses("shop")
+            assert len(addresses) == 3
+            for number in range(100):
+                key = uuid.uuid4().hex
+                receipts[key] = reader.transfer(addresses[number % 3], key)
+            for address in addresses:
+                booked = cluster_namespace.fetch(*address, "/accounts/2")
+                assert {key: reader.transfer(address, key) for key in receipts} == receipts, title
+                assert cluster_namespace.fetch(*address, "/accounts/2") == booked, title
+            if title == "Changing the file":
+                assert cluster_namespace.fetch(*addresses[0], "/pay", "POST")[0] == 400, "`fence` needs a key"
 
 
 def test_the_manifests_work_with_only_ipv6(tmp_path_factory):

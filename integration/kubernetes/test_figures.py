@@ -17,7 +17,7 @@ import yaml
 
 from harness import json_lines, node_environment
 from harness.built import PROGRAM
-from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT, Cluster
+from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT, Cluster, with_choice_of_keys
 from harness.kubernetes_load import Load
 from harness.sidecar import run, wait_until
 
@@ -88,8 +88,8 @@ class Workload:
     def apply(self, manifests, *inject_flags):
         text = yaml.safe_dump_all(manifests)
         if inject_flags:
-            injected = run("inject", "-f", "-", "--image", self.cluster.outrider_image(), *inject_flags,
-                           input=text)
+            injected = run("inject", "-f", "-", "--image", self.cluster.outrider_image(),
+                           *with_choice_of_keys(*inject_flags), input=text)
             assert injected.returncode == 0, injected.stderr
             text = injected.stdout
         self.namespace.apply(text)

@@ -61,7 +61,7 @@ def test_a_release_gets_the_sidecar_and_is_rolled_back(namespace, shell):
     original = template(namespace)
 
     shell(UPGRADE)
-    assert template(namespace)["spec"]["initContainers"][0]["image"] == "registry.example/outrider:0.4.0"
+    assert template(namespace)["spec"]["initContainers"][0]["image"] == "registry.example/outrider:0.5.0"
     for _ in range(2):
         shell(UPGRADE + " --post-renderer-args=--leader")
         assert template(namespace)["spec"]["serviceAccountName"] == "shop-outrider"
@@ -84,7 +84,7 @@ def test_an_upgrade_works_after_the_advised_patch(namespace, shell, tmp_path, po
     shell("helm install shop ./chart")
     original = template(namespace)
 
-    refusal = shell("! helm template shop ./chart | outrider inject -f - 2>&1")
+    refusal = shell("! helm template shop ./chart | outrider inject -f - --no-keys 2>&1")
     shell("\n".join(re.findall(r"^  (.*)", refusal, re.M)))
     assert port_name("containers") == "http"
 

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from harness import Nginx
-from harness.kubernetes import REPOSITORY
+from harness.kubernetes import with_choice_of_keys
 from harness.kubernetes_load import Load
 from harness.sidecar import run
 
@@ -21,14 +21,14 @@ PAUSE = "          lifecycle: { preStop: { sleep: { seconds: 10 } } }\n         
 
 def shop(namespace, port):
     """Returns one replica that already pauses before it stops, as each rollout without failures needs."""
-    return (DEPLOYMENT.replace("registry.example/outrider:0.4.0", namespace.server.outrider_image())
+    return (DEPLOYMENT.replace("registry.example/outrider:0.5.0", namespace.server.outrider_image())
             .replace("3000", str(port)).replace("replicas: 2", "replicas: 1")
             .replace("          ports:\n", PAUSE))
 
 
 def inject(namespace, text, *flags, image=None):
     image = image or namespace.server.outrider_image()
-    injected = run("inject", "-f", "-", "--image", image, *flags, input=text)
+    injected = run("inject", "-f", "-", "--image", image, *with_choice_of_keys(*flags), input=text)
     assert injected.returncode == 0, injected.stderr
     return injected.stdout
 
@@ -47,24 +47,26 @@ def assert_keys_hold(namespace):
 @pytest.mark.parametrize("port", [8080, 9901])
 def test_the_first_injection_fails_no_request_if_the_service_names_the_port(cluster_namespace, port):
     text = shop(cluster_namespace, port)
+    cluster_namespace.start_redis()
     deploy(cluster_namespace, text)
     with Load(cluster_namespace, "shop", 80) as load, load.step("inject"):
-        deploy(cluster_namespace, inject(cluster_namespace, text))
+        deploy(cluster_namespace, inject(cluster_namespace, text, "--keys-secret", "shop-keys"))
     assert not load.failed(), load.summary()
     assert_keys_hold(cluster_namespace)
 
 
 def test_the_printed_patch_prepares_a_port_without_a_name(cluster_namespace):
     text = shop(cluster_namespace, 8080).replace("ort: http", "ort: 8080").replace("name: http, c", "c")
+    cluster_namespace.start_redis()
     deploy(cluster_namespace, text)
-    refused = run("inject", "-f", "-", input=text)
+    refused = run("inject", "-f", "-", "--no-keys", input=text)
     assert refused.returncode == 1 and not refused.stdout
     with Load(cluster_namespace, "shop", 80) as load, load.step("two steps"):
         commands = "\n".join(re.findall(r"^  (.*)", refused.stderr, re.M))
         cluster_namespace.server.run("sh", "-ec",
                                      commands.replace("kubectl", f"kubectl -n {cluster_namespace.name}"))
         cluster_namespace.rollout("deployment/shop")
-        deploy(cluster_namespace, inject(cluster_namespace, text, "--new"))
+        deploy(cluster_namespace, inject(cluster_namespace, text, "--new", "--keys-secret", "shop-keys"))
     assert not load.failed(), load.summary()
     assert_keys_hold(cluster_namespace)
 
@@ -100,10 +102,7 @@ def site(namespace):
 def test_behind_an_ingress_no_request_fails_in_an_injection_or_its_undo(cluster_namespace, report, flags):
     namespace, original = cluster_namespace, site(cluster_namespace)
     if "keys" in flags:
-        namespace.server.image("redis:7", "redis-server")
-        namespace.kubectl("apply", "-f", REPOSITORY / "deploy/kubernetes/example/keys.yaml")
-        namespace.kubectl("create", "secret", "generic", "keys", "--from-literal=url=redis://ledger-keys")
-        namespace.rollout("statefulset/ledger-keys")
+        namespace.start_redis("keys")
     deploy(namespace, original)
     injected = inject(namespace, original, *flags.split())
     ingress = Nginx(80, timeout="60s")
@@ -142,7 +141,7 @@ def is_pruned(manifest):
 
 def test_no_request_fails_when_a_commit_with_a_leader_is_reverted(cluster_namespace):
     def sync(text):
-        namespace.kubectl("apply", "--server-side", "-f", "-", input=text)
+        namespace.kubectl("apply", "--server-side", "-f", "-", "--no-keys", input=text)
 
     namespace = cluster_namespace
     # The old pod must serve for longer than a lease, and than the API server remembers a deleted account.

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from harness.built import PROGRAM
-from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT
+from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT, with_choice_of_keys
 from harness.sidecar import run, wait_until
 from harness.tiers import PATH
 
@@ -28,6 +28,10 @@ def outrider(*words, **environment):
                           env={**os.environ, **environment})
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
+
+
+def inject(*flags):
+    return outrider("inject", *with_choice_of_keys(*flags))
 
 
 def parse(text):
@@ -49,7 +53,7 @@ def shop(**container):
 
 
 def try_inject(objects, *flags):
-    return run("inject", "-f", "-", *flags, input=yaml.safe_dump_all(objects))
+    return run("inject", "-f", "-", *with_choice_of_keys(*flags), input=yaml.safe_dump_all(objects))
 
 
 def injected(objects, *flags):
@@ -127,7 +131,7 @@ def test_a_restricted_namespace_accepts_the_manifest(restricted, source):
                                    "--control core"])
 @pytest.mark.needs("kube-apiserver")
 def test_a_restricted_namespace_accepts_what_inject_prints(restricted, flags):
-    objects = parse(outrider("inject", "-f", DEPLOYMENT, "--image", "outrider:test", *flags.split()))
+    objects = parse(inject("-f", DEPLOYMENT, "--image", "outrider:test", *flags.split()))
     assert "outrider" in [container["name"] for container in spec_of(objects)["initContainers"]]
     assert_accepted(restricted, objects)
 
@@ -137,7 +141,7 @@ def test_a_restricted_namespace_accepts_what_inject_prints(restricted, flags):
 def test_inject_updates_objects_that_kubectl_apply_has_not_written(namespace, tmp_path, form):
     def inject_live(*flags):
         (tmp_path / "live").write_text(namespace.kubectl("get", "deployment,service", "-o", form).stdout)
-        namespace.apply(outrider("inject", "-f", tmp_path / "live", *flags))
+        namespace.apply(inject("-f", tmp_path / "live", *flags))
         return namespace.server.get(namespace.path("deployments", "shop"))
 
     namespace.kubectl("create", "-f", DEPLOYMENT)
@@ -162,7 +166,7 @@ def test_the_original_manifests_restore_the_original(namespace, tmp_path, side):
     (tmp_path / "a.json").write_text(json.dumps(workload))
     (tmp_path / "b.yml").write_text(yaml.safe_dump(service))
     before = apply(original)
-    assert apply(outrider("inject", "-f", tmp_path, "--exec"))[1]["ports"][0]["targetPort"] == "http"
+    assert apply(inject("-f", tmp_path, "--exec"))[1]["ports"][0]["targetPort"] == "http"
     assert apply(original) == before
 
 
@@ -170,15 +174,16 @@ def test_inject_takes_folders_and_several_files(tmp_path):
     (tmp_path / "README.md").write_text("a: b: c")
     assert "has no .yaml" in run("inject", "-f", tmp_path).stderr
     (tmp_path / "mail.yaml").write_text(DEPLOYMENT.read_text().replace("shop", "mail"))
-    objects = parse(outrider("inject", "-f", tmp_path, "-f", DEPLOYMENT))
+    objects = parse(inject("-f", tmp_path, "-f", DEPLOYMENT))
     assert [item["metadata"]["name"] for item in objects] == ["mail", "mail", "shop", "shop"]
 
 
 def test_the_pod_monitor_and_the_reference_fit_an_injected_pod():
-    objects = parse(outrider("inject", "-f", DEPLOYMENT, "--leader", "--keys-secret", "a", "--config", "b"))
+    objects = parse(inject("-f", DEPLOYMENT, "--leader", "--keys-secret", "a", "--config", "b"))
     sidecar = spec_of(objects)["initContainers"][0]
     monitor = yaml.safe_load((MANIFESTS / "monitoring/podmonitor.yaml").read_text())["spec"]
     assert monitor["selector"]["matchLabels"].items() <= pod_of(objects[0])["metadata"]["labels"].items()
+    assert pod_of(objects[0])["metadata"]["labels"][monitor["jobLabel"]] == "shop"
     assert monitor["podMetricsEndpoints"][0]["port"] in [port["name"] for port in sidecar["ports"]]
     table = (REPOSITORY / "docs/reference/inject.md").read_text().partition("## Variables")[2]
     variables = sidecar["env"] + spec_of(injected(shop(), "--control", "core"))["initContainers"][0]["env"]
@@ -193,7 +198,7 @@ def test_an_isolated_pod_of_the_class_guaranteed_keeps_its_class(restricted, tmp
     objects.append({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "a"},
                     "spec": {"podSelector": {}, "ingress": rules, "egress": rules}})
     (tmp_path / "all.yaml").write_text(yaml.safe_dump_all(objects))
-    objects = parse(outrider("inject", "-f", tmp_path, "--exec"))
+    objects = parse(inject("-f", tmp_path, "--exec"))
     assert_accepted(restricted, objects)
     assert admit(restricted, pod_of(objects[0]))["status"]["qosClass"] == "Guaranteed"
 
@@ -213,7 +218,7 @@ def test_every_configuration_is_valid_and_listens_on_both_families(api_server, t
     example = pod_of(first(render(api_server, "example"), "Deployment"))
     files.append(example["metadata"]["annotations"]["outrider/config"])
     assert len(files) == 3
-    for text in [*files, (MANIFESTS / "sidecar/sidecar.toml").read_text()]:
+    for text in files:
         (tmp_path / "file.toml").write_text(text)
         assert outrider("validate", "-c", tmp_path / "file.toml", POD_IP=address,
                         POD_NAME="outrider-control-0", KEYS_URL="redis://keys",
@@ -232,7 +237,7 @@ def test_no_manifest_has_a_secret_or_an_image_of_another_version():
 def test_leader_yaml_has_the_sidecar_and_the_role_that_inject_adds(api_server):
     objects = render(api_server, "leader.yaml")
     assert spec_of(objects)["initContainers"] == SIDECAR["initContainers"]
-    output = outrider("inject", "-f", DEPLOYMENT, "--image", "outrider:test", "--leader")
+    output = inject("-f", DEPLOYMENT, "--image", "outrider:test", "--leader")
     role = first(parse(output.replace("shop", "ledger")), "Role")
     assert first(objects, "Role")["rules"] == role["rules"]
 

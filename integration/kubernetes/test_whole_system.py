@@ -17,7 +17,7 @@ from harness.kubernetes_load import Load
 from harness.recipe_text import Section
 from harness.sidecar import wait_until
 
-IMAGE = "registry.example/outrider:0.4.0"
+IMAGE = "registry.example/outrider:0.5.0"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
 PAGE = "kubernetes-fleet"
 README = (REPOSITORY / "README.md").read_text()
@@ -52,12 +52,6 @@ class Operator:
     def pods(self):
         """Maps the name of each pod of the shop to its address."""
         return {pod["metadata"]["name"]: pod["status"]["podIP"] for pod in self.shop.pods("app=shop")}
-
-    def start_redis(self):
-        self.cluster.image("redis:7", "redis-server")
-        self.run("sed s/ledger/shop/g deploy/kubernetes/example/keys.yaml | kubectl apply -f -",
-                 "kubectl create secret generic redis --from-literal=url=redis://shop-keys:6379")
-        self.shop.rollout("statefulset/shop-keys")
 
     def install(self, options):
         chart, secrets, inject = README_COMMANDS
@@ -115,14 +109,13 @@ def greeting(_key):
 @pytest.mark.whole_cluster
 @pytest.mark.parametrize("options, family, helm_major", [
     pytest.param("", 6, 3, id="as_written"),
-    pytest.param("--leader --keys-secret redis", 4, 4, id="with_leader_and_keys")])
+    pytest.param("--leader", 4, 4, id="with_leader")])
 def test_new_pods_serve_the_version_without_the_quorum(tmp_path, options, family, helm_major):
-    helm, shares_keys = helm_directory(helm_major), "--keys-secret" in options
+    helm = helm_directory(helm_major)
     with Cluster(family=family) as cluster:
         operator = Operator(cluster, tmp_path, helm)
         shop = operator.shop
-        if shares_keys:
-            operator.start_redis()
+        shop.start_redis()
 
         with operator.describing_failures():
             with Load(shop, "shop", 80) as early, early.step("the three commands"):
@@ -143,10 +136,33 @@ def test_new_pods_serve_the_version_without_the_quorum(tmp_path, options, family
             print(early.summary(), payments.summary(), "requests for the new route:", greetings.summary(),
                   sep="\n")
             assert not early.failed() and not payments.failed() and not greetings.failed()
-            if shares_keys:
-                assert not payments.doubled()
+            assert not payments.doubled()
             assert {pod["status"]["phase"] for pod in operator.quorum.pods()} == {"Pending"}
             new_pods = operator.pods()
             assert len(new_pods) == 2 and new_pods.keys().isdisjoint(old_pods)
             for address in new_pods.values():
                 assert shop.fetch(address, 8080, "/hello") == (200, b"good morning\n")
+
+
+@pytest.mark.nightly
+@pytest.mark.realtime
+@pytest.mark.whole_cluster
+def test_two_quorums_refuse_each_other_and_an_uninstall_leaves_nothing(tmp_path):
+    helm = helm_directory(4)
+    with Cluster() as cluster:
+        operator = Operator(cluster, tmp_path, helm)
+        operator.shop.start_redis()
+        operator.install("--leader")
+        operator.run(*Section(PAGE, "A quorum for another team").commands)
+        Namespace(cluster, "bank").rollout("statefulset/outrider-control")
+        for quorum, other in ("outrider", "bank"), ("bank", "outrider"):
+            host, port = Namespace(cluster, quorum).address("outrider-control-api", 2379)
+            put = f"outrider ctl --endpoints {host}:{port} kv put a 1 --secret-file"
+            operator.run(f"{put} {quorum}-secrets/control.secret")
+            assert "secret" in operator.run(f"! {put} {other}-secrets/control.secret 2>&1")
+
+        for title in "The sidecars", "The quorum":
+            operator.run(*Section("kubernetes-uninstall", title).commands)
+        kinds = "all,secret,configmap,serviceaccount,role,rolebinding,networkpolicy,lease,namespace"
+        assert not re.findall(".*(?:outrider|lease).*", operator.run(f"kubectl get {kinds} -o name"))
+        assert operator.shop.fetch("shop", 80, "/healthz")[0] == 200

@@ -18,10 +18,9 @@ from harness.wire import RawClient
 pytestmark = pytest.mark.threads
 
 GETS = ["/", "/overview", "/help", "/ready", "/live", "/metrics", "/config", "/config?format=toml",
-        "/clusters", "/listeners", "/routes", "/requests",
+        "/clusters", "/listeners", "/routes", "/requests", "/openapi.json",
         "/leader", "/members", "/idempotency", "/server_info", "/certificates"]
 WITH_NAMES = ["/idempotency/{store}", "/idempotency/{store}/{key}", "/idempotency/{store}/{key}/resolve",
-              "/idempotency/{store}/{key}/forget",  # test_store_rules.py
               "/members/avoid", "/members/allow",  # test_gossip.py
               "/rollout",  # test_rollouts.py
               "/leader/{group}/exec",  # test_standby.py
@@ -148,12 +147,12 @@ def test_changes_are_posts(sidecar, path, method):
     assert sidecar.admin("/ready").status == 200
 
 
-def test_an_unknown_path_is_404_with_the_list(sidecar):
+def test_an_unknown_path_is_404_and_names_the_list(sidecar):
     for path in ("/nonsense", "/config/", "/Ready", "//ready", "/health", "/%72eady", "/../ready"):
         response = sidecar.admin(path)
-        assert response.status == 404, path
-        paths = {entry["path"] for entry in json.loads(response.body)["paths"]}
-        assert {path.partition("?")[0] for path in GETS + POSTS + WITH_NAMES} == paths
+        assert response.status == 404 and "/help" in json.loads(response.body)["detail"], path
+    paths = {entry["path"] for entry in sidecar.json("/help")["paths"]}
+    assert {path.partition("?")[0] for path in GETS + POSTS + WITH_NAMES} == paths
 
 
 def test_help_lists_methods_and_meanings(sidecar):

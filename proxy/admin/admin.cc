@@ -4,7 +4,6 @@
 #include <cerrno>
 #include <optional>
 #include <utility>
-#include <variant>
 
 #include <sys/stat.h>
 
@@ -122,7 +121,7 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
                                          .body = std::move(body_),
                                          .from_operator = from_operator()};
         if (pages_ == Pages::kProbes && admin_request.path != "/ready" && admin_request.path != "/live") {
-            send(text_reply(404, "this port serves only /ready and /live\n"));
+            send(admin_problem(404, "this port serves only /ready and /live"));
             return;
         }
         admin_.handle(admin_request, /*status_only=*/pages_ != Pages::kAll,
@@ -245,175 +244,6 @@ bool Admin::is_own_name(std::string_view authority) const {
     const auto& node = server_.snapshot().settings.node;
     return iequals(host, "localhost") || iequals(host, host_) || iequals(host, node.name) ||
            iequals(host, node.address) || uv::SocketAddress::parse(host, 0);
-}
-
-// ---- pages ----
-
-namespace {
-enum RouteOption : unsigned {
-    kAsIs = 0,
-    kHtml = 1,    // browsers get tables
-    kStatus = 2,  // also on status_listen
-};
-}  // namespace
-
-struct Admin::Route {
-    using Handler = AdminReply (Admin::*)(const AdminRequest&);
-    using AsyncHandler = void (Admin::*)(const AdminRequest&, const Done&);
-
-    const char* path;
-    const char* method;
-    const char* what;
-    std::variant<Handler, AsyncHandler> handler;
-    unsigned options;
-};
-
-// tests/docs/docs.py compares the paths and methods with docs/reference/admin.md. The first match wins.
-const std::vector<Admin::Route>& Admin::routes() {
-    static const std::vector<Route> all = {
-        {"/", "GET",
-         "what is wrong now, the last hour, routes and clusters: a page for a browser, else as /overview",
-         &Admin::overview, kAsIs},
-        {"/overview", "GET",
-         "the same as JSON; ?after=POINT leaves out the points of the hour up to that one, and ?brief "
-         "those of each route",
-         &Admin::overview, kAsIs},
-        {"/help", "GET", "this list", &Admin::help, kHtml},
-        {"/ready", "GET",
-         "200 when this sidecar should receive traffic, else 503 with the reason; ?sidecar leaves out the "
-         "application and other members",
-         &Admin::ready, kStatus},
-        {"/live", "GET", "200 while the process works", &Admin::live, kStatus},
-        {"/metrics", "GET", "Prometheus text, OpenMetrics when asked for", &Admin::metrics, kStatus},
-        {"/config", "GET", "the configuration in use, defaults spelled out; ?format=toml as TOML",
-         &Admin::config, kAsIs},
-        {"/requests", "GET", "the oldest 100 requests in flight, and what each waits for", &Admin::requests,
-         kHtml},
-        {"/clusters", "GET", "clusters and endpoints with their load", &Admin::clusters, kHtml},
-        {"/listeners", "GET", "listeners and the addresses they are bound to", &Admin::listeners, kHtml},
-        {"/rollout", "GET", "the version of the service that this sidecar serves, and why",
-         &Admin::rollout_page, kHtml},
-        {"/routes", "GET", "routes in the order in which they match", &Admin::route_list, kHtml},
-        {"/leader", "GET", "the groups of leadership: who leads, with which token, and for how long",
-         &Admin::leaders, kHtml},
-        {"/leader/{group}", "GET",
-         "200 if this sidecar leads the group, else 503; ?for=2s keeps the lead for so long", &Admin::leader,
-         kHtml | kStatus},
-        {"/leader/{group}/transfer", "POST",
-         "hand the lead over; ?to=MEMBER names the successor, ?force accepts lost writes, ?wait awaits the "
-         "result",
-         &Admin::transfer_lead, kHtml},
-        {"/leader/{group}/exec", "POST", "`outrider exec` reports its program, and learns whether to run it",
-         &Admin::wrapper_report, kAsIs},
-        {"/leader/{group}/{partition}", "GET", "200 if this sidecar leads the partition, else 503",
-         &Admin::leader, kHtml | kStatus},
-        {"/members", "GET", "the members of gossip, and the endpoints that operators have marked",
-         &Admin::members, kHtml},
-        {"/members/avoid", "POST", "?endpoint=IP:PORT&for=1h makes all members avoid an endpoint",
-         &Admin::avoid_endpoint, kHtml},
-        {"/members/allow", "POST", "?endpoint=IP:PORT lets all members use an endpoint again",
-         &Admin::allow_endpoint, kHtml},
-        {"/idempotency", "GET", "stores of idempotency keys: how many keys, how full, how old",
-         &Admin::stores, kHtml},
-        {"/idempotency/{store}", "GET",
-         "a page of the store's keys; ?state=unknown selects by state, and ?cursor= continues",
-         &Admin::list_keys, kHtml},
-        {"/idempotency/{store}/{key}", "GET", "one entry, by the client's key or by its id", &Admin::show_key,
-         kHtml},
-        {"/idempotency/{store}/{key}/resolve", "POST",
-         "?outcome=executed or not-executed records what became of an unknown key's request; "
-         "not-executed with &force also frees a key that is done",
-         &Admin::resolve_key, kHtml},
-        {"/idempotency/{store}/{key}/forget", "POST",
-         "the same as resolve?outcome=not-executed: the next retry is executed", &Admin::forget_key, kHtml},
-        {"/certificates", "GET", "the certificates in use, and why newer files are not", &Admin::certificates,
-         kHtml},
-        {"/server_info", "GET", "version, node, uptime, generation", &Admin::server_info, kHtml},
-        {"/reload", "POST",
-         "read the configuration again; ?dry_run only checks it; ?allow=keys may lose keys", &Admin::reload,
-         kAsIs},
-        {"/drain", "POST",
-         "become unready, stop accepting, end when idle; ?inbound serves outgoing calls until SIGTERM",
-         &Admin::drain, kAsIs},
-        {"/pause", "POST", "?cluster=A,B&timeout=60s holds requests for `outrider pause`",
-         &Admin::begin_pause, kAsIs},
-        {"/pause/{id}/renew", "POST", "keep a pause for 5 s more, and return its state", &Admin::renew_pause,
-         kAsIs},
-        {"/pause/{id}/release", "POST", "resume as soon as the application responds", &Admin::release_pause,
-         kAsIs},
-        {"/logging", "POST", "?level=debug changes the log level", &Admin::logging, kAsIs},
-        {"/health/fail", "POST", "make /ready return 503, and hand over each lead", &Admin::fail_health,
-         kAsIs},
-        {"/health/ok", "POST", "undo /health/fail", &Admin::restore_health, kAsIs},
-        {"/shutdown", "POST", "end at once", &Admin::shutdown, kAsIs},
-    };
-    return all;
-}
-
-namespace {
-
-// Returns the segments of `path` that stand for the pattern's {names}, or nullopt if the path does not match.
-// In "/idempotency/{store}/{key}", each name matches one non-empty segment.
-std::optional<std::vector<std::string>> match_path(std::string_view pattern, std::string_view path) {
-    std::vector<std::string> parameters;
-    while (!pattern.empty() && !path.empty()) {
-        const std::string_view want = pattern.substr(0, std::min(pattern.find('/', 1), pattern.size()));
-        const std::string_view have = path.substr(0, std::min(path.find('/', 1), path.size()));
-        const bool any = want.size() > 1 && want[1] == '{';
-        if (any ? have.size() < 2 : have != want) return std::nullopt;
-        if (any) parameters.emplace_back(have.substr(1));
-        pattern.remove_prefix(want.size());
-        path.remove_prefix(have.size());
-    }
-    if (!pattern.empty() || !path.empty()) return std::nullopt;
-    return parameters;
-}
-
-}  // namespace
-
-AdminReply Admin::help(const AdminRequest&) {
-    Json out = Json::array();
-    for (const Route& r : routes())
-        out.push_back({{"method", r.method}, {"path", r.path}, {"what", r.what}});
-    return json_reply({{"paths", out}});
-}
-
-void Admin::handle(AdminRequest request, bool status_only, const Done& done) {
-    const auto& all = routes();
-    const auto route = std::find_if(
-        all.begin(), all.end(), [&](const Route& r) { return match_path(r.path, request.path).has_value(); });
-    if (status_only && (route == all.end() || (route->options & kStatus) == 0)) {
-        done(text_reply(404, "only /ready, /live, /metrics and /leader/GROUP are served here\n"));
-        return;
-    }
-    if (route == all.end()) {
-        AdminReply reply = help(request);
-        reply.status = 404;
-        done(std::move(reply));
-        return;
-    }
-
-    const std::string_view wanted = route->method;
-    if (request.method != wanted && !(wanted == "GET" && request.method == "HEAD")) {
-        AdminReply reply = admin_problem(405, "this path takes " + std::string(wanted));
-        reply.allow = wanted == "GET" ? "GET, HEAD" : "POST";
-        done(std::move(reply));
-        return;
-    }
-    if (wanted == "POST" && !request.from_operator) {
-        done(admin_problem(403, kOperatorsOnly));
-        return;
-    }
-
-    request.parameters = *match_path(route->path, request.path);
-    const Done respond = [request, done, html = (route->options & kHtml) != 0](AdminReply reply) {
-        done(html ? as_html(request, std::move(reply)) : std::move(reply));
-    };
-    if (const auto* handler = std::get_if<Route::Handler>(&route->handler)) {
-        respond((this->**handler)(request));
-        return;
-    }
-    (this->*std::get<Route::AsyncHandler>(route->handler))(request, respond);
 }
 
 }  // namespace outrider::proxy

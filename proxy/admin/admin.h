@@ -1,5 +1,5 @@
 // Serves the admin HTTP endpoint on the main loop. GET requests read, and POST requests change something.
-// Admin::routes() lists the pages; their handlers are in the admin_*.cc files.
+// admin_routes.cc lists the paths; their handlers are in the other admin_*.cc files.
 //
 // There are two listeners. `listen` serves everything, but accepts changes only from loopback peers.
 // `status_listen` serves /ready, /live, /metrics and /leader/GROUP. In a pod, OUTRIDER_PROBE_PORT serves
@@ -81,11 +81,14 @@ class Admin final : public AdminInterface {
     // stranger's web page cannot have such a Host. The port is ignored.
     bool is_own_name(std::string_view authority) const;
 
+    // Describes the interface in OpenAPI 3.1.
+    static std::string openapi_text();
+
     using Done = std::function<void(AdminReply)>;
 
     // Finds the request's page, and passes its reply to `done`, at once or later. With `status_only`,
-    // only the pages of `status_listen` exist. An unknown path gets 404, a wrong method 405, and a
-    // forbidden change 403.
+    // only the pages of `status_listen` exist. An unknown path gets 404, a wrong method 405, a
+    // forbidden change 403, and a change with an undeclared argument 400.
     void handle(AdminRequest request, bool status_only, const Done& done);
 
   private:
@@ -97,6 +100,7 @@ class Admin final : public AdminInterface {
 
     // These handlers return their reply.
     AdminReply help(const AdminRequest& request);
+    AdminReply openapi(const AdminRequest& request);
     AdminReply ready(const AdminRequest& request);
     AdminReply live(const AdminRequest& request);
     AdminReply metrics(const AdminRequest& request);
@@ -129,7 +133,6 @@ class Admin final : public AdminInterface {
     void list_keys(const AdminRequest& request, const Done& done);
     void show_key(const AdminRequest& request, const Done& done);
     void resolve_key(const AdminRequest& request, const Done& done);
-    void forget_key(const AdminRequest& request, const Done& done);
     void transfer_lead(const AdminRequest& request, const Done& done);
     void reload(const AdminRequest& request, const Done& done);
 

@@ -9,6 +9,7 @@
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/admin/key_search.h"
+#include "proxy/admin/operation.h"
 #include "proxy/admin/store_monitor.h"
 #include "proxy/layers/stored_response.h"
 #include "proxy/server/server.h"
@@ -29,6 +30,10 @@ AdminReply no_such_store(const std::string& name) {
     return admin_problem(404, "no store \"" + name + "\"; /idempotency lists them");
 }
 
+AdminReply no_such_key() {
+    return admin_problem(404, "the store has no such key", {{"state", "absent"}});
+}
+
 Json entries_json(const std::string& store, const KeyPage& page) {
     Json out = Json::array();
     for (const KeyView& entry : page.keys)
@@ -37,16 +42,13 @@ Json entries_json(const std::string& store, const KeyPage& page) {
 }
 
 AdminReply ambiguous_reply(const std::string& store, const KeyPage& matches) {
-    AdminReply reply = admin_problem(409, "several entries have this key; name one by its id");
-    Json problem = Json::parse(reply.body, nullptr, /*allow_exceptions=*/false);
-    problem["keys"] = entries_json(store, matches);
-    reply.body = json_reply(problem).body;
-    return reply;
+    return admin_problem(409, "several entries have this key; name one by its id",
+                         {{"keys", entries_json(store, matches)}});
 }
 
 // Calls `action` with the one entry that the path names, or responds with the reason why there is none.
 void with_entry(const Stores& stores, const AdminRequest& request, const Admin::Done& done,
-                const AdminReply& if_absent, std::function<void(const KeyView&)> action) {
+                std::function<void(const KeyView&)> action) {
     const std::string& name = request.parameters[0];
     const std::shared_ptr<idempotency::Store> store = stores.find(name);
     if (!store) {
@@ -66,7 +68,7 @@ void with_entry(const Stores& stores, const AdminRequest& request, const Admin::
             return;
         }
         if (matches->keys.empty()) {
-            done(if_absent);
+            done(no_such_key());
             return;
         }
         if (matches->keys.size() > 1) {
@@ -75,10 +77,6 @@ void with_entry(const Stores& stores, const AdminRequest& request, const Admin::
         }
         action(matches->keys.front());
     });
-}
-
-AdminReply no_such_key() {
-    return admin_problem(404, "the store has no such key");
 }
 
 std::string_view outcome_name(const Resolution& resolution) {
@@ -110,9 +108,9 @@ AdminReply resolved_reply(const std::string& store, const KeyView& entry, const 
 
 Result<Resolution> parse_resolution(const AdminRequest& request) {
     const std::string outcome = query_parameter(request.query, "outcome");
-    const std::string force = query_parameter(request.query, "force");
+    const bool force = query_flag(request.query, "force");
     const std::string status = query_parameter(request.query, "status");
-    if (!force.empty() && (outcome != "not-executed" || (force != "1" && force != "true")))
+    if (force && outcome != "not-executed")
         return Error{"to free a key that is done, add ?outcome=not-executed&force"};
 
     if (!status.empty() || !request.body.empty()) {
@@ -126,7 +124,7 @@ Result<Resolution> parse_resolution(const AdminRequest& request) {
     }
     if (outcome == "executed") return Resolution(Resolution::kExecuted);
     if (outcome != "not-executed") return Error{"add ?outcome=executed or ?outcome=not-executed"};
-    return Resolution(force.empty() ? Resolution::kNotExecuted : Resolution::kForceNotExecuted);
+    return Resolution(force ? Resolution::kForceNotExecuted : Resolution::kNotExecuted);
 }
 
 void resolve_entry(Server& server, const AdminRequest& request, const Resolution& wanted,
@@ -139,7 +137,7 @@ void resolve_entry(Server& server, const AdminRequest& request, const Resolution
         if (store.name == name) codec.secrets = store.encryption_keys;
     }
 
-    with_entry(stores, request, done, no_such_key(), [=](const KeyView& entry) {
+    with_entry(stores, request, done, [=](const KeyView& entry) {
         const auto store = weak.lock();
         if (!store) {
             done(no_such_store(name));
@@ -229,10 +227,9 @@ void Admin::list_keys(const AdminRequest& request, const Done& done) {
 }
 
 void Admin::show_key(const AdminRequest& request, const Done& done) {
-    with_entry(server_.stores(), request, done, json_reply({{"state", "absent"}}, 404),
-               [name = request.parameters[0], done](const KeyView& entry) {
-                   done(json_reply(entry_json(name, entry)));
-               });
+    with_entry(server_.stores(), request, done, [name = request.parameters[0], done](const KeyView& entry) {
+        done(json_reply(entry_json(name, entry)));
+    });
 }
 
 void Admin::resolve_key(const AdminRequest& request, const Done& done) {
@@ -242,10 +239,6 @@ void Admin::resolve_key(const AdminRequest& request, const Done& done) {
         return;
     }
     resolve_entry(server_, request, *resolution, done);
-}
-
-void Admin::forget_key(const AdminRequest& request, const Done& done) {
-    resolve_entry(server_, request, Resolution::kNotExecuted, done);
 }
 
 }  // namespace outrider::proxy

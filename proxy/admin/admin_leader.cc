@@ -9,6 +9,7 @@
 #include "config/text/syntax.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
+#include "proxy/admin/operation.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {
@@ -24,17 +25,6 @@ Json group_json(const Leadership::View& group) {
     out["since_seconds"] = seconds_of(group.since);
     if (group.remaining) out["lease_left_seconds"] = seconds_of(*group.remaining);
     return out;
-}
-
-// Returns true if the query has no parameters but `names`. A mistyped ?for must not be ignored, because a job
-// would take the 200 as a promise that the lead lasts.
-bool has_only(std::string_view query, std::initializer_list<std::string_view> names) {
-    bool known = true;
-    http::for_each_parameter(query, [&](std::string_view each, std::optional<std::string_view>) {
-        known = each.empty() || contains(names, each);
-        return known;
-    });
-    return known;
 }
 
 std::string unknown_group(const Leadership& leadership, const std::string& name) {
@@ -60,27 +50,14 @@ Result<Leadership::View> find_group(const Leadership& leadership, const AdminReq
     return Error{unknown_group(leadership, name)};
 }
 
-// Parses a boolean parameter strictly, so that a mistyped value cannot force a transfer.
-Result<bool> query_switch(const AdminRequest& request, const std::string& name) {
-    const std::string value = query_parameter(request.query, name);
-    if (value == "1" || value == "true") return true;
-    if (value.empty() || value == "0" || value == "false") return false;
-    return Error{"?" + name + " takes true or false"};
-}
-
 Result<leadership::TransferCommand> transfer_command(const AdminRequest& request) {
-    if (!has_only(request.query, {"to", "force", "wait"}))
-        return Error{"unknown parameter; a transfer takes only ?to, ?force and ?wait"};
     const std::string to = query_parameter(request.query, "to");
     if (const auto name = config::parse_node_name(to); !to.empty() && !name)
         return name.error().with_context("?to");
-    const Result<bool> force = query_switch(request, "force");
-    const Result<bool> waits = query_switch(request, "wait");
-    if (!force) return force.error();
-    if (!waits) return waits.error();
+    const bool force = query_flag(request.query, "force");
     // Without a named successor, the former leader would win again, because it has the highest position.
-    if (*force && to.empty()) return Error{"a forced transfer must name the successor, with --to or ?to="};
-    return leadership::TransferCommand{.to = to, .force = *force, .waits = *waits};
+    if (force && to.empty()) return Error{"a forced transfer must name the successor, with --to or ?to="};
+    return leadership::TransferCommand{.to = to, .force = force, .waits = query_flag(request.query, "wait")};
 }
 
 Json leaders_json(const Leadership& leadership) {
@@ -122,8 +99,6 @@ AdminReply Admin::leaders(const AdminRequest&) {
 AdminReply Admin::leader(const AdminRequest& request) {
     const auto group = find_group(server_.leadership(), request);
     if (!group) return admin_problem(404, group.error().message);
-    if (!has_only(request.query, {"for"}))
-        return admin_problem(400, "unknown parameter; this path takes only ?for");
 
     Json out = group_json(*group);
     // A hand-over may end the lease at any moment, so a job is told only the time that was granted.

@@ -14,6 +14,7 @@
 #include "config/text/syntax.h"
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
+#include "proxy/admin/operation.h"
 #include "proxy/admin/overview.h"
 #include "proxy/server/server.h"
 
@@ -23,7 +24,7 @@ using namespace std::chrono_literals;
 
 AdminReply Admin::ready(const AdminRequest& request) {
     using Scope = Readiness::Scope;
-    const Scope scope = query_parameter(request.query, "sidecar").empty() ? Scope::kAll : Scope::kSidecar;
+    const Scope scope = query_flag(request.query, "sidecar") ? Scope::kSidecar : Scope::kAll;
     if (scope == Scope::kAll && !server_.draining()) {
         server_.watch_application();
         server_.check_application();
@@ -245,7 +246,7 @@ Json routes_json(const Snapshot& snapshot) {
             } else if (!to.empty()) {
                 entry["clusters"] = to;
             }
-            entry["timeout"] = to_string(s.timeout);
+            entry["timeout"] = to_string(s.timeout_or_default());
             add_policies(entry, route);
             entry["requests"] = route.outcomes->read().requests();
             out.push_back(std::move(entry));
@@ -273,12 +274,13 @@ Json server_json(Server& server) {
             {"not_ready_reason", server.not_ready_reason()},
             {"draining", server.draining()},
             {"ports", ports},
-{"workers", server.worker_count()},
+            {"workers", server.worker_count()},
             {"connections", server.connections()},
             {"connections_by_worker", server.connections_by_worker()},
             {"in_flight", server.in_flight()},
             {"config",
-             {{"file", server.config_path()}, {"checksum", server.file_checksum()},
+             {{"file", server.config_path()},
+              {"checksum", server.file_checksum()},
               {"generation", server.snapshot().generation},
               {"rejected", server.rejected_configurations()}}},
             {"log_level", log_level()}};
@@ -350,7 +352,7 @@ void Admin::overview(const AdminRequest& request, const Done& done) {
     std::int64_t after = page ? std::numeric_limits<std::int64_t>::max() : 0;
     const std::string text = query_parameter(request.query, "after");
     std::from_chars(text.data(), text.data() + text.size(), after);
-    const bool brief = !query_parameter(request.query, "brief").empty();
+    const bool brief = query_flag(request.query, "brief");
     overview_->collect({.after = after, .of_routes = !brief}, [page, done](const Json& overview) {
         if (page) {
             done(Overview::page(overview));
@@ -384,22 +386,28 @@ AdminReply Admin::server_info(const AdminRequest&) {
 // ---- changes ----
 
 void Admin::reload(const AdminRequest& request, const Done& done) {
-    const bool dry_run = !query_parameter(request.query, "dry_run").empty();
+    const bool dry_run = query_flag(request.query, "dry_run");
     const bool allow_keys = query_parameter(request.query, "allow") == "keys";
     const ReloadRequest wanted{.dry_run = dry_run, .allow_keys = allow_keys};
     server_.reload(wanted, [this, dry_run, done](const ReloadResult& result) {
-        const AdminReply reply = json_reply({{"ok", result.ok},
-                                             {"dry_run", dry_run},
-                                             {"generation", result.generation},
-                                             {"messages", result.messages}},
-                                            result.ok ? 200 : 422);
+        const Json members = {{"ok", result.ok},
+                              {"dry_run", dry_run},
+                              {"generation", result.generation},
+                              {"messages", result.messages}};
+        const AdminReply reply =
+            result.ok
+                ? json_reply(members)
+                : admin_problem(
+                      422,
+                      "the configuration is refused, and the former one stays in use; `messages` says why",
+                      members);
         // A worker handles its messages in order, so its report proves that it uses the new configuration.
         server_.collect_reports([reply, done](const WorkerReport&) { done(reply); });
     });
 }
 
 AdminReply Admin::drain(const AdminRequest& request) {
-    const bool inbound = !query_parameter(request.query, "inbound").empty();
+    const bool inbound = query_flag(request.query, "inbound");
     server_.begin_drain(inbound ? Drain::Scope::kInbound : Drain::Scope::kAll);
     return json_reply({{"draining", true}});
 }

@@ -5,6 +5,7 @@
 #include <string>
 #include <vector>
 
+#include "base/bytes.h"
 #include "base/contains.h"
 #include "base/units.h"
 #include "proxy/admin/admin.h"
@@ -45,8 +46,9 @@ AdminReply Admin::begin_pause(const AdminRequest& request) {
     if (!timeout || *timeout <= Duration(0) || *timeout > std::chrono::hours(1))
         return admin_problem(400, "the timeout must be a duration above 0 and up to 1h, for example 60s");
 
+    const std::string names = query_parameter(request.query, "cluster");
     Pauses& pauses = server_.pauses();
-    const auto chosen = pauses.choose_clusters(distinct_names(query_parameter(request.query, "cluster")));
+    const auto chosen = pauses.choose_clusters(distinct_names(percent_decoded(names).value_or(names)));
     if (!chosen) return admin_problem(400, chosen.error().message);
     if (server_.draining()) return admin_problem(409, "the sidecar is draining");
     if (const Pauses::Pause* const other = pauses.current()) {

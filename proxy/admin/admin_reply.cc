@@ -8,7 +8,6 @@
 #include "base/contains.h"
 #include "base/http/message.h"
 #include "base/page/page.h"
-#include "proxy/failure/problem.h"
 
 namespace outrider::proxy {
 
@@ -17,11 +16,15 @@ AdminReply json_reply(const Json& json, int status) {
     return {.status = status, .content_type = "application/json", .body = text + "\n"};
 }
 
-AdminReply admin_problem(int status, std::string_view detail) {
-    ProblemDocument problem;
-    problem.status = status;
-    problem.detail = detail;
-    return {.status = status, .content_type = "application/problem+json", .body = problem_json(problem)};
+AdminReply admin_problem(int status, std::string_view detail, const Json& extensions) {
+    Json problem = {{"type", "about:blank"},
+                    {"title", http::reason_phrase(status)},
+                    {"status", status},
+                    {"detail", detail}};
+    problem.update(extensions);
+    return {.status = status,
+            .content_type = "application/problem+json",
+            .body = problem.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace) + "\n"};
 }
 
 AdminReply text_reply(int status, std::string body) {

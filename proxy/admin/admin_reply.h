@@ -56,8 +56,8 @@ Json members_summary_json(const Gossip* gossip, std::size_t listed_max);
 // Builds a reply with indented JSON. Invalid UTF-8 in a string is replaced.
 AdminReply json_reply(const Json& json, int status = 200);
 
-// Builds an error reply of the type application/problem+json (RFC 9457).
-AdminReply admin_problem(int status, std::string_view detail);
+// Builds an error reply of the type application/problem+json (RFC 9457), with further members.
+AdminReply admin_problem(int status, std::string_view detail, const Json& extensions = Json::object());
 
 AdminReply text_reply(int status, std::string body);
 

@@ -79,7 +79,8 @@ Json failures_json(const RouteOutcomes& route) {
 Json alerts_json(const std::vector<Alert>& alerts) {
     Json out = Json::array();
     for (const Alert& alert : alerts) {
-        out.push_back({{"id", alert.id}, {"what", alert.what},
+        out.push_back({{"id", alert.id},
+                       {"what", alert.what},
                        {"since", rfc3339(*alert.since)},
                        {"failing", alert.failing},
                        {"details", alert.details},

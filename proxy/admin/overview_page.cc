@@ -55,6 +55,17 @@ std::string tables(const Json& overview) {
         append_html_value(out, alerts);
     }
 
+    Json keys = Json::array();
+    for (const Json& route : overview["routes"]) {
+        if (!route.contains("keys")) continue;
+        keys.push_back({{"route", route["name"]}});
+        keys.back().update(pick(route["keys"], {"store", "executed", "replayed"}));
+    }
+    if (!keys.empty()) {
+        out += "<h2>Idempotency keys</h2>";
+        append_html_value(out, keys);
+    }
+
     Json routes = Json::array();
     for (const Json& route : overview["routes"]) {
         routes.push_back({{"route", route["name"]}});

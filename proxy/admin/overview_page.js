@@ -140,6 +140,20 @@ function traffic() {
 const table = (heads, rows, style) => h('table', {class: style}, h('thead', {}, h('tr', {}, heads.map(([name, style]) => h('th', {class: style, scope: 'col'}, name)))),
   h('tbody', {}, rows.map(row => h('tr', {}, row.map((cell, i) => h('td', {class: heads[i][1]}, cell))))));
 
+// An alert above this section names the newest unknown keys, and the count links to all of them.
+function keys() {
+  if (!data.stores.length) return null;
+  const known = n => n == null ? '–' : count(n);
+  const total = (store, name) => data.routes.reduce((sum, r) => sum + (r.keys?.store === store ? r.keys[name] : 0), 0);
+  const heads = [['Store', 't'], ['State', 't'], ['Executed', 'wide'], ['Retries replayed', ''], ['In flight', 'wide'], ['Done', 'wide'], ['Unknown', '']];
+  const row = s => [
+    [s.store, ' ', h('span', {class: 'soft'}, s.kind)],
+    dot(s.ok ? 'good' : s.works ? 'warn' : 'bad', s.ok ? 'works' : s.works ? 'works, but may lose keys' : 'fails'),
+    count(total(s.store, 'executed')), count(total(s.store, 'replayed')), known(s.in_flight), known(s.done),
+    s.unknown ? h('a', {class: 'warn', href: `/idempotency/${s.store}?state=unknown`}, count(s.unknown)) : known(s.unknown)];
+  return [h('h2', {}, 'Idempotency keys'), h('div', {class: 'card plain'}, table(heads, data.stores.map(row)))];
+}
+
 function failures(route) {
   if (!route.newest_failures.length) return h('p', {class: 'soft'}, 'No request has failed since the start.');
   return table([['Time', 't'], ['Request', 't'], ['Why', 't'], ['Took', 'wide']], route.newest_failures.map(f => [
@@ -248,12 +262,7 @@ function extras() {
   const pipelines = data.clusters.flatMap(c => c.endpoints.filter(e => 'pipelined' in e).slice(0, 20).map(e => [
     [c.name, ' ', h('span', {class: 'soft'}, e.endpoint), e.pooled_because ? h('small', {}, 'pooled, because ' + e.pooled_because) : null],
     share(e.pipelined, e.requests), share(e.kept_apart, e.requests), latency(e.wait_behind_others_ms * 1e3)]));
-  const known = n => n == null ? '–' : count(n);
   return [
-    data.stores.length ? part('Idempotency keys', [['Store', 't'], ['State', 't'], ['In flight', 'wide'], ['Done', ''], ['Unknown', '']], data.stores.map(s => [
-      [s.store, ' ', h('span', {class: 'soft'}, s.kind)], h('span', {class: 'dot ' + (s.ok ? 'good' : s.works ? 'warn' : 'bad')}, s.ok ? 'works' : s.problem),
-      known(s.in_flight), known(s.done),
-      s.unknown ? h('a', {class: 'warn', href: `/idempotency/${s.store}?state=unknown`}, count(s.unknown)) : known(s.unknown)])) : null,
     batches.length ? part('Batches', [['Route', 't'], ['Calls', ''], ['Waiting', ''], ['Shared a call', ''], ['Went alone', ''], ['Commonest reason', 't']],
       batches.map(r => [r.name, count(r.batch.calls), count(r.batch.waiting), count(r.batch.shared), count(r.batch.alone), r.batch.alone_reason || ''])) : null,
     pipelines.length ? part('Pipelining', [['Endpoint', 't'], ['Pipelined', ''], ['Pooled to keep users apart', 'wide'], ['Mean wait behind others', '']], pipelines) : null,
@@ -264,7 +273,7 @@ function draw(first = false) {
   const page = document.getElementById('page');
   const part = (id, content) => h('section', {id}, content);
   update(page, h('main', {id: 'page', class: first ? 'first' : lost ? 'stale' : null}, part('now', top_part()),
-    first ? null : [part('hour', traffic()), part('routes', routes()), part('paths', paths()), part('in-flight', in_flight()),
+    first ? null : [part('keys', keys()), part('hour', traffic()), part('routes', routes()), part('paths', paths()), part('in-flight', in_flight()),
       part('clusters', clusters()), part('duplicates', duplicates()), part('peers', peers()), part('more', extras())]));
 }
 

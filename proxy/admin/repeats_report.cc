@@ -244,7 +244,7 @@ Remedy lines_for(const config::Settings& settings, const config::RouteSettings& 
     defaults.clusters.emplace_back();
     defaults.idempotency.emplace();
     if (route.timeout == Duration(0)) {
-        route.timeout = defaults.timeout;
+        route.timeout = defaults.default_timeout;
         advice += " Keys need a timeout, so the new route has one.";
     }
 

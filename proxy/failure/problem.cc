@@ -55,7 +55,7 @@ constexpr Problem kProblems[] = {
     row(kNoRoute, 404, "destination_not_found", Flag::kNoRoute, kFinal, "No route matches this request.",
         hint("no route matched", "route.match", "Compare the requests with the routes.")),
     row(kNoVersion, 503, "proxy_configuration_error", Flag::kNoHealthyUpstream, kRetry,
-        "This sidecar cannot serve its service's version; `outrider ctl fleet` says why. Nothing was done; "
+        "This sidecar cannot serve its service's version. Nothing was done; "
         "send the request again.",
         hint("the sidecar cannot serve its service's version", {}, "`outrider ctl fleet` says why.")),
     row(kBadRequest, 400, "http_request_error", Flag::kClientProtocolError, kFinal,
@@ -263,14 +263,13 @@ constexpr Problem kProblems[] = {
         "urn:outrider:idempotency:done", grpc::Code::kFailedPrecondition),
     row(kKeyUnknownAborted, 409, "http_request_error", Flag::kKeyConflict, kFinal,
         "Whether the first request with this idempotency key took effect is not known: the exchange with the "
-        "application broke off. Look the operation up; do not use a new key. The operator can record the "
-        "outcome with `outrider keys resolve`.",
+        "application broke off. Look the operation up; do not use a new key.",
         hint("the key's outcome is unknown", "route.idempotency.on_unknown", kResolveKeys),
         "urn:outrider:idempotency:unknown", grpc::Code::kFailedPrecondition),
     row(kKeyUnknownLost, 409, "http_request_error", Flag::kKeyConflict, kFinal,
         "Whether the first request with this idempotency key took effect is not known: its sidecar was lost "
         "before the response, or the application did not mark its transaction properly. Look the operation "
-        "up; do not use a new key. The operator can record the outcome with `outrider keys resolve`.",
+        "up; do not use a new key.",
         hint("the key's outcome is unknown", "route.idempotency.on_unknown", kResolveKeys),
         "urn:outrider:idempotency:unknown", grpc::Code::kFailedPrecondition),
     row(kKeyUnknownYet, 409, "http_request_error", Flag::kKeyConflict, kRetry,

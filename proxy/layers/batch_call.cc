@@ -76,9 +76,8 @@ void BatchLayer::Batch::begin() {
     }
 
     const config::RouteSettings& route = *request_->route->settings;
-    request_->no_implicit_retry = !route.safe || request_->owns_key();
     if (const auto left = request_->time_left(began_); left || route.timeout != Duration(0))
-        layer_->worker_.loop().schedule(call_deadline_, left.value_or(route.timeout));
+        layer_->worker_.loop().schedule(call_deadline_, left.value_or(route.timeout_or_default()));
     call_ = layer_->next_->handle(request_, *this);
     call_->start();
 }
@@ -130,15 +129,10 @@ void BatchLayer::Batch::compose_body() {
     request_->attempt_end.reset();
     for (const Slot& slot : slots_) {
         request_->repeatable = *request_->repeatable && slot.request->repeatable.value_or(false);
+        // One part with a key makes the whole call obey the rules for keys.
         if (const std::optional<Instant> end = slot.request->attempt_end)
             request_->attempt_end = std::min(request_->attempt_end.value_or(*end), *end);
     }
-
-    // One part with a key makes the whole call obey the rules for keys.
-    const bool has_keyed_part = request_->owns_key();
-    request_->continues_after_timeout = has_keyed_part;
-    request_->response_is_recorded = has_keyed_part;
-    request_->runs_to_completion = has_keyed_part;
 
     const std::string& received = slots_.front().item.received;
     request_->body.replace(received.empty() ? filters::batch_body(layer_->settings_.format, items())

@@ -96,7 +96,7 @@ void BatchLayer::Group::set_stalled(bool is_stalled) {
 // Each call of a weighted route draws its cluster, so the largest cluster counts.
 filters::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
     const Request& request = *waiting.begin()->second->request;
-    if (request.hooks && request.hooks->pinned_endpoint()) return {};
+    if (request.hooks && request.hooks->required_endpoint()) return {};
     std::size_t usable = 0;
     const auto is_healthy = [](const Ref<Endpoint>& one) {
         return !one->address.health || one->address.health->usable();
@@ -292,7 +292,7 @@ void BatchLayer::Part::begin_waiting() {
     group_->waiting.emplace(id_, this);
     request->waits_for = WaitsFor::kBatch;
     // Even a request without a total time limit waits in the queue for at most the route's timeout.
-    if (const Duration limit = request->route->settings->timeout; limit != Duration(0))
+    if (const Duration limit = request->route->settings->timeout_or_default(); limit != Duration(0))
         loop().schedule(queue_deadline_, limit);
     sink().on_progress(group_->stalled ? Progress::kWaiting : Progress::kSending);
 }

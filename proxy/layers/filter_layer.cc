@@ -103,7 +103,8 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
     void start() override {
         // The exchange arms its own timer only after the filters.
         const Duration spent = layer_.worker_.loop().now() - request_->began;
-        loop().schedule(body_deadline_, std::max(request_->context.route->timeout - spent, Duration(0)));
+        loop().schedule(body_deadline_,
+                        std::max(request_->context.route->timeout_or_default() - spent, Duration(0)));
         body_.start();
     }
 

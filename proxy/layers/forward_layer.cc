@@ -91,7 +91,7 @@ class ForwardLayer::Hooks final : public CallHooks {
         const bool lost = change.scope == AbortScope::kForwarded && state_.former_leaders_overdue();
         return lost ? std::optional(Failure::kLeaderLost) : std::nullopt;
     }
-    std::optional<Ref<Endpoint>> pinned_endpoint() const override { return leader(); }
+    std::optional<Ref<Endpoint>> required_endpoint() const override { return leader(); }
     std::optional<Instant> hold_until() const override { return now() + hold_left(); }
 
     void write_fields(http::HeadWriter& out) const override {

@@ -246,12 +246,8 @@ void IdempotentRequest::forward(const idempotency::Forward& allowed) {
     enter(Stage::kOwner);
     owner_ = allowed.owner;
     request_->context.key_outcome = KeyOutcome::kFirst;
-    request_->no_implicit_retry = true;
     request_->claim = request_->arena.copy(allowed.fence);
     request_->attempt_end = allowed.attempt_end;
-    request_->continues_after_timeout = true;
-    request_->response_is_recorded = true;
-    request_->runs_to_completion = true;
     start_inner(*layer_.next_);
 }
 

@@ -293,8 +293,8 @@ void IdempotentRequest::finish_if_ready() {
 // stream nor an upload. An upload may then send bytes after attempt_end, which is safe only if no retry can
 // take over its key.
 bool IdempotentRequest::outlasts_timeout() const {
-    if (request_->route->settings->timeout_given ||
-        request_->context.time_left != request_->route->settings->timeout)
+    if (request_->route->settings->timeout.has_value() ||
+        request_->context.time_left != request_->route->settings->timeout_or_default())
         return false;
     if (request_->body.complete()) return streaming_;
     return request_->sent &&

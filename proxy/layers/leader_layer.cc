@@ -385,7 +385,6 @@ void LeaderLayer::GuardedRequest::cancel_local_branch(std::string_view why) {
 void LeaderLayer::GuardedRequest::enter_forward_branch() {
     request_->branch = Request::Branch::kForward;
     request_->forwards_key = has_key(*request_);
-    request_->runs_to_completion = request_->forwards_key;
     request_->context.to_member = true;
     request_->body.set_retry_buffer_limit(collected_body_max(*request_));
     request_->set_route(*request_->route->to_leader);

@@ -360,7 +360,7 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
 // Handles a timeout of the stream. Returns true if the stream must stay open, because the attempt may go on
 // as a late one.
 bool Attempt::on_stalled(const http::ClientFailure& failure) {
-    if (!call_.request().continues_after_timeout) return false;
+    if (!call_.request().owns_key()) return false;
     uv::Loop& loop = call_.worker().loop();
     const uv::Loop::Event event(loop);
     occupies_endpoint_ = false;

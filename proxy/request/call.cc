@@ -73,13 +73,13 @@ void Call::start() {
 
     // An earlier call has already sent this request to a leader. That attempt counts, so that the request
     // does not get a new implicit retry with each call.
-    if (request_->sent && hooks_ && hooks_->pinned_endpoint().has_value()) history_.attempts = 1;
+    if (request_->sent && hooks_ && hooks_->required_endpoint().has_value()) history_.attempts = 1;
 
     if (!admitted_by_sink()) return;
     if (hooks_) held_until_ = hooks_->hold_until();
-    body_is_buffered_ = (request_->no_implicit_retry || request_->is_batch) && request_->body.complete();
+    body_is_buffered_ = (request_->no_implicit_retry() || request_->is_batch) && request_->body.complete();
     const bool may_resend =
-        request_->retryable() || request_->no_implicit_retry || protocol_ == config::Protocol::kHttp2;
+        request_->retryable() || request_->no_implicit_retry() || protocol_ == config::Protocol::kHttp2;
 
     // The LeaderLayer has set the bound for a forwarded body.
     if (may_resend && !request_->route->forwards) request_->body.set_retry_buffer_limit(retry_buffer_limit());
@@ -123,11 +123,11 @@ StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
     options.read_timeout = request_->read_timeout(cluster);
     options.protocol = protocol_;
 
-    options.sent_once = request_->no_implicit_retry || !request_->retryable();
+    options.sent_once = request_->no_implicit_retry() || !request_->retryable();
 
     // A new connection is cheap only on this host. A pinned client would lose its login with the old one.
     const bool avoids_idle_close =
-        request_->no_implicit_retry || (endpoint.local && (options.sent_once || !fits_retry_buffer()));
+        request_->no_implicit_retry() || (endpoint.local && (options.sent_once || !fits_retry_buffer()));
     if (avoids_idle_close && context.pin_id == 0 && endpoint.may_connect())
         options.idle_max = kIdleMaxWithoutRetry;
     if (fresh) options.idle_max = Duration(0);
@@ -137,8 +137,8 @@ StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
 
 Admission Call::admit(Ref<Endpoint>& endpoint) {
     if (held_by_pause() && !is_safe()) return Admission::kNoEndpoint;
-    if (const auto pinned = pinned_endpoint()) {
-        endpoint = *pinned;
+    if (const auto required = required_endpoint()) {
+        endpoint = *required;
         return cluster_->admit_to(endpoint, protocol_, request_->downstream.get());
     }
     return cluster_->admit(hash_, request_->endpoint.get(), protocol_, request_->downstream.get(), endpoint,
@@ -244,7 +244,7 @@ Duration Call::per_try_timeout() const {
 bool Call::can_pipeline() const {
     return request_->cluster().channel.mode == config::ChannelMode::kPipelined && history_.attempts == 1 &&
            request_->body.complete() && request_->body.replayable() && request_->retryable() &&
-           request_->context.pin_id == 0 && !request_->no_implicit_retry;
+           request_->context.pin_id == 0 && !request_->no_implicit_retry();
 }
 
 const Endpoint* Call::endpoint() const {
@@ -387,7 +387,8 @@ void Call::expire() {
     if (attempt_.late()) return;
     uv::Loop& loop = worker_.loop();
     const bool awaits_head = attempt_.in_flight() && !responded() && request_->body.complete();
-    const bool endpoint_at_fault = awaits_head && loop.now() - attempt_.began() >= route().timeout / 2 &&
+    const bool endpoint_at_fault = awaits_head &&
+                                   loop.now() - attempt_.began() >= route().timeout_or_default() / 2 &&
                                    !request_->client_set_deadline() && !attempt_.stream().behind_another();
     if (endpoint_at_fault)
         cluster_->record_failure(*attempt_.endpoint(), "no response within the route's timeout", loop.wall());
@@ -398,7 +399,7 @@ void Call::expire() {
 
 // Lets a sent attempt go on after a timeout. Returns false if the call must fail instead.
 bool Call::continue_late(Failure timeout) {
-    if (!request_->continues_after_timeout || !attempt_.in_flight() || response_ == Response::kTunnel ||
+    if (!request_->owns_key() || !attempt_.in_flight() || response_ == Response::kTunnel ||
         upload_ == Upload::kOutlivesResponse)
         return false;
 
@@ -431,8 +432,7 @@ void Call::fail_with(Failed failed) {
 
     // The response has already ended, so only the upload fails. But a layer must not record a success for
     // an incomplete body.
-    if (upload_ == Upload::kOutlivesResponse &&
-        (!request_->response_is_recorded || request_->body.complete())) {
+    if (upload_ == Upload::kOutlivesResponse && (!request_->owns_key() || request_->body.complete())) {
         sink().on_end({});
         return;
     }

@@ -12,7 +12,7 @@
 //   * A call never forgets that an attempt may have been executed. A response that says "not executed"
 //     applies only to its own attempt.
 //   * Body bytes in either direction are written at once, or reads from their source are disabled.
-//   * With Request::continues_after_timeout, a sent attempt may outlast a timeout. No further
+//   * With Request::owns_key(), a sent attempt may outlast a timeout. No further
 //     attempt begins then.
 //   * When a call ends, it cancels its attempt and leaves the cluster's queue.
 #pragma once
@@ -167,8 +167,8 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void begin_attempt(AttemptOptions options = {});
     void try_endpoint(const Ref<Endpoint>& endpoint, bool fresh);
     StreamOptions stream_options(const Endpoint& endpoint, bool fresh) const;
-    std::optional<Ref<Endpoint>> pinned_endpoint() const {
-        return hooks_ ? hooks_->pinned_endpoint() : std::nullopt;
+    std::optional<Ref<Endpoint>> required_endpoint() const {
+        return hooks_ ? hooks_->required_endpoint() : std::nullopt;
     }
     // Asks the cluster whether an attempt may start, and stores the chosen endpoint in `endpoint`.
     Admission admit(Ref<Endpoint>& endpoint);
@@ -179,7 +179,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void start_hold();
 
     // Returns true if a pause may cancel the request and send it again.
-    bool is_safe() const { return request_->is_read_only() && !request_->no_implicit_retry; }
+    bool is_safe() const { return request_->is_read_only() && !request_->no_implicit_retry(); }
 
     // Cancels the attempt for a pause, so that the request is sent again afterwards.
     void recall();

@@ -57,7 +57,7 @@ class CallHooks : public RefCounted {
 
     // Returns the only endpoint that the call may use, which is null while that endpoint is unusable. Without
     // a value, the cluster's balancer picks.
-    virtual std::optional<Ref<Endpoint>> pinned_endpoint() const { return {}; }
+    virtual std::optional<Ref<Endpoint>> required_endpoint() const { return {}; }
 
     // Returns when the call stops waiting for an endpoint. Without a value, the cluster's `hold` applies.
     virtual std::optional<Instant> hold_until() const = 0;

@@ -100,7 +100,7 @@ void Call::on_pause_ended() {
 
 bool Call::too_late_after_pause() const {
     const std::optional<Duration> left = request_->time_left(worker_.loop().now());
-    return request_->continues_after_timeout && !request_->sent && left &&
+    return request_->owns_key() && !request_->sent && left &&
            !has_time_after_pause(*left, *request_->context.time_left);
 }
 

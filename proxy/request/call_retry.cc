@@ -21,7 +21,7 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
 bool Call::leaves_busy_server() {
     const Duration wait_min = history_.busy_servers * request_->cluster().connect_timeout;
     return history_.busy_servers < filters::kBusyServersMax &&
-           worker_.loop().now() - attempt_.began() >= wait_min && !pinned_endpoint() &&
+           worker_.loop().now() - attempt_.began() >= wait_min && !required_endpoint() &&
            cluster_->has_other(*attempt_.endpoint());
 }
 
@@ -121,7 +121,7 @@ filters::Step Call::decide(const filters::AttemptResult& result, std::string_vie
     const filters::CallSituation situation{
         .retryable = request_->retryable(),
         .read_only = request_->is_read_only(),
-        .no_implicit_retry = request_->no_implicit_retry,
+        .no_implicit_retry = request_->no_implicit_retry(),
         .deduplicated = request_->deduplicated,
         .body_replayable = request_->body.replayable(),
         .pinned = request_->context.pin_id != 0,
@@ -130,7 +130,7 @@ filters::Step Call::decide(const filters::AttemptResult& result, std::string_vie
         .late = request_->late,
         .time_left = request_->time_left(now),
         .endpoints = cluster_->all().size(),
-        .other_endpoint = !pinned_endpoint() && cluster_->has_other(*attempt_.endpoint()),
+        .other_endpoint = !required_endpoint() && cluster_->has_other(*attempt_.endpoint()),
         .panic = cluster_->panic()};
     std::optional<filters::RouteRetry> retry;
     if (route().retry)

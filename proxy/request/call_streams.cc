@@ -299,11 +299,11 @@ StreamKind Call::stream_kind() const {
     if (!attempt_.in_flight()) return StreamKind::kNone;
     return proxy::stream_kind({.tunnel = response_ == Response::kTunnel,
                                .event_stream = response_ == Response::kEventStream,
-                               .get = request_->head().method == http::Method::kGet,
+                               .is_get = request_->head().method == http::Method::kGet,
                                .grpc = request_->context.grpc,
                                .request_complete = request_->body.complete(),
                                .response_begun = responded(),
-                               .runs_to_completion = request_->runs_to_completion});
+                               .runs_to_completion = request_->runs_to_completion()});
 }
 
 // After a complete response, an EventSource discards a partial event and reconnects (HTML, "Server-sent
@@ -327,7 +327,7 @@ bool Call::end_if_caller_removed(bool response_flows) {
     if (request_->configuration == worker_.snapshot()) [[likely]]
         return false;
     const bool stream = response_flows || request_->context.grpc || request_->head().upgrade;
-    const bool continues = request_->body.complete() && (request_->runs_to_completion || !stream);
+    const bool continues = request_->body.complete() && (request_->runs_to_completion() || !stream);
     if (request_->is_batch || continues) return false;
 
     const ListenerEntry* const listener =

@@ -234,9 +234,9 @@ void Exchange::on_filters_passed() {
     arm_timeout();
     if (context().skips_default_timeouts() && !detached()) {
         const config::ListenerSettings& listener = *context().listener;
-        client_->disable_body_timeouts({.request_idle = !listener.body_idle_timeout_given,
-                                        .request_rate = !listener.min_body_rate_given,
-                                        .response_idle = !listener.body_idle_timeout_given});
+        client_->disable_body_timeouts({.request_idle = !listener.body_idle_timeout,
+                                        .request_rate = !listener.min_body_rate,
+                                        .response_idle = !listener.body_idle_timeout});
     }
 }
 
@@ -380,7 +380,7 @@ bool Exchange::waits_to_be_sent() const {
 void Exchange::arm_timeout() {
     uv::Loop& loop = worker_.loop();
     std::optional<Duration> left = request_->time_left(loop.now());
-    if (waits_to_be_sent()) left = filters::exchange_time(context().route->timeout, left);
+    if (waits_to_be_sent()) left = filters::exchange_time(context().route->timeout_or_default(), left);
     if (left) {
         loop.schedule(request_deadline_, *left);
     } else {

@@ -116,15 +116,6 @@ struct RequestSending {
     // request. Only a request that owns a key has a value.
     std::optional<Instant> attempt_end;
 
-    // True if a sent attempt goes on after a timeout. The sink then gets on_overdue() instead of on_failed().
-    bool continues_after_timeout = false;
-
-    // True if a layer buffers the response, and records it as the outcome of the whole request.
-    bool response_is_recorded = false;
-
-    // True if a drain, a pause or a reload must let the call finish, even if its response is a stream.
-    bool runs_to_completion = false;
-
     // Says whether the request may be executed twice. Without a value, retryable() goes by the method.
     std::optional<bool> repeatable;
 
@@ -137,12 +128,6 @@ struct RequestSending {
 
     // True once the store was asked for the request's key. A large body may still be incomplete then.
     bool claims_key = false;
-
-    // An "implicit" retry is one that needs no [route.retry]. This flag forbids such retries for the owner of
-    // an idempotency key, and for a batch that is not safe. If such a request may have been executed, only
-    // [route.retry] or `deduplicated` allows a retry. The request also avoids idle connections that may be
-    // about to close.
-    bool no_implicit_retry = false;
 
     // True if a store or a shared call goes on with the request after its source was cancelled.
     bool outlives_client = false;
@@ -218,7 +203,8 @@ class Request final : public RefCounted, public Linked, public RequestState {
 
     // Returns how long the cluster `to` may stay silent during this request. Zero means no limit.
     Duration read_timeout(const config::ClusterSettings& to) const {
-        return context.skips_default_timeouts() && !to.read_timeout_given ? Duration(0) : to.read_timeout;
+        return to.read_timeout.value_or(context.skips_default_timeouts() ? Duration(0)
+                                                                         : to.default_read_timeout);
     }
 
     // Returns this worker's counters for the route's policies. The request must have a route.
@@ -246,10 +232,23 @@ class Request final : public RefCounted, public Linked, public RequestState {
 
     // Returns true if a gRPC call's time limit is not the route's. Any client may send grpc-timeout, so such
     // a timeout says nothing about the upstream's health or load.
-    bool client_set_deadline() const { return context.grpc && context.time_left != route->settings->timeout; }
+    bool client_set_deadline() const {
+        return context.grpc && context.time_left != route->settings->timeout_or_default();
+    }
 
-    // Returns true if the request has claimed an idempotency key, or is a batch with such a request.
+    // Returns true if the request has claimed an idempotency key, or is a batch with such a request. A layer
+    // then records the response. So a sent attempt goes on after a timeout, and the sink gets on_overdue()
+    // instead of on_failed().
     bool owns_key() const { return attempt_end.has_value(); }
+
+    // Returns true if a drain, a pause or a reload must let the call finish, even if its response is a
+    // stream.
+    bool runs_to_completion() const { return owns_key() || forwards_key; }
+
+    // An "implicit" retry is one that needs no [route.retry]. If this returns true and the request may have
+    // been executed, only [route.retry] or `deduplicated` allows a retry. The request also avoids idle
+    // connections that may be about to close.
+    bool no_implicit_retry() const { return owns_key() || (is_batch && !route->settings->safe); }
 
     // Returns true if a response with `status` means that the application did nothing, which frees the
     // request's key. `retry_after` says whether the response has Retry-After, and `code` is its grpc-status.

@@ -108,7 +108,7 @@ class ResponseSink {
     virtual void on_failed(const Failed& failed) = 0;
 
     // Reports that a sent request has timed out, so that its client must get `failed`. The response goes on
-    // until the sink releases the source. This happens only with Request::continues_after_timeout.
+    // until the sink releases the source. This happens only with Request::owns_key().
     virtual void on_overdue(const Failed& /*failed*/) {}
 
     // True while the sink applies backpressure. Body bytes that still arrive are buffered in memory.

@@ -24,10 +24,7 @@ enum class StreamKind : std::uint8_t {
 struct StreamSituation {
     bool tunnel = false;
     bool event_stream = false;  // text/event-stream without a length
-
-    // True if the method is GET.
-    bool get = false;
-
+    bool is_get = false;
     bool grpc = false;
     bool request_complete = false;
     bool response_begun = false;
@@ -38,7 +35,7 @@ constexpr StreamKind stream_kind(const StreamSituation& call) {
     if (call.tunnel) return StreamKind::kSubscription;
     // An early end would make the outcome of the request's idempotency key unknown.
     if (call.runs_to_completion) return StreamKind::kNone;
-    if (call.event_stream) return call.get ? StreamKind::kSubscription : StreamKind::kStreamedResult;
+    if (call.event_stream) return call.is_get ? StreamKind::kSubscription : StreamKind::kStreamedResult;
     // Only the schema says whether a method streams. A unary call is in these two states only briefly.
     return call.grpc && (call.response_begun || !call.request_complete) ? StreamKind::kStreamedResult
                                                                         : StreamKind::kNone;

@@ -68,7 +68,7 @@ void Exchange::begin_upload_window() {
 }
 
 void Exchange::on_request_body(std::span<const std::string_view> slices) {
-    const std::uint64_t bytes_min = request_->listener->settings->min_body_rate.value *
+    const std::uint64_t bytes_min = request_->listener->settings->min_body_rate_or_default().value *
                                     static_cast<std::uint64_t>(Uploads::kStalledAfter.count());
     if (in_list() && client_->request_bytes() - upload_.bytes >= bytes_min) begin_upload_window();
     request_->last_received = worker_.loop().now();

@@ -49,20 +49,6 @@ client::ClientOptions quorum_options(const config::Settings& settings,
     return out;
 }
 
-// Returns the clusters on which readiness depends. The cluster of `run --to` counts wherever it runs.
-std::vector<const config::ClusterSettings*> application_of(const Snapshot& snapshot, bool has_file) {
-    const config::Settings& settings = snapshot.settings;
-    std::vector<const config::ClusterSettings*> out;
-    // A cold standby runs no program, so its wrapper (`outrider exec`) stands for the whole application.
-    if (contains(settings.leadership, config::Standby::kCold, &config::LeadershipSettings::standby))
-        return out;
-    for (const config::ClusterSettings& cluster : settings.clusters) {
-        if (snapshot.reachable_names.contains(cluster.name) && (is_local(cluster) || !has_file))
-            out.push_back(&cluster);
-    }
-    return out;
-}
-
 }  // namespace
 
 Server::Server(std::string config_path, std::optional<std::string> text)
@@ -165,11 +151,10 @@ void Server::make_upstream_parts() {
                 worker->health_changed(cluster);
             discovery_->health_changed(cluster);
             check_leaders_health();
-            if (!contains(application_, cluster, &config::ClusterSettings::name)) return;
-            if (!closing_listeners_.empty()) probe_application_ports();
-            observe_readiness();
+            application_->on_health_changed(cluster);
         },
         [this](const std::string& cluster) { return leader_poll_.on_check(cluster); });
+    application_.emplace(loop_, *health_, pod_.check_path, [this] { observe_readiness(); });
     discovery_ = std::make_unique<Discovery>(loop_, *health_, certificates_.identity(),
                                              [this](const std::string& cluster, const EndpointSet& set) {
                                                  leader_poll_.on_endpoints(cluster, set);
@@ -303,12 +288,7 @@ std::shared_ptr<const Snapshot> Server::make_snapshot(config::LoadResult& loaded
 
 void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     snapshot_ = std::move(snapshot);
-    application_ = application_of(*snapshot_, /*has_file=*/!fixed_text_);
-    closing_listeners_.clear();
-    for (const config::ListenerSettings& listener : snapshot_->settings.listeners) {
-        auto clusters = clusters_that_close(snapshot_->settings, snapshot_->reachable, listener.name);
-        if (!clusters.empty()) closing_listeners_[listener.name] = std::move(clusters);
-    }
+    application_->configure(*snapshot_, /*has_file=*/!fixed_text_);
     if (const std::string problem = pod_problem(pod_, snapshot_->settings); !problem.empty())
         log_error("{}", problem);
     for (const std::string& warning : store_warnings(pod_, snapshot_->settings))
@@ -337,8 +317,7 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     for (auto& worker : workers_)
         worker->publish(snapshot_, endpoints);
     check_leaders_health();
-    // A cluster that only this snapshot makes reachable has not been probed recently.
-    if (polls_application_ || !closing_listeners_.empty()) probe_application_ports();
+    application_->probe_new_clusters();
 }
 
 Result<void> Server::open_gossip(const config::Settings& settings) {
@@ -446,7 +425,6 @@ int Server::run() {
         worker->join();
     if (access_log_) access_log_->stop();
     workers_.clear();
-    application_.clear();
     snapshot_.reset();
     leadership_.reset();
     stores_.reset();  // flushes pending writes
@@ -596,7 +574,7 @@ void Server::finish(Duration span_flush_timeout) {
 void Server::close_parts(Duration span_flush_timeout) {
     discovery_->close();
     health_->close();
-    protocol_probes_.clear();
+    application_->close();
     gossip_.reset();
     leader_poll_.close();
     leadership_->close();

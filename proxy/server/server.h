@@ -17,7 +17,6 @@
 #include <string>
 #include <vector>
 
-#include "base/member_timer.h"
 #include "base/metrics/metrics.h"
 #include "base/result.h"
 #include "base/uv/acceptor.h"
@@ -28,11 +27,11 @@
 #include "config/load.h"
 #include "proxy/discovery/discovery.h"
 #include "proxy/health/health_checker.h"
-#include "proxy/health/port_probe.h"
 #include "proxy/health/readiness.h"
 #include "proxy/leadership/leader_poll.h"
 #include "proxy/leadership/leadership.h"
 #include "proxy/server/admin_interface.h"
+#include "proxy/server/application_watch.h"
 #include "proxy/server/descriptor_budget.h"
 #include "proxy/server/drain.h"
 #include "proxy/server/listener_set.h"
@@ -116,10 +115,10 @@ class Server {
 
     // Tests whether the application listens, and updates readiness. Call it before showing
     // not_ready_reason(): without a health check or requests, nothing else notices an outage.
-    void check_application();
+    void check_application() { application_->check(); }
 
     // From now on, the server calls check_application() periodically, and logs each change of readiness.
-    void watch_application();
+    void watch_application() { application_->watch(); }
 
     // Reads the file, and returns a phrase for an alert if it is unreadable or differs from the configuration
     // in use. Otherwise the result is empty.
@@ -222,13 +221,9 @@ class Server {
     std::string refusal_reason() const;
     std::string starting_reason() const;
     proxy::Readiness::Facts readiness_facts() const;
-    std::vector<proxy::Readiness::Dependency> application_state() const;
-    void poll_application();
-    void probe_application_ports();
     void schedule_application_poll();
     bool port_must_be_closed(const std::string& listener, bool is_closed) const;
     void update_ports();
-    void probe_protocols();
     // Returns the readiness that gossip and the registry announce. It also calls watch_application().
     bool ready_for_callers();
     // Decides readiness anew, and updates the listeners' ports, the workers and the log.
@@ -296,23 +291,7 @@ class Server {
     std::optional<Rejection> rejection_;
     bool sigterm_seen_ = false;
     mutable proxy::Readiness readiness_;
-
-    // Readiness depends on these clusters, which point into snapshot_.
-    std::vector<const config::ClusterSettings*> application_;
-
-    bool watches_application_ = false;
-
-    // Maps each listener that closes while the application is down to its
-    // clusters; see clusters_that_close().
-    std::map<std::string, std::set<const config::ClusterSettings*>> closing_listeners_;
-
-    // This is true while the application is polled: after watch_application(), during an outage,
-    // or for closing_listeners_.
-    bool polls_application_ = false;
-
-    Instant application_polled_at_{};
-    MemberTimer<&Server::poll_application> application_poll_timer_{*this};
-    std::map<std::string, ProtocolProbe> protocol_probes_;  // by endpoint
+    std::optional<ApplicationWatch> application_;
     std::string logged_reason_;
 
     // Remembers the last result of would_change_settings(), which parses the whole file.

@@ -1,21 +1,14 @@
 // Gathers the facts from which Readiness decides whether the sidecar should receive traffic.
-// This file also closes listeners and connections while the application is down, so that callers turn to
-// other replicas (docs/recipes/replicas.md).
 #include <algorithm>
 #include <utility>
 
 #include "base/log.h"
-#include "config/text/syntax.h"
 #include "proxy/rollout/rollouts.h"
 #include "proxy/server/server.h"
 
 namespace outrider::proxy {
 
 namespace {
-constexpr Duration kWatchInterval = std::chrono::seconds(1);
-// A refused connection costs little, and a quick probe keeps a short restart short.
-constexpr Duration kQuickWatchInterval = std::chrono::milliseconds(100);
-
 // A rolling update with a wrong password must not replace the pods that work.
 void add_store_facts(const Snapshot& snapshot, Readiness::Facts& facts) {
     for (const ListenerEntry& listener : snapshot.listeners) {
@@ -63,7 +56,7 @@ std::string Server::starting_reason() const {
 }
 
 Readiness::Facts Server::readiness_facts() const {
-    Readiness::Facts facts{.refusal = refusal_reason(), .dependencies = application_state()};
+    Readiness::Facts facts{.refusal = refusal_reason(), .dependencies = application_->state()};
     if (!readiness_.started()) facts.starting = starting_reason();
     add_store_facts(*snapshot_, facts);
     std::ranges::move(discovery_->dependencies(snapshot_->reachable_names),
@@ -74,13 +67,7 @@ Readiness::Facts Server::readiness_facts() const {
 
     // A cold standby is ready before its program has run, so a wrong protocol must also count
     // after the start.
-    for (const auto& [endpoint, probe] : protocol_probes_) {
-        if (probe.failure().empty()) continue;
-        facts.wrong_protocol = fmt::format(
-            "{} speaks TLS or another protocol, not plain HTTP ({}). Name the right port in the pod "
-            "annotation outrider/upstream, or remove the sidecar",
-            endpoint, probe.failure());
-    }
+    facts.wrong_protocol = application_->wrong_protocol();
 
     for (const config::LeadershipSettings& group : snapshot_->settings.leadership) {
         if (leadership_->blocked(group.name))
@@ -121,81 +108,9 @@ std::string Server::not_ready_reason(Readiness::Scope scope) const {
     return readiness_.reason(scope);
 }
 
-std::vector<Readiness::Dependency> Server::application_state() const {
-    std::vector<Readiness::Dependency> out;
-    for (const config::ClusterSettings* const cluster : application_) {
-        Readiness::Dependency& one = out.emplace_back(health_->dependency(*cluster, polls_application_));
-        one.is_application = true;
-        const auto probe = protocol_probes_.find(config::to_string(cluster->endpoints.front()));
-        if (one.state == Readiness::Dependency::State::kUp && probe != protocol_probes_.end() &&
-            !probe->second.passed()) {
-            one.state = Readiness::Dependency::State::kDown;
-            one.problem = "the application has sent no response in plain HTTP at " + probe->first;
-        }
-    }
-    return out;
-}
-
-// Tests whether the application speaks plain HTTP. In a pod, its port may be a guess of `outrider inject`. If
-// any open port made the pod ready, a wrong guess would let Kubernetes replace all working pods.
-void Server::probe_protocols() {
-    if (pod_.check_path.empty()) return;
-    auto before = std::exchange(protocol_probes_, {});
-    for (const config::ClusterSettings& cluster : snapshot_->settings.clusters) {
-        const bool proven =
-            cluster.health && cluster.health->kind != config::HealthKind::kTcp && cluster.health->port == 0;
-        if (proven || !is_local(cluster) || cluster.tls != tls::Mode::kOff ||
-            !snapshot_->reachable_names.contains(cluster.name))
-            continue;
-        const config::HostPort& endpoint = cluster.endpoints.front();
-        const std::string id = config::to_string(endpoint);
-        // An endpoint keeps its earlier probe. For a new endpoint the node is empty, and nothing is inserted.
-        protocol_probes_.insert(before.extract(id));
-        if (const auto address = uv::SocketAddress::to_connect(endpoint.host, endpoint.port))
-            protocol_probes_[id].poll(loop_, *address, pod_.check_path);
-    }
-}
-
-void Server::probe_application_ports() {
-    for (const config::ClusterSettings* const cluster : application_) {
-        const auto follows = [cluster](const auto& listener) { return listener.second.contains(cluster); };
-        health_->probe_ports(cluster->name, std::ranges::any_of(closing_listeners_, follows));
-    }
-}
-
-void Server::check_application() {
-    probe_application_ports();
-    observe_readiness();
-}
-
-void Server::watch_application() {
-    if (watches_application_) return;
-    watches_application_ = true;
-    polls_application_ = true;
-    poll_application();
-}
-
-void Server::poll_application() {
-    if (finishing_) return;
-    application_polled_at_ = loop_.now();
-    probe_protocols();
-    check_application();
-}
-
 void Server::schedule_application_poll() {
-    const auto is_down = [](const Readiness::Dependency& one) {
-        return one.state == Readiness::Dependency::State::kDown;
-    };
-    const bool quick = !closing_listeners_.empty() || !listeners_.reopen_problem().empty() ||
-                       readiness_.application_fails_at() != Instant::max() ||
-                       (watches_application_ && std::ranges::any_of(application_state(), is_down));
-    polls_application_ = quick || watches_application_;
-    if (!polls_application_) {
-        loop_.cancel(application_poll_timer_);
-        return;
-    }
-    const Instant due = application_polled_at_ + (quick ? kQuickWatchInterval : kWatchInterval);
-    loop_.timers().schedule(application_poll_timer_, std::max(due, loop_.now()));
+    application_->schedule(!listeners_.reopen_problem().empty() ||
+                           readiness_.application_fails_at() != Instant::max());
 }
 
 bool Server::port_must_be_closed(const std::string& listener, bool is_closed) const {
@@ -203,16 +118,7 @@ bool Server::port_must_be_closed(const std::string& listener, bool is_closed) co
     // A canary, which serves a new version on trial, keeps its port open. If its version has a wrong
     // endpoint, the trial must see the failing requests.
     if (rollouts_ && rollouts_->participant().canary()) return false;
-    const auto found = closing_listeners_.find(listener);
-    if (found == closing_listeners_.end()) return false;
-    return std::ranges::all_of(found->second, [&](const config::ClusterSettings* cluster) {
-        if (health_->paused(cluster->name)) return false;
-        if (health_->ports_closed(cluster->name)) return true;
-        // A closed port stays closed until an endpoint is usable, because callers that returned earlier
-        // would get 503.
-        return is_closed && cluster->panic_percent == 0 &&
-               std::ranges::none_of(health_->health(cluster->name)->statuses(), &EndpointStatus::usable);
-    });
+    return application_->closes(listener, is_closed);
 }
 
 void Server::update_ports() {
@@ -235,7 +141,7 @@ void Server::observe_readiness() {
         worker->set_application_fails_at(readiness_.application_fails_at());
     schedule_application_poll();
     // A drain has its own message.
-    if (!watches_application_ || draining() || reason == logged_reason_) return;
+    if (!application_->is_watching() || draining() || reason == logged_reason_) return;
     logged_reason_ = reason;
     log_info("{}", reason.empty() ? "ready" : "not ready: " + reason);
 }

@@ -154,7 +154,7 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
             .totals = totals_of(*snapshot_->outcomes, layout)};
     };
 
-    hooks.health = [this] { return health_of(application_state(), leadership_->view(), admin_->alerts()); };
+    hooks.health = [this] { return health_of(application_->state(), leadership_->view(), admin_->alerts()); };
     rollouts_ = std::make_unique<Rollouts>(*quorum_, *discovery_, settings, std::move(hooks));
     return rollouts_->open(settings);
 }

@@ -21,8 +21,8 @@ Duration silence_max(const config::RouteSettings& route, const config::ClusterSe
     if (cluster.read_timeout == Duration(0)) return Duration::max();
     // A timeout of 0 sets no limit on the wait, so the default stands in. A shorter timeout needs no help
     // from this limit, because it ends the request by itself.
-    const Duration wait = std::max(route.timeout, config::RouteSettings{}.timeout);
-    return wait + cluster.read_timeout * route.retry.value_or(config::RetrySettings{}).attempts;
+    const Duration wait = std::max(route.timeout_or_default(), route.default_timeout);
+    return wait + cluster.read_timeout_or_default() * route.retry.value_or(config::RetrySettings{}).attempts;
 }
 
 // A limit of 0 means no limit.
@@ -53,7 +53,7 @@ config::ClusterSettings cluster_for(const config::LeadershipSettings& group,
         }
     }
 
-    out.read_timeout = silence == Duration::max() ? Duration(0) : silence;
+    out.default_read_timeout = silence == Duration::max() ? Duration(0) : silence;
     if (max_pending) out.limits.max_pending = *max_pending;
     return out;
 }

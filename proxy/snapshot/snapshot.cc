@@ -52,9 +52,9 @@ idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& r
     const config::IdempotencySettings& s = *route.idempotency;
     idempotency::IdempotencyPolicy out;
     out.window = s.key_window();
-    out.attempt = route.timeout + kLateResponseTime;
+    out.attempt = route.timeout_or_default() + kLateResponseTime;
     out.in_flight = s.in_flight;
-    out.wait_timeout = std::min(s.wait_timeout, route.timeout);
+    out.wait_timeout = std::min(s.wait_timeout, route.timeout_or_default());
     out.on_unknown = s.on_unknown == config::OnUnknown::kReject ? idempotency::OnUnknown::kReject
                                                                 : idempotency::OnUnknown::kReexecute;
     if (s.on_unknown == config::OnUnknown::kFence) out.on_unknown = idempotency::OnUnknown::kFence;
@@ -159,8 +159,8 @@ http::ServerLimits limits_of(const config::ListenerSettings& s, const config::Se
     if (s.header_timeout >= config::ListenerSettings().header_timeout)
         limits.first_byte_timeout = std::min<Duration>(s.idle_timeout, std::chrono::seconds(60));
     limits.idle_timeout = s.idle_timeout;
-    limits.body_idle_timeout = s.body_idle_timeout;
-    limits.body_rate_min = s.min_body_rate.value;
+    limits.body_idle_timeout = s.body_idle_timeout_or_default();
+    limits.body_rate_min = s.min_body_rate_or_default().value;
     limits.read_rate_min = s.min_read_rate.value;
     limits.pipelined_max = s.max_pipelined;
     limits.pipelined_first = 1;
@@ -287,8 +287,8 @@ config::RouteSettings forwarding_route(const config::RouteSettings& guarded) {
     route.name = guarded.name + std::string(kLeaderSuffix);
     route.listener = guarded.listener;
     // `hold` limits the wait for a leader, and the default timeout must not cut it short.
-    route.timeout = guarded.timeout_given ? guarded.timeout : Duration(0);
-    route.timeout_given = guarded.timeout_given;
+    route.default_timeout = Duration(0);
+    route.timeout = guarded.timeout;
     route.safe = guarded.safe;
     route.clusters = {{.name = leader_cluster(guarded.leader_guard), .weight = 1}};
     return route;
@@ -335,9 +335,8 @@ bool depends_on_path(const Snapshot& snapshot, const RouteEntry& route) {
 }
 
 PathHandling path_handling(const Snapshot& snapshot, const ListenerEntry& listener) {
-    if (!listener.settings->normalize_path) return PathHandling::kUnchanged;
-    // Only an explicit normalize_path = true normalizes every path.
-    if (listener.settings->normalize_path_given) return PathHandling::kNormalized;
+    if (const std::optional<bool> normalizes = listener.settings->normalize_path; normalizes.has_value())
+        return *normalizes ? PathHandling::kNormalized : PathHandling::kUnchanged;
     const bool depends =
         std::any_of(listener.routes.begin(), listener.routes.end(),
                     [&](const RouteEntry& route) { return depends_on_path(snapshot, route); });

@@ -71,6 +71,14 @@ struct RouteIdempotency {
 
     mutable RecentWarning keyless{kKeylessRequest};
     mutable RecentWarning unreadable{kUnreadableResponse};
+
+    // Sums `metrics` over the workers.
+    std::uint64_t total(filters::KeyOutcome outcome) const {
+        std::uint64_t sum = 0;
+        for (const auto& worker : metrics)
+            sum += worker[static_cast<std::size_t>(outcome)]->value();
+        return sum;
+    }
 };
 
 // Describes one route. A *guarded* route has leader_guard, so only the leader's application serves it.

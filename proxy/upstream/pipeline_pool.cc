@@ -168,7 +168,7 @@ UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
     connection->budget->add_sockets(-1);
     connection->open(endpoint->address.address,
                      {.connect = settings.connect_timeout,
-                      .read = settings.read_timeout,
+                      .read = settings.read_timeout_or_default(),
                       .idle = settings.idle_timeout,
                       .stall = settings.channel.stall_timeout},
                      endpoint->address.tls);

@@ -43,9 +43,10 @@ void WorkerCluster::configure(const ClusterEntry& entry, unsigned worker, std::u
     const config::ClusterSettings& previous = context_.settings;
 
     // A multiplexed connection that is never idle would keep its old timeouts forever.
-    const bool keep_multiplexed =
-        next.channel == previous.channel && next.connect_timeout == previous.connect_timeout &&
-        next.read_timeout == previous.read_timeout && next.idle_timeout == previous.idle_timeout;
+    const bool keep_multiplexed = next.channel == previous.channel &&
+                                  next.connect_timeout == previous.connect_timeout &&
+                                  next.read_timeout_or_default() == previous.read_timeout_or_default() &&
+                                  next.idle_timeout == previous.idle_timeout;
 
     const std::uint32_t max = next.limits.max_connections;
     const auto workers = static_cast<std::uint32_t>(entry.metrics.size());

@@ -39,7 +39,6 @@ Settings unusual_settings() {
     listener.idle_timeout = 12s;
     listener.body_idle_timeout = 13min;
     listener.min_body_rate = Bytes{0};
-    listener.body_idle_timeout_given = listener.min_body_rate_given = true;
     listener.min_read_rate = Bytes{1};
     listener.max_header_bytes = Bytes{1025};
     listener.max_headers = 7;
@@ -51,7 +50,6 @@ Settings unusual_settings() {
     listener.trust_forwarded = listener.pass_forwarded = true;
     listener.passed_networks.clear();
     listener.normalize_path = false;
-    listener.normalize_path_given = true;
     listener.half_close = true;
     s.listeners = {listener, {.name = "out", .listen = {"10.0.0.1", 8080}}};
     s.listeners[1].trusted_networks = {*parse_network("10.0.0.0/8"), *parse_network("fd00::/8")};
@@ -64,7 +62,7 @@ Settings unusual_settings() {
     forward.timeout = 0s;
     forward.upgrade_with_body = forward.observe_duplicates = true;
     forward.buffer_body = Bytes{4096};
-    forward.timeout_given = forward.safe = true;
+    forward.safe = true;
     forward.rewrite = {"/", "b.example:81"};
     forward.request_headers = {{{"X-S", "$${"}}, {{"X-1", "1"}, {"X-2", "2"}, {"X-2", "\u00e4"}}, {"X-R"}};
     forward.response_headers = {{}, {}, {"Server", "X-Powered-By"}};
@@ -111,7 +109,6 @@ Settings unusual_settings() {
     a.hash_key = Selector{Selector::Kind::kQuery, "user"};
     a.connect_timeout = 1ms;
     a.read_timeout = 0s;
-    a.read_timeout_given = true;
     a.idle_timeout = 24h;
     ClusterSettings b;
     b.name = "b";

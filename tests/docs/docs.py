@@ -7,7 +7,7 @@ pages.py checks the links. Rules:
   file        a file or folder named in code in README.md or ARCHITECTURE.md exists
   name        a `Class::member` of ARCHITECTURE.md exists in the sources
   toml        a TOML block is a whole configuration that `outrider validate` takes; so is each one in deploy/
-  admin       the admin paths of docs/reference/admin.md and their methods are those of the program
+  admin       each admin path that a page names is in docs/reference/admin.md, with that method
   subcommand  `outrider NAME --option` is in the binary's --help
   error       a Proxy-Status error is one of proxy/failure/problem.cc
 """
@@ -175,25 +175,14 @@ def check_toml(root: str, outrider: str) -> Iterator[Violation]:
 
 
 def check_admin(root: str) -> Iterator[Violation]:
-    rows = re.findall(r'\{"(/[\w/{}]*)",\s*"(GET|POST)",\s*"', read(root, "proxy/admin/admin.cc"))
+    """reference.py keeps the reference's table equal to the program."""
+    rows = re.findall(r"^\| `(/[\w/{}.]*)` \| (GET|POST) \|", read(root, ADMIN_REFERENCE), re.M)
     served: Dict[str, str] = dict(rows)
-    if not served:
-        yield Violation("proxy/admin/admin.cc", 1, "admin", "the table of pages is not found")
-    text = read(root, ADMIN_REFERENCE)
-    observed: Dict[str, str] = {}
-    for match in re.finditer(r"^\| `(/[\w/{}]*)` \| (GET|POST) \|", text, re.M):
-        observed[match.group(1)] = match.group(2)
-        if served.get(match.group(1)) != match.group(2):
-            yield Violation(ADMIN_REFERENCE, at(text, match.start()), "admin",
-                            f"{match.group(2)} {match.group(1)} is not in proxy/admin/admin.cc")
-    for path, method in served.items():
-        if path not in observed:
-            yield Violation(ADMIN_REFERENCE, 1, "admin", f"{method} {path} is not in the table")
     for document in documents(root):
         if document == "docs/explanations/http.md":  # speaks of requests, not of the admin interface
             continue
         text = read(root, document)
-        for match in re.finditer(r"`(GET|POST) (/[\w/]+)", text):
+        for match in re.finditer(r"`(GET|POST) (/[\w/.]+)", text):
             if served.get(match.group(2)) != match.group(1):
                 yield Violation(document, at(text, match.start()), "admin",
                                 f"{match.group(1)} {match.group(2)} does not exist")
@@ -223,8 +212,8 @@ def check_subcommands(root: str, outrider: str) -> Iterator[Violation]:
                               timeout=30).stdout
 
     def commands_in(text: str) -> Set[str]:
-        at_commands = text.find("Subcommands:")
-        return set(re.findall(r"^  ([a-z]+) ", text[at_commands:], re.M)) if at_commands >= 0 else set()
+        lists = re.split(r"(?m)^(?:Subcommands|Commands .*):$", text)[1:]
+        return set(re.findall(r"^  ([a-z]+) ", "".join(lists), re.M))
 
     known = commands_in(help_of())
     paths = documents(root) + [p for p in tree(root) if p.startswith("deploy/")]

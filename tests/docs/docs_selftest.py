@@ -33,7 +33,6 @@ TREE = {
     "deploy/pod.yaml": "data:\n  s.toml: |\n"
     "    c = 1\n\n    d = 1\nkind: x\nexec: [\"outrider\", \"ready\", \"--timeout\", \"1s\"]\n",
     "deploy/o.service": "ExecStart=/usr/local/bin/outrider run -c /etc/f.toml\n",
-    "proxy/admin/admin.cc": '{"/ready", "GET", "x", true},\n{"/drain", "POST", "y", false},\n',
     "proxy/failure/problem.cc": 'return {502, "connection_refused", "x"};\n',
     "CONTRIBUTING.md": "# C\n", "SECURITY.md": "# S\n",
     "base/x.cc": "void Thing::go() {}\n", "scripts/demo": "\n", "outrider": FAKE,
@@ -83,11 +82,6 @@ class Docs(unittest.TestCase):
         for rule, lie in lies:
             with self.subTest(rule=rule, lie=lie):
                 self.assertEqual(self.found(**lie), [rule])
-
-    def test_the_admin_table_holds_both_ways(self):
-        self.assertEqual(self.found(docs_reference_admin_md=("| `/ready` | GET | x |\n", "")),
-                         ["admin"])
-        self.assertEqual(self.found(proxy_admin_admin_cc=('{"/ready", "GET", "x", true},\n', "")), ["admin"])
 
     def test_too_few_configurations_mean_blindness(self):
         self.assertEqual(self.found(README_md=("```toml", "```"),

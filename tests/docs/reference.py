@@ -2,9 +2,10 @@
 """Keeps the pages of docs/reference equal to the program.
 
     reference.py ROOT OUTRIDER             exit 1: a page is stale
-    reference.py ROOT OUTRIDER --update    rewrites the pages of commands and reasons below their mark
+    reference.py ROOT OUTRIDER --update    rewrites the generated pages below their mark
 """
 
+import json
 import pathlib
 import re
 import subprocess
@@ -34,15 +35,29 @@ def entries(text):
 def commands(outrider, words=()):
     text = subprocess.run([outrider, *words, "--help"], capture_output=True, text=True, check=True,
                           timeout=30).stdout
-    own, _, below = text.partition("\nSubcommands:\n")
+    own, *groups = re.split(r"\n(?:Subcommands|Commands .*):\n", text)
     title = " ".join(("outrider", *words))
     rows = [[f"`{name}`", description] for name, description in entries(own)]
-    subcommands = list(entries(below))
+    subcommands = list(entries("".join(groups)))
     rows += [[f"[{name}](#{title.replace(' ', '-')}-{name})", summary] for name, summary in subcommands]
     page = f"\n{'###' if len(words) > 1 else '##'} {title}\n\n{text.splitlines()[0]}\n"
     if rows:
         page += "\n" + table(["argument", "meaning"], rows)
     return page + "".join(commands(outrider, (*words, name)) for name, _ in subcommands)
+
+
+def admin_paths(outrider):
+    def described(parameter):
+        schema = parameter["schema"]
+        value = "" if schema["type"] == "boolean" else "=" + "` or `".join(schema.get("enum", []))
+        required = " (required)" if parameter["required"] else ""
+        return f"`{parameter['name']}{value}`{required}: {parameter['description']}"
+
+    document = json.loads(subprocess.check_output([outrider, "schema", "admin"], timeout=30))
+    rows = [[f"`{path}`", method.upper(), operation["summary"],
+             "<br>".join(described(one) for one in operation["parameters"] if one.get("in") == "query")]
+            for path, item in document["paths"].items() for method, operation in item.items()]
+    return "\n" + table(["path", "method", "meaning", "query"], rows)
 
 
 def failures(source):
@@ -120,7 +135,8 @@ def main():
     if len(sys.argv) < 3 or sys.argv[3:] not in ([], ["--update"]):
         sys.exit(__doc__)
     root, problems = pathlib.Path(sys.argv[1]), []
-    for name, generated in (("commands", commands(sys.argv[2])), ("reasons", reasons(root))):
+    for name, generated in (("commands", commands(sys.argv[2])), ("reasons", reasons(root)),
+                            ("admin", admin_paths(sys.argv[2]))):
         path = root / f"docs/reference/{name}.md"
         current = path.read_text().partition(MARK)[0] + MARK + generated
         if sys.argv[3:]:

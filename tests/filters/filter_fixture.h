@@ -25,7 +25,7 @@ class OneRequest {
     // The whole body, as the chain supplies it after a NeedBody.
     std::optional<std::string_view> body;
 
-    OneRequest() { route.timeout = std::chrono::seconds(15); }
+    OneRequest() { route.default_timeout = std::chrono::seconds(15); }
 
     // Runs the filter on the head `text`, whose final empty line is optional.
     FilterStatus ask(const Filter& filter, std::string text) {

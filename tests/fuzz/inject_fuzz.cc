@@ -10,11 +10,11 @@
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     using namespace outrider;
     const std::string text(reinterpret_cast<const char*>(data), size);
-    const cli::InjectOptions choices[] = {{},
-                                          {.leader = true, .control = "core"},
+    const cli::InjectOptions choices[] = {{.no_keys = true},
+                                          {.leader = true, .control = "core", .no_keys = true},
                                           {.config = "own"},
                                           {.keys_secret = "keys", .leader = true, .is_new = true},
-                                          {.image = "a:1", .exec = true}};
+                                          {.image = "a:1", .exec = true, .no_keys = true}};
     const cli::InjectOptions& options = choices[size % std::size(choices)];
     const auto once = cli::inject(text, options);
     if (!once) {

@@ -9,8 +9,8 @@ imagePullSecrets: []
 # Unless this list is empty, these pods must also be in one of its namespaces. Each client needs the secret.
 clientNamespaces: []
 
-# Set this once the quorum runs. A node that has lost its volume then waits to be added again.
-# A node reads the value when it starts.
+# Set this only while you repair a lost volume (docs/recipes/quorum-nodes.md), and unset it afterwards. A node without
+# data then waits to be added again, so a new installation with this value never starts. A node reads it at its start.
 join: false
 
 # All keys are in memory. The quorum refuses writes above a third of the memory limit, or above 2 GiB.

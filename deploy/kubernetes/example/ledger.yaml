@@ -11,14 +11,14 @@ spec:
     matchLabels: { app: ledger }
   template:
     metadata:
-      labels: { app: ledger, outrider/sidecar: "true" }
+      labels: { app: ledger, outrider/sidecar: "true", outrider/service: ledger }
       annotations:
         # Where the sidecar finds the application. Use "127.0.0.1:3000" if it cannot listen on a Unix socket.
         outrider/upstream: "unix:/run/outrider/app.sock"
         prometheus.io/scrape: "true"
         prometheus.io/port: "9902"
         outrider/config: |
-          # `outrider inject` updates this file until you edit it. Checksum: fcb1f380
+          # `outrider inject` updates this file until you edit it. Checksum: 54008605
           # \u0024 is a dollar sign that envsubst and Flux leave alone.
           [node]
           name    = "\u0024{POD_NAME}"
@@ -28,6 +28,9 @@ spec:
           [admin]
           listen        = "127.0.0.1:9901"
           status_listen = "[::]:9902"
+
+          [drain]
+          delay   = "5s"
 
           [[listener]]
           name   = "inbound"
@@ -47,13 +50,14 @@ spec:
 
           [store.keys]
           url = "\u0024{KEYS_URL}"
+          password_file = "/run/outrider-keys/url"
     spec:
       securityContext:
         runAsNonRoot: true
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: app
-          image: outrider:0.4.0
+          image: outrider:0.5.0
           args: ["ledger", "--listen", "unix:/run/outrider/app.sock"]   # only the sidecar can reach it
           volumeMounts:
             - { name: outrider-run, mountPath: /run/outrider }    # the sidecar brings this volume
@@ -68,7 +72,7 @@ spec:
           lifecycle: { preStop: { sleep: { seconds: 10 } } }
       initContainers:
         - name: outrider
-          image: outrider:0.4.0
+          image: outrider:0.5.0
           restartPolicy: Always
           args: [run, "-c", /etc/outrider/sidecar.toml]
           env:
@@ -107,6 +111,7 @@ spec:
           volumeMounts:
             - { name: outrider, mountPath: /etc/outrider, readOnly: true }
             - { name: outrider-run, mountPath: /run/outrider }
+            - { name: outrider-keys, mountPath: /run/outrider-keys, readOnly: true }
       volumes:
         - name: outrider
           downwardAPI:
@@ -114,6 +119,11 @@ spec:
               - path: sidecar.toml
                 fieldRef: { fieldPath: "metadata.annotations['outrider/config']" }
         - { name: outrider-run, emptyDir: { medium: Memory, sizeLimit: "1Mi" } }
+        - name: outrider-keys
+          secret:
+            secretName: ledger-keys
+            items:
+              - { key: url, path: url }
       terminationGracePeriodSeconds: 40
 ---
 apiVersion: v1

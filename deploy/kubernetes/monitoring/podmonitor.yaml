@@ -5,6 +5,7 @@ kind: PodMonitor
 metadata:
   name: outrider
 spec:
+  jobLabel: outrider/service          # the alerting rules and the dashboard tell services apart by namespace and job
   namespaceSelector: { any: true }
   selector:
     matchLabels: { outrider/sidecar: "true" }

@@ -40,9 +40,9 @@ name: outrider
 downwardAPI: { items: [{ path: sidecar.toml, fieldRef: { fieldPath: "metadata.annotations['outrider/config']" } }] })");
     EXPECT_EQ(config::to_string(out.settings.listeners.at(0).listen), "[::]:8080");
     EXPECT_EQ(config::to_string(out.settings.clusters.at(0).endpoints.at(0)), "localhost:8000");
-    EXPECT_TRUE(out.settings.routes.at(0).idempotency);
+    EXPECT_FALSE(out.settings.routes.at(0).idempotency);
     EXPECT_TRUE(out.settings.routes.at(0).observe_duplicates);
-    EXPECT_EQ(out.settings.stores.at(0).kind, config::StoreKind::kMemory);
+    EXPECT_TRUE(out.settings.stores.empty());
 }
 
 TEST(Inject, KnowsEveryWorkload) {
@@ -187,8 +187,10 @@ TEST(Inject, ErrorsHaveLineAndColumn) {
 
 TEST(Inject, JoinsFilesAndNamesTheOneWithAnError) {
     const ManifestFile first{"a.json", yaml(deployment(kNamedPort)).dump()};
-    EXPECT_PART(inject_files({first, {"b.yaml", "\xEF\xBB\xBF" + service("{ port: 8000 }")}}, {})->text,
-                "targetPort: web");
+    EXPECT_PART(
+        inject_files({first, {"b.yaml", "\xEF\xBB\xBF" + service("{ port: 8000 }")}}, {.no_keys = true})
+            ->text,
+        "targetPort: web");
     EXPECT_PART(inject_files({first, {"b.yaml", "\na: b: c\n"}, first}, {}).error().message, "b.yaml:2:5: ");
     EXPECT_PART(inject_files({{"b.yaml", "a: b: c\n"}}, {}).error().message, "b.yaml:1:5: ");
 }
@@ -249,7 +251,14 @@ TEST(InjectShutdown, AShortPauseGrowsAndAnotherHookStays) {
         return Output(deployment("ports: [{ containerPort: 80 }]\nlifecycle: { preStop: " + hook + " }"));
     };
     EXPECT_VALUE(with("{ sleep: { seconds: 2 } }").app()["lifecycle"]["preStop"], "sleep: { seconds: 10 }");
-    EXPECT_VALUE(with("{ sleep: { seconds: 20 } }").app()["lifecycle"]["preStop"], "sleep: { seconds: 20 }");
+    EXPECT_VALUE(with("{ sleep: { seconds: 20 } }").app()["lifecycle"]["preStop"], "sleep: { seconds: 25 }");
+    using std::chrono::seconds;
+    EXPECT_EQ(with("{ sleep: { seconds: 2 } }").settings.drain.delay, seconds(5));
+    EXPECT_EQ(with("{ sleep: { seconds: 20 } }").settings.drain.delay, seconds(20));
+    EXPECT_EQ(with("{ exec: { command: [sleep, '7'] } }").settings.drain.delay, seconds(5));
+    const Output shell = with("{ exec: { command: [/bin/sh, -c, 'sleep 25; quit'] } }");
+    EXPECT_EQ(shell.settings.drain.delay, seconds(20));
+    EXPECT_FALSE(shell.says("preStop"));
     const Output own = with("{ exec: { command: [quit] } }");
     EXPECT_VALUE(own.app()["lifecycle"]["preStop"], "exec: { command: [quit] }");
     EXPECT_TRUE(own.says("must wait 10 s"));
@@ -315,10 +324,13 @@ TEST(InjectKeys, TheKeyComesFromTheOptionOrFromTheSecret) {
 TEST(InjectKeys, AStoreForOneSidecarAmongSeveralGetsAWarning) {
     const std::string scaler =
         "---\nkind: HorizontalPodAutoscaler\nspec: { scaleTargetRef: { name: shop }, maxReplicas: 4 }\n";
+    const InjectOptions memory{
+        .changes =
+            "[store.s]\nkind = \"memory\"\n\n[[route]]\nname = \"app\"\nidempotency = { store = \"s\" }\n"};
     for (const std::string& text : {deployment(kNamedPort, "", "replicas: 2"), deployment() + scaler,
                                     replaced(deployment(), "Deployment", "DaemonSet")})
-        EXPECT_TRUE(Output(text).says("is executed twice")) << text;
-    EXPECT_FALSE(Output(deployment(kNamedPort, "", "replicas: 1")).says("twice"));
+        EXPECT_TRUE(Output(text, memory).says("is executed twice")) << text;
+    EXPECT_FALSE(Output(deployment(kNamedPort, "", "replicas: 1"), memory).says("twice"));
     const std::string log = "idempotency.store = 's'\n[store.s]\nkind = 'log'\npath = '/k'\n";
     EXPECT_TRUE(
         Output(deployment(kNamedPort, "", "replicas: 2") + config_map(own_file("[::]:81", "[::1]:80", log)),
@@ -331,7 +343,9 @@ TEST(InjectAgain, KeepsEarlierOptionsUnlessNewOnesReplaceThem) {
     const Output second(first.text, {.image = "a:2", .leader = true});
     EXPECT_EQ(second.text, replaced(first.text, "a:1", "a:2"));
     EXPECT_EQ(Output(first.text, {.keys_secret = "other"}).text,
-              replaced(first.text, "name: keys,", "name: other,"));
+              replaced(first.text, "ame: keys", "ame: other"));
+    EXPECT_PART(Output(first.text, {.keys_secret = "other"}).notes,
+                "its keys were in the store of Secret keys");
 }
 
 TEST(InjectAgain, OptionsThatComeOneByOneGiveTheSameSidecar) {
@@ -378,8 +392,7 @@ TEST(InjectAgain, WrapsANewCommandAndKeepsTheHealthCheck) {
 }
 
 TEST(InjectAgain, KeepsAFileThatWasEdited) {
-    const std::string edited =
-        replaced(Output(deployment()).text, "kind = \"memory\"", "kind = \"memory\" # mine");
+    const std::string edited = replaced(Output(deployment()).text, "[admin]", "[admin] # mine");
     EXPECT_EQ(Output(edited).text, edited);
     EXPECT_NE(refusal(edited, {.leader = true}).find("the edited annotation"), std::string::npos);
 }

@@ -63,15 +63,21 @@ inline Json yaml(const std::string& text) {
 #define EXPECT_VALUE(value, text) EXPECT_TRUE(same_value(value, yaml(text))) << (value).dump()
 #define EXPECT_PART(text, part) EXPECT_PRED_FORMAT2(testing::IsSubstring, part, text)
 
+// Most tests are not about keys, so they run with --no-keys.
+inline InjectOptions with_choice_of_keys(InjectOptions options) {
+    options.no_keys = options.keys_secret.empty();
+    return options;
+}
+
 inline std::string refusal(const std::string& text, const InjectOptions& options = {}) {
-    const Result<Injected> result = inject(text, options);
+    const Result<Injected> result = inject(text, with_choice_of_keys(options));
     return result ? "no refusal" : result.error().message;
 }
 
 // Injects, and checks what holds for each input: the file loads, and another injection changes nothing.
 struct Output {
     explicit Output(const std::string& input, const InjectOptions& options = {}) {
-        const Result<Injected> result = inject(input, options);
+        const Result<Injected> result = inject(input, with_choice_of_keys(options));
         if (!result) throw std::runtime_error(result.error().message);
         text = result->text;
         for (const std::string& note : result->notes)

@@ -30,7 +30,7 @@ TEST(InjectLeader, GuardsTheRouteByALeaseThatOnlyItsOwnAccountMayUse) {
                  " verbs: [get, watch, create, update] }]");
     EXPECT_EQ(out.object("RoleBinding")["roleRef"]["name"], out.object("Role")["metadata"]["name"]);
     EXPECT_VALUE(out.object("RoleBinding")["subjects"], "[{ kind: ServiceAccount, name: shop-outrider }]");
-    EXPECT_TRUE(out.says("idempotency keys are off"));
+    EXPECT_PART(inject(out.text, {})->notes.front(), "idempotency keys are off");
     EXPECT_TRUE(Output(shop(), {.keys_secret = "keys", .leader = true}).settings.routes.at(0).idempotency);
 }
 

@@ -35,6 +35,20 @@ TEST_F(ReadinessTest, HoldDoesNotCoverTheFirstStart) {
     EXPECT_EQ(app_at(41s, State::kUp), "");
 }
 
+TEST_F(ReadinessTest, WaitsTwoMinutesForAStoreThatCannotBeReached) {
+    EXPECT_EQ(at(0s, {.store = "away"}), "away");
+    EXPECT_EQ(own_reason(), "");
+    EXPECT_EQ(at(119s, {.store = "away"}), "away");
+    EXPECT_EQ(at(120s, {.store = "away"}), "");
+}
+
+TEST_F(ReadinessTest, WaitsWithoutLimitForAStoreThatRefusesButOnlyAtTheStart) {
+    EXPECT_EQ(at(0s, {.store = "password", .store_refuses = true}), "password");
+    EXPECT_EQ(at(1h, {.store = "away"}), "away");
+    EXPECT_EQ(at(2h, {}), "");
+    EXPECT_EQ(at(3h, {.store = "password", .store_refuses = true}), "");
+}
+
 TEST_F(ReadinessTest, WaitsForEachDependency) {
     EXPECT_EQ(at(0s, {.dependencies = {part("a", State::kDown), part("b", State::kDown)}}),
               "a is down; b is down");

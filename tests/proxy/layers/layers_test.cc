@@ -48,7 +48,7 @@ class Upstream::Response final : public ResponseSource {
     void expire() override {
         if (late_) return;
         // A call lacks the budget for some late attempts.
-        late_ = request->continues_after_timeout && ++upstream_.timeouts % 4 != 0;
+        late_ = request->owns_key() && ++upstream_.timeouts % 4 != 0;
         if (late_)
             return sink().on_overdue({.failure = Failure::kRouteTimeout,
                                       .detail = {},

@@ -120,10 +120,10 @@ TEST(StreamKind, TellsStreamsFromRequestsThatEnd) {
         StreamSituation call;
         StreamKind kind;
     } cases[] = {
-        {{.get = true, .request_complete = true, .response_begun = true}, kNone},
+        {{.is_get = true, .request_complete = true, .response_begun = true}, kNone},
         {{.request_complete = false}, kNone},
         {{.tunnel = true}, kSubscription},
-        {{.event_stream = true, .get = true}, kSubscription},
+        {{.event_stream = true, .is_get = true}, kSubscription},
         {{.event_stream = true}, kStreamedResult},
         {{.event_stream = true, .runs_to_completion = true}, kNone},
         {{.grpc = true, .request_complete = true}, kNone},

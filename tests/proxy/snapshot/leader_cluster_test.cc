@@ -17,7 +17,7 @@ TEST(LeaderCluster, LimitsSilenceToWhatTheLeaderMayNeed) {
     route.leader_guard = "group";
     route.clusters = {{"app", 1}};
     route.retry.emplace().attempts = 2;
-    const auto silence = [&] { return leader_clusters(settings).front().read_timeout; };
+    const auto silence = [&] { return leader_clusters(settings).front().read_timeout_or_default(); };
     EXPECT_EQ(silence(), 15min);
     route.timeout = 1h;
     EXPECT_EQ(silence(), 70min);

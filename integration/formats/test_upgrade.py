@@ -1,0 +1,78 @@
+"""Upgrades two replicas under load, one after the other.
+
+OUTRIDER_PREVIOUS_BIN names the program of the previous release.
+"""
+import collections
+import concurrent.futures
+import contextlib
+import itertools
+import os
+import subprocess
+import threading
+
+import pytest
+
+from harness import not_applicable
+from harness.built import PROGRAM
+from harness.keyed import SHARED, StoreKind, keyed_body, listed, post, store_page
+from harness.sidecar import Sidecar, app, wait_until
+
+PREVIOUS = os.environ.get("OUTRIDER_PREVIOUS_BIN")
+CLIENTS = 8
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime,
+              pytest.mark.skipif(not PREVIOUS, reason=not_applicable("OUTRIDER_PREVIOUS_BIN is not set"))]
+
+
+@pytest.mark.parametrize("kind", SHARED)
+def test_no_payment_fails_and_none_doubles(kind):
+    booked, paid, ended = [], [], threading.Event()
+
+    def book(exchange):
+        exchange.read_body()
+        booked.append(exchange.request.body)
+        exchange.reply(body=exchange.request.body)
+
+    def start(program):
+        sidecar = Sidecar(keyed_body(shop.port) + store.table(), drain={"delay": "3s"})
+        sidecar.program = program
+        stack.callback(sidecar.kill)
+        return sidecar.start()
+
+    def pay(key, replica):
+        response = post(replicas[replica % 2], key, body=key.encode(), fields=[("Authorization", "Bearer a")])
+        assert (response.status, response.body) == (200, key.encode())
+
+    def pay_twice_each(client):
+        for number in itertools.takewhile(lambda _: not ended.is_set(), itertools.count()):
+            for replica in number, number + 1:
+                pay(f"{client}-{number}", replica)
+            paid.append(f"{client}-{number}")
+
+    def await_payments():
+        wanted = len(paid) + 500
+        wait_until(lambda: len(paid) >= wanted or any(client.done() for client in clients))
+
+    with StoreKind(kind) as store, app(script=book) as shop, contextlib.ExitStack() as stack:
+        if store.postgres:
+            store.postgres.sql("DROP SCHEMA outrider CASCADE")
+            store.postgres.sql(subprocess.check_output([PREVIOUS, "schema", "postgres"], text=True))
+            store.postgres.sql("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO sidecar")
+        replicas = [start(PREVIOUS), start(PREVIOUS)]
+        pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor(CLIENTS))
+        stack.callback(ended.set)
+        clients = [pool.submit(pay_twice_each, number) for number in range(CLIENTS)]
+        await_payments()
+        if store.postgres:
+            store.postgres.sql(subprocess.check_output([PROGRAM, "schema", "postgres"], text=True))
+        for number, old in enumerate(replicas):
+            replicas[number] = start(PROGRAM)
+            old.stop()
+            await_payments()
+        ended.set()
+        for client in clients:
+            client.result()
+
+        list(pool.map(pay, paid, itertools.count()))
+        print(f"{kind}: {len(paid)} payments, each sent three times")
+        assert collections.Counter(booked) == {key.encode(): 1 for key in paid}
+        assert not listed(replicas[0], "--state", "unknown") and store_page(replicas[0])["identity"]

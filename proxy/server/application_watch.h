@@ -1,0 +1,91 @@
+// Watches the local application: whether it listens, whether it speaks plain HTTP, and which listeners must
+// be closed while it is down, so that callers turn to other replicas (docs/recipes/replicas.md).
+//
+// Without a health check or requests, only a probe notices an outage. But an idle sidecar should not wake, so
+// the watch polls only after watch(), during an outage, or for a listener that closes. It runs on the main
+// thread.
+#pragma once
+
+#include <functional>
+#include <map>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "base/member_timer.h"
+#include "base/uv/loop.h"
+#include "proxy/health/health_checker.h"
+#include "proxy/health/port_probe.h"
+#include "proxy/health/readiness.h"
+#include "proxy/snapshot/snapshot.h"
+
+namespace outrider::proxy {
+
+class ApplicationWatch {
+  public:
+    // `check_path` is Pod::check_path. `on_probed` runs when state() may have changed, and must call
+    // schedule().
+    ApplicationWatch(uv::Loop& loop, HealthChecker& health, std::string check_path,
+                     std::function<void()> on_probed)
+        : loop_(loop),
+          health_(health),
+          check_path_(std::move(check_path)),
+          on_probed_(std::move(on_probed)) {}
+
+    // Takes the application's clusters from `snapshot`, which must live until the next call. `has_file` is
+    // false if the configuration comes from options.
+    void configure(const Snapshot& snapshot, bool has_file);
+
+    // Call this once the health checker knows the new snapshot, whose clusters may not have been probed
+    // recently.
+    void probe_new_clusters();
+
+    // Tests now whether the application listens.
+    void check();
+
+    // From now on, check() runs periodically.
+    void watch();
+    bool is_watching() const { return watching_; }
+
+    void on_health_changed(const std::string& cluster);
+
+    // Sets or cancels the next poll. `urgent` asks for quick polls, whatever the application's state.
+    void schedule(bool urgent);
+
+    // Ends all probes for good.
+    void close();
+
+    // Returns one element for each cluster of the application.
+    std::vector<Readiness::Dependency> state() const;
+
+    // Returns a sentence if an endpoint does not speak plain HTTP, and otherwise an empty string.
+    std::string wrong_protocol() const;
+
+    // Returns true if the listener's port must be closed. `is_closed` says whether it is so now.
+    bool closes(const std::string& listener, bool is_closed) const;
+
+  private:
+    void poll();
+    void probe_ports();
+    void probe_protocols();
+
+    uv::Loop& loop_;
+    HealthChecker& health_;
+    const std::string check_path_;
+    const std::function<void()> on_probed_;
+
+    const Snapshot* snapshot_ = nullptr;
+    std::vector<const config::ClusterSettings*> clusters_;
+
+    // Maps each listener that closes to its clusters; see clusters_that_close().
+    std::map<std::string, std::set<const config::ClusterSettings*>> closing_listeners_;
+
+    bool watching_ = false;
+    bool polling_ = false;
+    bool closed_ = false;
+    Instant polled_at_{};
+    MemberTimer<&ApplicationWatch::poll> poll_timer_{*this};
+    std::map<std::string, ProtocolProbe> protocol_probes_;  // by endpoint
+};
+
+}  // namespace outrider::proxy

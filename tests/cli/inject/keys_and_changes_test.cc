@@ -1,0 +1,109 @@
+// Tests the choice of a store, and --config-file.
+#include "cli/inject/file_changes.h"
+#include "cli/inject/sidecar_file.h"
+#include "tests/cli/inject/injection.h"
+
+namespace outrider::cli::injection {
+namespace {
+
+std::string refusal_without_options(const std::string& text) {
+    return error_message(inject(text, {}));
+}
+
+std::string secret_of(const Output& out) {
+    return text_of(at(out.variable("KEYS_URL"), "valueFrom", "secretKeyRef", "name"));
+}
+
+// Returns an unedited output of 0.4, which had no [drain], and a store in memory.
+std::string injected_by_0_4() {
+    const Output now(annotated(shop(), "outrider/service: shop"));
+    const std::size_t body_begin = now.file().find('\n') + 1;
+    const std::string body = now.file().substr(body_begin);
+    const std::string old =
+        replaced(body, "[drain]\ndelay   = \"5s\"\n", "") + "\n[store.keys]\nkind = \"memory\"\n";
+    Json workload = now.objects[0];
+    workload["spec"]["template"]["metadata"]["annotations"]["outrider/config"] =
+        replaced(now.file().substr(0, body_begin), short_digest(body), short_digest(old)) + old;
+    return workload.dump();
+}
+
+InjectOptions changing(const std::string& file, InjectOptions options = {.keys_secret = "keys"}) {
+    options.changes = *canonical_changes(file, "shop.toml");
+    return options;
+}
+
+TEST(InjectKeys, AWorkloadWithAPortNeedsAChoice) {
+    EXPECT_PART(refusal_without_options(shop()), "kubectl create secret generic shop-keys");
+    EXPECT_EQ(refusal_without_options(annotated(shop(), "outrider/keys-secret: none")), "");
+    EXPECT_TRUE(inject(shop(), {.config = "own"}).ok());
+    EXPECT_TRUE(inject(deployment(""), {.exec = true}).ok());
+    EXPECT_EQ(secret_of(Output(deployment(""), {.keys_secret = "keys", .exec = true})), "");
+}
+
+TEST(InjectKeys, TheAnnotationDecidesAndNoOptionRemovesAStore) {
+    EXPECT_EQ(secret_of(Output(annotated(shop(), "outrider/keys-secret: own"), {.keys_secret = "all"})),
+              "own");
+    EXPECT_EQ(secret_of(Output(annotated(shop(), "outrider/keys-secret: none"), {.keys_secret = "all"})), "");
+    EXPECT_EQ(secret_of(Output(Output(shop(), {.keys_secret = "all"}).text, {.no_keys = true})), "all");
+}
+
+TEST(InjectKeys, AnOldMemoryStoreIsNeverDroppedSilently) {
+    EXPECT_PART(refusal_without_options(injected_by_0_4()), "no longer writes the memory store");
+    EXPECT_PART(Output(injected_by_0_4()).notes, "its memory store is removed");
+}
+
+TEST(InjectKeys, ThePasswordComesFromTheMountedSecretUnlessTheImageIsOld) {
+    const auto password_file = [](const std::string& text, const std::string& image) {
+        return Output(text, {.image = image, .keys_secret = "keys"}).settings.stores.at(0).password_file;
+    };
+    EXPECT_EQ(password_file(shop(), ""), "/run/outrider-keys/url");
+    EXPECT_EQ(password_file(injected_by_0_4(), "new:1"), "/run/outrider-keys/url");
+    EXPECT_EQ(password_file(injected_by_0_4(), ""), "");
+    EXPECT_EQ(password_file(shop(), "outrider:0.4.0"), "");
+}
+
+TEST(InjectChanges, TablesMergeByKeyAndRoutesByNameWithNewOnesFirst) {
+    const Output out(shop(), changing(R"(
+        node.zone = "${POD_NAMESPACE}"
+        cluster = [{ name = "app", connect_timeout = "3s" }]
+        [[route]]
+        name = "app"
+        idempotency.require = true
+        [[route]]
+        name = "hello"
+        listener = "inbound"
+        match.path = "/hello"
+        respond.body = "$5"
+    )"));
+    EXPECT_EQ(out.settings.node.zone, "prod");
+    EXPECT_EQ(out.settings.node.service, "prod.shop");
+    EXPECT_EQ(out.settings.clusters.at(0).connect_timeout, std::chrono::seconds(3));
+    EXPECT_EQ(out.settings.routes.at(0).respond.value().body, "$5");
+    EXPECT_EQ(out.settings.routes.at(1).idempotency.value().store, "keys");
+    EXPECT_TRUE(out.settings.routes.at(1).idempotency.value().require);
+    EXPECT_EQ(out.text.find('$'), std::string::npos);
+    EXPECT_EQ(Output(out.text, changing("")).file(), Output(shop(), {.keys_secret = "keys"}).file());
+}
+
+TEST(InjectChanges, AMistakeIsRefused) {
+    EXPECT_PART(error_message(canonical_changes("a = ", "shop.toml")), "shop.toml:1:");
+    EXPECT_PART(refusal(shop(), changing("log.levle = 'debug'")), "levle");
+    EXPECT_PART(refusal(shop(), changing("listener = [{ name = 'inbound', listen = '[::]:81' }]")),
+                "must not change");
+    EXPECT_PART(refusal(Output(shop(), {.config = "own"}).text, changing("")), "your own file");
+}
+
+TEST(InjectChanges, WhatWeakensTheOptionsGetsAWarning) {
+    const std::string route =
+        "route = [{ name = 'pay', listener = 'inbound', match.path = '/pay', cluster = 'app' }]";
+    const Output out(shop(), changing(route, {.keys_secret = "keys", .leader = true, .control = "core"}));
+    EXPECT_PART(out.notes, "route pay leads to the application without keys");
+    EXPECT_PART(out.notes, "add leader_guard");
+    EXPECT_PART(out.notes, "a rolled-out version overrides");
+    EXPECT_PART(
+        Output(Output(shop(), {.keys_secret = "keys"}).text, changing("node.service = 'other'")).notes,
+        "a retry across this change may be executed twice");
+}
+
+}  // namespace
+}  // namespace outrider::cli::injection
