@@ -1,5 +1,5 @@
 // Which requests are traced, and what the upstream gets to know of it. What traceparent holds otherwise is
-// integration/proxy/test_framing_roundtrip.py's.
+// integration/proxy/http1/test_framing_roundtrip.py's.
 #include <gtest/gtest.h>
 
 #include "tests/filters/filter_fixture.h"

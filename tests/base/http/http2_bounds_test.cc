@@ -1,4 +1,4 @@
-// Tests the pure limits of an HTTP/2 connection with explicit time. integration/proxy/test_http2_bounds.py
+// Tests the pure limits of an HTTP/2 connection with explicit time. integration/proxy/http2/test_http2_bounds.py
 // attacks a real connection.
 #include <gtest/gtest.h>
 

@@ -139,7 +139,7 @@ def test_health_checks(tmp_path):
 
 def test_the_complete_example(tmp_path):
     """examples/unix-sockets.toml in a folder of the test, with the ledger as its application."""
-    example = pathlib.Path(__file__).parents[2] / "examples/unix-sockets.toml"
+    example = pathlib.Path(__file__).parents[3] / "examples/unix-sockets.toml"
     config, folder, port = tmp_path / "sidecar.toml", f"unix:{tmp_path}", free_port()
     config.write_text(example.read_text().replace("unix:/run/outrider",
                                                   folder).replace("0.0.0.0:8080", f"127.0.0.1:{port}"))

@@ -11,7 +11,7 @@ import pytest
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 
-INTEGRATION = pathlib.Path(__file__).parents[1]
+INTEGRATION = pathlib.Path(__file__).parents[2]
 PREAMBLE = """\
 import os, pathlib, signal, subprocess, pytest
 from harness import not_applicable

@@ -403,7 +403,7 @@ def test_run_with_port_0_says_which_port_it_took(written):
 
 # ---- schema ------------------------------------------------------------------------------------------------
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, route
 
-ROOT = pathlib.Path(__file__).parents[2]
+ROOT = pathlib.Path(__file__).parents[3]
 pytestmark = [
     pytest.mark.nightly,
     pytest.mark.realtime,
