@@ -63,7 +63,8 @@ def measure_one(session, database_url, server=None, path="/orders", middleware="
         wait_for_port(port, own[0])
         if store is not None:
             peer = KeyedPeer(Variant(NAME, store), dataclasses.replace(session.place, backend=port), "24h")
-            own.append(peer.start(None) or sys.exit(f"bench/idempotency: no sidecar; see {peer.log} (--keep)"))
+            own.append(peer.start(None)
+                       or sys.exit(f"bench/idempotency: no sidecar; see {peer.log} (--keep)"))
             stack.callback(own[1].stop)
             port = peer.port
 

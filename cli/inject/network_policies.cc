@@ -28,9 +28,10 @@ Json own_labels(const Workload& workload) {
     const Json& selected = at(workload.object(), "spec", "selector", "matchLabels");
     if (!selected.empty()) return selected;
 
-    // The labels of --control must not count, or a second injection would give other selectors.
+    // The labels that inject adds must not count, or a second injection would give other selectors.
     Json labels = workload.labels();
     if (labels.is_object()) {
+        labels.erase(kServiceLabel);
         labels.erase(kGossipLabel);
         labels.erase(kQuorumClientLabel);
     }

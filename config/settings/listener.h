@@ -18,8 +18,8 @@ struct ListenerSettings {
     HostPort listen;
     Duration header_timeout = 10s;
     Duration idle_timeout = 75s;
-    std::optional<Duration> body_idle_timeout;
-    std::optional<Bytes> min_body_rate;
+    std::optional<Duration> body_idle_timeout{};
+    std::optional<Bytes> min_body_rate{};
     Bytes min_read_rate{500};
     Bytes max_header_bytes{32 * 1024};
     std::uint32_t max_headers = 100;
@@ -40,7 +40,7 @@ struct ListenerSettings {
 
     // Without a value, a path stays unchanged, unless an application could read it as a path of another
     // route.
-    std::optional<bool> normalize_path;
+    std::optional<bool> normalize_path{};
 
     bool half_close = false;
     tls::Mode tls = tls::Mode::kOff;

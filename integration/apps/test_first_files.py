@@ -1,16 +1,33 @@
 """Runs the files that a new user copies first: the README's, and those for weights and rate limits."""
 import collections
+import os
 import re
+import subprocess
 
 import pytest
 
 from apps.real_servers import DOCS
 from apps.recipes import configuration
-from harness import clock
-from harness.keyed import assert_replay, listed, post
+from harness import Process, accepts, clock, free_port, toml_table
+from harness.built import PROGRAM
+from harness.keyed import assert_replay, keyed_body, listed, post
 from harness.postgres import MISSING, Postgres
 from harness.sidecar import Sidecar, app, apps, request_bytes
 from harness.wire import RawClient
+
+
+class Ledger(Process):
+    name = "ledger"
+
+    def __init__(self, port):
+        super().__init__()
+        self.port = port
+
+    def command(self):
+        return [PROGRAM, "ledger", "--listen", f"127.0.0.1:{self.port}"]
+
+    def ready(self):
+        return accepts(self.port)
 
 
 def running(text, **options):
@@ -33,6 +50,18 @@ def test_the_readme_stops_duplicates_at_one_replica_and_then_at_two(tmp_path):
         with running(text, environment=environment) as one, running(text, environment=environment) as two:
             first = post(one, "order-1")
             assert_replay(post(two, "order-1"), first)
+
+
+def test_the_readme_begins_with_a_real_terminal(tmp_path):
+    lines = re.search(r"```console\n(.*?)```", (DOCS.parent / "README.md").read_text(), re.S)[1].splitlines()
+    port = free_port()
+    store = toml_table("[store.keys]", {"kind": "log", "path": str(tmp_path / "keys")})
+    with Ledger(port), Sidecar(keyed_body(port) + store) as sidecar:
+        script = "\n".join(line[2:] for line in lines if line.startswith("$ "))
+        script = script.replace("pay 3000", f"pay {port}").replace("pay 8080", f"pay {sidecar.port}")
+        output = subprocess.check_output(["sh", "-c", script], text=True, timeout=clock.DEADLINE,
+                                         env={"PATH": os.environ["PATH"]})
+    assert output.splitlines() == [line for line in lines if not line.startswith("$ ")]
 
 
 def test_the_production_recipe_bounds_what_a_stranger_stores_and_serves_only_its_paths(tmp_path):

@@ -1,4 +1,7 @@
-"""A shop with two replicas, for proxy/mixed/test_features_in_surroundings.py. Its applications record each order that they execute."""
+"""A shop with two replicas, for proxy/mixed/test_features_in_surroundings.py.
+
+Its applications record each order that they execute.
+"""
 import collections
 import concurrent.futures
 import contextlib

@@ -119,8 +119,9 @@ def test_a_stalled_disk_refuses_new_keys_and_lets_executed_requests_end(tmp_path
             with posted(sidecar, "late") as late:
                 wait_until(disk.delayed)
                 gate.open()
-                assert store_page(sidecar)["works"], "the page responds before operation_timeout"
-                clock.advance(10)
+                clock.advance(60)
+                assert store_page(sidecar)["works"], "the whole process may have been frozen"
+                clock.advance(5)
                 problem_of(late.response(), 503, "store")
             first = executed.response()
             problem_of(post(sidecar, "new"), 503, "store")

@@ -10,7 +10,7 @@ import pytest
 
 from harness.clock import DEADLINE
 from harness.key_schema import (ATTEMPT, ISOLATIONS, LEASE, SECOND, WINDOW, Key, assert_one_booking_each,
-                                count_unknown, keep_up, listed)
+                                count_unknown, listed)
 from harness.postgres import MISSING, SCHEMA, Postgres, query
 from harness.sidecar import wait_until
 

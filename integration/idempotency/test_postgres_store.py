@@ -90,7 +90,8 @@ def test_the_connections_do_not_grow_with_the_workers(server, workers, store, co
         assert store_page(sidecar)["workers_connected"] == workers
         with contextlib.closing(server.connect(autocommit=False)) as locker, contextlib.ExitStack() as stack:
             query(locker, "LOCK outrider.keys")
-            wait_until(lambda: stack.enter_context(posted(sidecar, fresh_key())) and sessions() == connections,
+            wait_until(lambda: stack.enter_context(posted(sidecar, fresh_key()))
+                       and sessions() == connections,
                        interval=0.05)
             for _ in range(8):
                 stack.enter_context(posted(sidecar, fresh_key()))

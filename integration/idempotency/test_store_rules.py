@@ -168,7 +168,7 @@ def test_a_key_that_was_executed_is_never_executed_again(subject):
     with endpoints(closes) as (app,):
         sidecar = subject.serve(app.port)
         key = cut(sidecar)
-        assert "`outrider keys resolve`" in problem_of(post(sidecar, key), 409, "unknown")["detail"]
+        assert "outrider" not in problem_of(post(sidecar, key), 409, "unknown")["detail"]
         resolve(sidecar, key, "--executed")
         assert "status 0" not in problem_of(post(sidecar, key), 409, "done")["detail"]
         problem_of(post(sidecar, key, fields=[("Authorization", "new")]), 409, "other-credentials")
@@ -334,7 +334,7 @@ def test_mistakes_change_nothing(subject):
         for fields in ([("Origin", "http://evil.example")], [("Via", "1.1 proxy")]):
             assert sidecar.admin(path + "?outcome=executed", "POST", fields).status == 403
         assert [sidecar.admin(path, method).status for method in ("POST", "GET")] == [400, 405]
-        for query in ("?force", "?outcome=executed&force", "?outcome=not-executed&force=false"):
+        for query in ("?force", "?outcome=executed&force", "?outcome=not-executed&force=no"):
             assert sidecar.admin(path + query, "POST").status == 400
         assert [sidecar.admin("/idempotency/" + rest).status
                 for rest in ("keys?state=lost", "keys/%zz", "absent")] == [400, 400, 404]

@@ -42,7 +42,8 @@ def test_an_incomplete_directory_gets_a_warning_and_is_ignored_by_git(tmp_path):
     (tmp_path / "control.secret").write_text("c" * 32)
     assert "will not match" in run("secrets", "--dir", tmp_path, "core").stderr
     assert (tmp_path / ".gitignore").read_text().split() == list(FILES)
-    assert run("secrets", "--dir", tmp_path, "core").stderr == ""
+    (note,) = run("secrets", "--dir", tmp_path, "core").stderr.splitlines()
+    assert "these namespaces trust each other" in note
 
 
 def test_existing_values_stay_and_the_private_key_is_left_out(tmp_path):

@@ -178,9 +178,9 @@ void Archiver::measure_disk(std::uint64_t log_bytes) {
 
     // Even an empty file system uses a part of its size. In a pool, as with ZFS, other files shrink that
     // size.
-    const std::uint64_t size = volume.used_bytes + volume.free_bytes;
+    if (measured) volume_bytes_ = std::max(volume_bytes_, volume.used_bytes + volume.free_bytes);
     disk_bytes_max_ = limit_within(room_bytes_);
-    unshared_bytes_max_ = std::max({unshared_bytes_max_, disk_bytes_max_, limit_within(size / 8 * 7)});
+    unshared_bytes_max_ = std::max(disk_bytes_max_, limit_within(volume_bytes_ / 8 * 7));
 }
 
 std::uint64_t Archiver::log_reserve() const {

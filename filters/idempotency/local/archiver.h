@@ -116,6 +116,7 @@ class Archiver {
     IdempotencyTable& table_;
     Archive& archive_;
     const Options options_;
+    std::uint64_t volume_bytes_ = 0;  // the largest size so far
     Instant now_{};
 
     // These are the store's limit, and what that limit would be on an otherwise empty disk.

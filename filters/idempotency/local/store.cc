@@ -145,7 +145,14 @@ void LocalStore::status(std::function<void(StoreStatus)> done) {
 Instant LocalStore::stalls_at(Instant now) const {
     if (settings_.kind != config::StoreKind::kLog) return Instant::max();
     const Instant oldest_work = std::min(busy_since_.load(), queued_at_.load());
-    return std::min(std::max(oldest_work, loaded_at_.load()), now) + settings_.operation_timeout;
+    const Duration half = settings_.operation_timeout / 2;
+    const Instant halfway = std::min(std::max(oldest_work, loaded_at_.load()), now) + half;
+    if (now < halfway) return halfway;
+
+    // The whole process may have been frozen, and the disk be healthy. So the second half of the wait begins
+    // only when some thread sees that the first one has passed.
+    if (suspected_at_.load() < halfway) suspected_at_ = now;
+    return suspected_at_.load() + half;
 }
 
 std::string LocalStore::stall_problem() const {

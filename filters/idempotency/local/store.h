@@ -95,7 +95,7 @@ class LocalStore final : public Store {
     void ask(Duration wait, std::function<void(Result<T>)> done, Work work);
 
     // Any thread may call these functions. enqueue() leaves `commands` empty. stalls_at() returns the
-    // earliest time at which the store can be stalled.
+    // time at which to ask again, which has passed if the store is stalled.
     Instant stalls_at(Instant now) const;
     bool stalled(Instant now) const { return now >= stalls_at(now); }
     std::string stall_problem() const;
@@ -136,6 +136,7 @@ class LocalStore final : public Store {
     std::atomic<Instant> busy_since_{Instant::max()};
     std::atomic<Instant> queued_at_{Instant::max()};
     std::atomic<Instant> loaded_at_{Instant::max()};
+    mutable std::atomic<Instant> suspected_at_{Instant::min()};  // see stalls_at()
     const Instant opened_at_ = uv::read_clock();
 
     // Counts the outstanding commands for which no request waits any more.

@@ -635,7 +635,7 @@ def test_a_slow_request_does_not_stop_the_others(own):
         assert slow.response().status == 200
 
 
-@pytest.mark.parametrize("path,status", [("/reload?dry_run", 200), ("/nonsense", 404)])
+@pytest.mark.parametrize("path,status", [("/reload?dry_run", 400), ("/nonsense", 404)])
 def test_expect_100_continue_gets_its_interim_response(own, path, status):
     """Expect: 100-continue (RFC 9110 section 10.1.1): without the 100 a client waits, a second in curl's
     case."""

@@ -84,8 +84,8 @@ def test_real_responses_fit_the_document(shop):
     group = {"secret": "s" * 32, "backend": "control"}
     body = (keyed_body(shop.port) + STORE
             + toml_table("[leadership.books]", group)
-            + toml_table("[leadership.shards]", {**group, "partitions": 2})
-            + toml_table("[gossip]", {"listen": f"127.0.0.1:{free_port()}", "secret": "g" * 32}))
+            + toml_table("[leadership.shards]", {**group, "partitions": 2, "partition_by": "header:X-A"})
+            + toml_table("[gossip]", {"listen": f"127.0.0.1:{free_port()}", "keys": ["g" * 32]}))
     with Service(OutriderCluster(1)) as service:
         sidecar = service.new("ledger-0", body).start()
         client = Client(sidecar)

@@ -1,5 +1,5 @@
-// Tests the pure limits of an HTTP/2 connection with explicit time. integration/proxy/http2/test_http2_bounds.py
-// attacks a real connection.
+// Tests the pure limits of an HTTP/2 connection with explicit time.
+// integration/proxy/http2/test_http2_bounds.py attacks a real connection.
 #include <gtest/gtest.h>
 
 #include "base/http2/bounds.h"

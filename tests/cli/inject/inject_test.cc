@@ -202,7 +202,8 @@ TEST(Inject, LabelsThePodButNotASelectorWithTheSameAnchor) {
     const std::string after =
         replaced(deployment(), "labels: {", "labels: &l {") + "  selector: { matchLabels: *l }\n";
     for (const Output& out : {Output(before), Output(after)}) {
-        EXPECT_VALUE(at(out.pod_template(), "metadata", "labels"), "{ app: shop, outrider/sidecar: 'true' }");
+        EXPECT_VALUE(at(out.pod_template(), "metadata", "labels"),
+                     "{ app: shop, outrider/sidecar: 'true', outrider/service: shop }");
         EXPECT_VALUE(at(out.objects[0], "spec", "selector", "matchLabels"), "app: shop");
     }
 }

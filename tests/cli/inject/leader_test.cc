@@ -30,7 +30,7 @@ TEST(InjectLeader, GuardsTheRouteByALeaseThatOnlyItsOwnAccountMayUse) {
                  " verbs: [get, watch, create, update] }]");
     EXPECT_EQ(out.object("RoleBinding")["roleRef"]["name"], out.object("Role")["metadata"]["name"]);
     EXPECT_VALUE(out.object("RoleBinding")["subjects"], "[{ kind: ServiceAccount, name: shop-outrider }]");
-    EXPECT_PART(inject(out.text, {})->notes.front(), "idempotency keys are off");
+    EXPECT_PART(testing::PrintToString(inject(out.text, {})->notes), "idempotency keys are off");
     EXPECT_TRUE(Output(shop(), {.keys_secret = "keys", .leader = true}).settings.routes.at(0).idempotency);
 }
 
@@ -66,7 +66,7 @@ TEST(InjectLeader, AHandOverWaitsForEachRequestThatFitsTheGracePeriod) {
             deployment("ports: [{ containerPort: 80 }]" + hook, "terminationGracePeriodSeconds: 300"),
             {.leader = true});
         EXPECT_EQ(out.settings.drain.timeout, 300s);
-        EXPECT_EQ(out.pod()["terminationGracePeriodSeconds"], 310);
+        EXPECT_EQ(out.pod()["terminationGracePeriodSeconds"], hook.empty() ? 310 : 320);
     }
 }
 

@@ -216,24 +216,28 @@ TEST_F(LocalArchive, TakesHalfOfTheRoomByDefaultAndNeverMoreThanTheDiskHas) {
 
 TEST_F(LocalArchive, ANeighbourCostsOnlyResponsesOlderThanAnHourAndThenNewKeys) {
     constexpr std::uint64_t kSize = 64 << 20;
-    bool filled = false;
+    std::uint64_t neighbour = 0;
     store_.measure_volume = [&] {
-        return filled ? Volume{kSize, 0} : Volume{disk_.used(), kSize - disk_.used()};
+        const std::uint64_t used = std::min(disk_.used() + neighbour, kSize);
+        return Volume{used, kSize - used};
     };
     restart();
     fill(0, 200, 10'000);
     store_.pass_time(2h);
     fill(200, 500, 10'000);
-    filled = true;
+    neighbour = kSize - disk_.used();
     store_.pass_time(1min);
     restart();
     EXPECT_EQ(replayed(0, 190), 0u);
-    EXPECT_EQ(replayed(200, 500), 300u);
-    EXPECT_NE(result_in<StoreFull>(store_.ask(500)), nullptr);
+    std::uint64_t next = 500;
+    while (next < 1000 && pay(next, 10'000))
+        ++next;
+    EXPECT_EQ(replayed(200, next), next - 200);
+    ASSERT_NE(result_in<StoreFull>(store_.ask(next)), nullptr);
     EXPECT_THAT(status().problem, HasSubstr("other files fill the disk"));
-    filled = false;
+    neighbour = 0;
     store_.pass_time(2s);
-    EXPECT_TRUE(pay(500));
+    EXPECT_TRUE(pay(next));
 }
 
 TEST_F(LocalArchive, AMissingPackIsNoticedUnlessItHasExpired) {
@@ -450,8 +454,8 @@ TEST_F(LocalArchive, NoPowerLossWhileFilesAreDeletedOrAKeyIsFreedLosesAnotherKey
         disk_.die_after(changes);
         const bool freed = resolve(10, Resolution::kForceNotExecuted).ok();
         free = 0;
-        store_.time += 1h;
-        store_.pass_time(3min);
+        for (const auto time : {3min, 60min, 1min})
+            store_.pass_time(time);
         died = disk_.dead();
         free = 8 << 20;
         restart();
