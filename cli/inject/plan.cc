@@ -94,15 +94,17 @@ InjectPlan earlier_options(const Workload& workload) {
 void choose_keys(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     std::string choice = workload.annotation(kKeysAnnotation);
     if (choice.empty()) choice = text_of(at(workload.object(), "metadata", "annotations", kKeysAnnotation));
-    if (choice.empty()) choice = options.keys_secret;
-    plan.no_keys = choice == "none" || options.no_keys;
+    if (choice.empty() && options.keys_secret != "none") choice = options.keys_secret;
+    plan.no_keys = choice == "none" || options.keys_secret == "none" || options.no_keys;
     if (choice == "none") {
         // A user's own file may still need the variable.
-        if (!plan.own_file) plan.keys_secret.clear();
+        if (plan.own_file || plan.keys_secret.empty()) return;
+        workload.warn("its store is removed: a request that is sent twice is executed twice");
+        plan.keys_secret.clear();
         return;
     }
     if (choice.empty()) {
-        if (options.no_keys && !plan.keys_secret.empty())
+        if (plan.no_keys && !plan.keys_secret.empty())
             workload.note(fmt::format("keeps its store; the pod annotation `{}: none` turns keys off",
                                       kKeysAnnotation));
         return;
@@ -354,6 +356,9 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     plan.settings = std::move(*loaded);
     if (plan.changes.empty()) return;
 
+    if (!plan.keys_secret.empty() && plan.file.find(kKeysVariable) == std::string::npos)
+        throw InjectRefusal{
+            "--config-file must not change the store's `url`, which comes from --keys-secret"};
     refuse_collisions(workload, plan);
     plan.status_port = plan.settings->admin.status_listen.value_or(config::HostPort{}).port;
     if (plan.inbound && inbound_path(*plan.settings, plan.port).port != plan.port)

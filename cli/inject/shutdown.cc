@@ -24,7 +24,11 @@ std::optional<Duration> commanded_sleep(const Json& container) {
     for (const Json& word : items_of(at(container, "lifecycle", "preStop", "exec", "command")))
         line += text_of(word) + " ";
 
-    std::istringstream words(line.substr(0, line.find_first_of(";&")));
+    const std::size_t end = std::min(line.find_first_of(";&"), line.size());
+    const bool in_background = line.substr(end, 1) == "&" && line.substr(end, 2) != "&&";
+    if (in_background) return std::nullopt;
+
+    std::istringstream words(line.substr(0, end));
     std::string program;
     std::string argument;
     words >> program >> argument;

@@ -27,9 +27,15 @@ std::string several_pods(const Workload& workload) {
 void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
     if (plan.inbound && !plan.own_file && !plan.no_keys && plan.settings->stores.empty())
         workload.note("idempotency keys are off: a request that is sent twice is executed twice");
-    if (!plan.keys_secret.empty() && !plan.own_file && plan.inbound)
+    const bool shares_keys = !plan.keys_secret.empty() && !plan.own_file && plan.inbound;
+    if (shares_keys && !plan.changes.empty() && !plan.settings->node.service.ends_with("." + plan.service)) {
+        workload.warn(
+            "the keys belong to node.service of --config-file; it must be the same in all pods, and must not "
+            "change");
+    } else if (shares_keys) {
         workload.note("the keys belong to the pod's namespace and the Service " + plan.service +
                       "; if you rename that Service, inject afterwards");
+    }
     const std::string pods = several_pods(workload);
     if (pods.empty() || !plan.settings) return;
     for (const config::StoreSettings& store : plan.settings->stores) {
@@ -58,7 +64,9 @@ void warn_about_lost_keys(const Workload& workload, const InjectPlan& plan) {
 
 // A new route comes first, and inherits nothing from the route that the options have set up.
 void warn_about_changes(const Workload& workload, const InjectPlan& plan) {
+    bool hides_own_route = plan.inbound;
     for (const auto& [route, cluster] : config::reachable_clusters(*plan.settings)) {
+        if (route->name == "app") hides_own_route = false;
         if (!plan.upstream || (cluster->name != "app" &&
                                !config::is_local_destination(
                                    cluster->endpoints.empty() ? "" : cluster->endpoints.front().host)))
@@ -80,6 +88,8 @@ void warn_about_changes(const Workload& workload, const InjectPlan& plan) {
             workload.note("route " + route->name +
                           " has `fence`, so its store must be the application's PostgreSQL");
     }
+    if (hides_own_route)
+        workload.warn("a route of --config-file takes all requests from the route app; check its `match`");
     if (!plan.control.empty()) {
         workload.warn(
             "a rolled-out version overrides the routes and clusters of --config-file; `outrider ctl "

@@ -176,7 +176,7 @@ def test_another_cluster_at_a_masters_address_is_used_only_when_ours_is_gone(bac
         assert {once_available(sidecar, key).status for key in KEYS} == {200}
         (moved,), stranger = ours.others, theirs.owner
         moved.kill()
-        stranger.ask("CONFIG", "SET", "port", moved.port)
+        stranger.ask("CONFIG", "SET", "port", moved.port, "cluster-announce-port", moved.port)
         stranger.port = moved.port
         sidecar.wait_for_log("knows no node of this store's cluster")
         clock.sleep(8)

@@ -195,7 +195,7 @@ def test_the_first_row_shows_what_is_wrong(scene):
 @pytest.mark.parametrize("neighbour", ['namespace="prod",job="catalog"', 'namespace="staging",job="pay"'])
 def test_a_busy_neighbour_hides_no_failing_service(tmp_path, neighbour):
     page = (pathlib.Path(__file__).parents[2] / "docs/reference/metrics.md").read_text()
-    rules = re.search(r"```yaml\n(groups:.*?)```", page, re.S)[1]
+    rules = "groups:" + "".join(re.findall(r"```yaml\ngroups:(.*?)```", page, re.S))
     assert all(labels.startswith("namespace, job") for labels in re.findall(r" by \((.*?)\)", rules))
 
     def series(labels, requests, failures, generation):

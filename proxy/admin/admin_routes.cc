@@ -17,7 +17,7 @@ enum RouteOption : unsigned {
     kStatus = 2,  // also on status_listen
 
     // The arguments of this GET are checked like those of a POST. After a mistyped ?for, a job would take the
-    // 200 as a promise that the lead lasts.
+    // 200 as a promise that the lead lasts. After a mistyped ?state, a script would resolve all keys.
     kStrict = 4,
 };
 }  // namespace
@@ -181,7 +181,7 @@ const std::vector<Admin::Route>& Admin::routes() {
           .summary = "stores of idempotency keys: whether they work, how full, how old",
           .response = "Stores"}},
         {&Admin::list_keys,
-         kHtml,
+         kHtml | kStrict,
          {.method = "GET",
           .path = "/idempotency/{store}",
           .summary = "a page of the store's keys, in no order; it may be empty, or repeat a key",

@@ -462,6 +462,7 @@ TEST(ConfigStore, EachKindHasItsDefaults) {
     StoreSettings log = memory;
     log.kind = StoreKind::kLog;
     log.path = "/k";
+    log.operation_timeout = 10s;
     EXPECT_EQ(store_of(storing("kind = \"log\"\npath = \"/k/\"")), log);
     StoreSettings redis = memory;
     redis.kind = StoreKind::kRedis;
@@ -471,7 +472,6 @@ TEST(ConfigStore, EachKindHasItsDefaults) {
     EXPECT_EQ(memory.max_waiting, 10000u);
     EXPECT_EQ(log.max_disk, Bytes{0});
     EXPECT_EQ(log.sync, SyncMode::kGroup);
-    EXPECT_EQ(log.operation_timeout, Duration(10s));
     EXPECT_EQ(redis.operation_timeout, Duration(1s));
     EXPECT_EQ(redis.connect_timeout, Duration(1s));
     EXPECT_EQ(redis.prefix, "outrider:");
@@ -482,6 +482,7 @@ TEST(ConfigStore, EveryKeyIsRead) {
     log.name = "s";
     log.kind = StoreKind::kLog;
     log.path = "./keys";
+    log.operation_timeout = 10s;
     log.max_memory = Bytes{1ull << 40};
     log.max_waiting = 0;
     log.max_disk = Bytes{1 << 30};

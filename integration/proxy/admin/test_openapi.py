@@ -73,6 +73,7 @@ def test_a_change_with_an_undeclared_argument_does_nothing(shop):
                 assert "no body" in client.call(path, 400, b"dry_run=1")["detail"]
         for query in "dry_run=", "dry_run=yes", "dry_run=0&dry_run", "allow", "allow=key", "=dry_run":
             client.call("/reload?" + query, 400)
+        client.call("/idempotency/keys?stat=unknown", 400)
         client.call(paid + "/resolve?outcome=not-executed&force&dry_run", 400)
         client.call(paid + "/resolve?outcome=not-executed&force=false", 409)
         assert sidecar.admin(paid + "/forget", "POST").status == 404

@@ -260,6 +260,7 @@ TEST(InjectShutdown, AShortPauseGrowsAndAnotherHookStays) {
     const Output shell = with("{ exec: { command: [/bin/sh, -c, 'sleep 25; quit'] } }");
     EXPECT_EQ(shell.settings.drain.delay, seconds(20));
     EXPECT_FALSE(shell.says("preStop"));
+    EXPECT_TRUE(with("{ exec: { command: [sh, -c, 'sleep 25 & quit'] } }").says("preStop"));
     const Output own = with("{ exec: { command: [quit] } }");
     EXPECT_VALUE(own.app()["lifecycle"]["preStop"], "exec: { command: [quit] }");
     EXPECT_TRUE(own.says("must wait 10 s"));

@@ -45,6 +45,7 @@ TEST(InjectKeys, TheAnnotationDecidesAndNoOptionRemovesAStore) {
               "own");
     EXPECT_EQ(secret_of(Output(annotated(shop(), "outrider/keys-secret: none"), {.keys_secret = "all"})), "");
     EXPECT_EQ(secret_of(Output(Output(shop(), {.keys_secret = "all"}).text, {.no_keys = true})), "all");
+    EXPECT_EQ(secret_of(Output(Output(shop(), {.keys_secret = "all"}).text, {.keys_secret = "none"})), "all");
 }
 
 TEST(InjectKeys, AnOldMemoryStoreIsNeverDroppedSilently) {
@@ -88,6 +89,7 @@ TEST(InjectChanges, TablesMergeByKeyAndRoutesByNameWithNewOnesFirst) {
 TEST(InjectChanges, AMistakeIsRefused) {
     EXPECT_PART(error_message(canonical_changes("a = ", "shop.toml")), "shop.toml:1:");
     EXPECT_PART(refusal(shop(), changing("log.levle = 'debug'")), "levle");
+    EXPECT_PART(refusal(shop(), changing("store.keys.url = 'redis://other'")), "comes from --keys-secret");
     EXPECT_PART(refusal(shop(), changing("listener = [{ name = 'inbound', listen = '[::]:81' }]")),
                 "must not change");
     EXPECT_PART(refusal(Output(shop(), {.config = "own"}).text, changing("")), "your own file");
@@ -99,6 +101,13 @@ TEST(InjectChanges, WhatWeakensTheOptionsGetsAWarning) {
     const Output out(shop(), changing(route, {.keys_secret = "keys", .leader = true, .control = "core"}));
     EXPECT_PART(out.notes, "route pay leads to the application without keys");
     EXPECT_PART(out.notes, "add leader_guard");
+    EXPECT_PART(
+        Output(shop(), changing(replaced(route, "match.path = '/pay'", "match.methods = ['POST']"))).notes,
+        "without keys");
+    EXPECT_PART(
+        testing::PrintToString(inject(shop(), changing(replaced(route, "match.path = '/pay',", "")))->notes),
+        "check its `match`");
+    EXPECT_PART(Output(shop(), changing("node.service = '${POD_NAME}'")).notes, "the same in all pods");
     EXPECT_PART(out.notes, "a rolled-out version overrides");
     EXPECT_PART(
         Output(Output(shop(), {.keys_secret = "keys"}).text, changing("node.service = 'other'")).notes,

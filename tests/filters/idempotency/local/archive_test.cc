@@ -454,9 +454,12 @@ TEST_F(LocalArchive, NoPowerLossWhileFilesAreDeletedOrAKeyIsFreedLosesAnotherKey
         disk_.die_after(changes);
         const bool freed = resolve(10, Resolution::kForceNotExecuted).ok();
         free = 0;
-        for (const auto time : {3min, 60min, 1min})
-            store_.pass_time(time);
+        store_.pass_time(3min);
+        store_.time += 1h;
+        store_.pass_time(1min);
         died = disk_.dead();
+        if (!died) disk_.die_after(UINT64_MAX);
+        ASSERT_TRUE(died || !replays(11)) << "the full disk has cost a response";
         free = 8 << 20;
         restart();
         ASSERT_TRUE(pay(10) || !freed);
@@ -465,7 +468,6 @@ TEST_F(LocalArchive, NoPowerLossWhileFilesAreDeletedOrAKeyIsFreedLosesAnotherKey
         ASSERT_TRUE(replays(19));
         ASSERT_THAT(status().damage, testing::IsEmpty());
     }
-    EXPECT_FALSE(replays(11));
 }
 
 TEST_F(LocalArchive, AListingMissesNoKeyWhileKeysMove) {
