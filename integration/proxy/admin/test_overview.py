@@ -164,6 +164,8 @@ def test_top_prints_once_when_stdout_is_no_terminal(pair):
         assert done.returncode == 0 and "\x1b" not in done.stdout
         assert "Cluster app: 1 of 2 endpoints out, since 20" in done.stdout
         assert re.search(rf"{pair.bad} +3 +\d+ +ejected: 3 failures in a row", done.stdout), done.stdout
+        assert max(map(len, done.stdout.splitlines())) <= 100
+    assert json.loads(run("top", "--json", "--admin", f"127.0.0.1:{pair.admin_port}").stdout)["alerts"]
 
 
 def test_top_and_the_plain_tables_show_leaders_members_the_version_and_certificates():

@@ -8,7 +8,9 @@ import pytest
 from harness import clock, not_applicable
 from harness.browser import MISSING, Browser
 from harness.clock import DEADLINE
+from harness.keyed import keyed_body, post
 from harness.on_call import EVIL, eject, equipped_sidecar, evil_sidecar, half_healthy
+from harness.resilience import closes, echo
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
 pytestmark = [
@@ -55,6 +57,17 @@ def test_the_first_paint_takes_less_than_100_ms(pair, browser):
         return times[-1] < 100
 
     wait_until(quick, 30, f"a first paint within 100 ms (in ms: {times})")
+
+
+def test_replayed_retries_and_unknown_keys_are_near_the_top(browser):
+    with (app(script=lambda call: (closes if call.request.target == b"/cut" else echo)(call)) as shop,
+          Sidecar(keyed_body(shop.port) + '[store.keys]\nkind = "memory"\n') as sidecar):
+        for key in ["paid"] * 8 + ["cut"]:
+            post(sidecar, key, f"/{key}")
+        browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
+        wait_until(lambda: 'key "cut"' in browser.text("#now") and "Retries replayed" in browser.text())
+        assert browser.text("#keys td:nth-child(4)") == "7"
+        assert browser.run("return document.getElementById('keys').getBoundingClientRect().bottom") < 800
 
 
 def test_the_keyboard_alone_opens_a_route(pair, browser):

@@ -442,3 +442,11 @@ def test_the_schema_accepts_a_word_from_the_environment(schema):
 ])
 def test_the_schema_refuses_a_mistake(schema, text, keyword):
     assert [error.validator for error in schema.iter_errors(tomllib.loads(text))] == [keyword]
+
+
+def test_help_and_version_are_commands_too_and_each_command_has_a_group():
+    assert run("version").stdout == run("--version").stdout
+    for words in (), ("keys", "resolve"):
+        assert run("help", *words).stdout == run(*words, "--help").stdout
+    assert run("help", "nonsense").returncode == 2
+    assert "Subcommands:" not in run("help").stdout
