@@ -45,7 +45,8 @@ def test_a_frozen_server_refuses_requests_and_keeps_no_claim_of_theirs(server, p
 
 
 def test_a_frozen_process_cannot_commit_a_claim_after_its_release(server):
-    with sidecar_on(server.url(), operation_timeout="1s") as sidecar:
+    """The worker has one connection, so its next payment shows that it has reset the frozen one."""
+    with sidecar_on(server.url(), operation_timeout="1s", store={"max_connections": 2}) as sidecar:
         assert_works(sidecar)
         (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'claim'")
         os.kill(pid, signal.SIGSTOP)
@@ -58,14 +59,27 @@ def test_a_frozen_process_cannot_commit_a_claim_after_its_release(server):
         assert rows_of(server, key) == []
 
 
-def test_a_locked_table_does_not_pile_up_connections(server):
-    with sidecar_on(server.url(), operation_timeout="300ms") as sidecar:
+def test_other_keys_pass_a_frozen_process_but_the_release_of_its_claim_does_not(server):
+    with sidecar_on(server.url(), operation_timeout="3s") as sidecar:
+        assert_works(sidecar)
+        (pid,), = server.sql(f"SELECT pid {SESSIONS} AND query ~ 'claim'")
+        os.kill(pid, signal.SIGSTOP)
+        key = fresh_key()
+        problem_of(post(sidecar, key), 503, "store")
+        assert post(sidecar, fresh_key()).status == 200
+        os.kill(pid, signal.SIGCONT)
+        assert_works(sidecar, key)
+
+
+@pytest.mark.parametrize("limit", [2, 4])
+def test_a_locked_table_does_not_pile_up_connections(server, limit):
+    with sidecar_on(server.url(), operation_timeout="300ms", store={"max_connections": limit}) as sidecar:
         assert_works(sidecar)
         with contextlib.closing(server.connect(autocommit=False)) as locker:
             query(locker, "LOCK outrider.keys")
             for _ in range(20):
                 problem_of(post(sidecar, fresh_key()), 503, "store")
-            wait_until(lambda: server.sql(f"SELECT count(*) {SESSIONS}") == [(2,)], DEADLINE, "two sessions")
+            wait_until(lambda: 2 <= len(server.sql(f"SELECT 1 {SESSIONS}")) <= limit, DEADLINE, "the limit")
         assert_works(sidecar)
 
 
