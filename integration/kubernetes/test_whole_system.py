@@ -164,5 +164,6 @@ def test_two_quorums_refuse_each_other_and_an_uninstall_leaves_nothing(tmp_path)
         for title in "The sidecars", "The quorum":
             operator.run(*Section("kubernetes-uninstall", title).commands)
         kinds = "all,secret,configmap,serviceaccount,role,rolebinding,networkpolicy,lease,namespace"
-        assert not re.findall(".*(?:outrider|lease.coordination).*", operator.run(f"kubectl get {kinds} -o name"))
+        left = operator.run(f"kubectl get {kinds} -o name")
+        assert not re.findall(".*(?:outrider|lease.coordination).*", left)
         assert operator.shop.fetch("shop", 80, "/healthz")[0] == 200

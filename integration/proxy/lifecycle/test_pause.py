@@ -96,6 +96,12 @@ def paused(keep, sidecar, *options):
     return pause
 
 
+def wait_until_holding(sidecar, times=1):
+    """The log's line comes before the workers know of the pause. Their next report comes after that."""
+    wait_for_log(sidecar, "pause: holding", times)
+    sidecar.json("/clusters")
+
+
 def all_closed(app):
     return app.wait_for(lambda: all(one.closed_by_proxy.is_set() for one in app.connections), 20)
 
@@ -113,7 +119,8 @@ def test_a_restart_from_beginning_to_end(keep, app, send, mode):
     for _ in range(4):
         assert send(sidecar, "/idle").response().status == 200
     pause = keep(Pause(sidecar))
-    wait_for_log(sidecar, "pause: holding the requests of cluster app for at most 1m")
+    wait_until_holding(sidecar)
+    assert "pause: holding the requests of cluster app for at most 1m" in sidecar.log()
     held = [send(sidecar, f"/{number}", **POST) for number in range(6)] + [keep(posted(sidecar, "k"))]
     wait_until_held(sidecar, 7)
     assert not pause.command_started(0.1)
@@ -146,7 +153,7 @@ def test_safe_requests_pass_held_ones_until_the_unsafe_ones_have_ended(keep, app
     slow = send(sidecar, "/slow", **POST)
     app.wait_for_request("/slow")
     pause = keep(Pause(sidecar))
-    wait_for_log(sidecar, "pause: holding")
+    wait_until_holding(sidecar)
     held = [send(sidecar, "/write", method="DELETE")]
     wait_until_held(sidecar, 1)
     assert sidecar.get("/page").status == 200
@@ -281,7 +288,7 @@ def test_a_slow_request_keeps_the_command_from_running(keep, app, send):
     slow = send(sidecar, "/slow", **POST)
     app.wait_for_request("/slow")
     pause = keep(Pause(sidecar, "--timeout", "1s"))
-    wait_for_log(sidecar, "pause: holding")
+    wait_until_holding(sidecar)
     held = send(sidecar, **POST)
     assert pause.exit_code() == 1 and "more than half of the timeout" in pause.errors
     assert not pause.command_started()
@@ -444,7 +451,7 @@ def test_a_command_that_fails_or_gets_a_signal(keep, app, send):
     send(sidecar, "/slow", **POST)
     app.wait_for_request("/slow")
     pause = keep(Pause(sidecar))
-    wait_for_log(sidecar, "pause: holding", 5)
+    wait_until_holding(sidecar, 5)
     pause.child.send_signal(signal.SIGTERM)
     assert pause.exit_code() == 1 and "the command did not run" in pause.errors
     assert sidecar.get().status == 200
