@@ -179,6 +179,7 @@ def test_another_cluster_at_a_masters_address_is_used_only_when_ours_is_gone(bac
         stranger.ask("CONFIG", "SET", "port", moved.port, "cluster-announce-port", moved.port)
         stranger.port = moved.port
         sidecar.wait_for_log("knows no node of this store's cluster")
+        # Our own node must keep responding for longer than kRebuiltAfter, so the clock cannot jump.
         clock.sleep(8)
         assert {pay(sidecar, key).status for key in KEYS} == {200, 503}
         assert stranger.ask("DBSIZE") == 0

@@ -185,6 +185,8 @@ def test_three_replicas_replay_each_payment_after_each_step(images, cluster_name
         reader.database_url = database.url("app").replace("127.0.0.1", node)
         receipts = {}
         for title in IN_ORDER:
+            with open(tmp_path / "shop.toml", "a") as changes:
+                changes.writelines(re.findall(r"First add `(.*?)`", SECTIONS[title]))
             reader.run([*SCRIPTS[title], "outrider check deployment/shop"])
             reader.await_workloads()
             addresses = reader.addresses("shop")
@@ -196,7 +198,7 @@ def test_three_replicas_replay_each_payment_after_each_step(images, cluster_name
                 booked = cluster_namespace.fetch(*address, "/accounts/2")
                 assert {key: reader.transfer(address, key) for key in receipts} == receipts, title
                 assert cluster_namespace.fetch(*address, "/accounts/2") == booked, title
-            if title == "Changing the file":
+            if title != "I have a Deployment":
                 assert cluster_namespace.fetch(*addresses[0], "/pay", "POST")[0] == 400, "`fence` needs a key"
 
 
