@@ -39,7 +39,6 @@ class Reader:
         self.database_url = ""
         shutil.copytree(REPOSITORY / "deploy", folder / "deploy")
         shutil.copy(DEPLOYMENT, folder)
-        (folder / "shop.toml").touch()
         (folder / "bin").mkdir()
         (folder / "bin/outrider").symlink_to(PROGRAM)
         settings = yaml.safe_load((namespace.server.directory / "kubeconfig").read_text())
