@@ -5,8 +5,7 @@ to several sidecars, and resend completed requests. Meanwhile the sidecars, the 
 and SIGSTOP. The ledger does not deduplicate, and journals each transfer that takes effect.
 At the end, for each key:
 
-  * The transfer took effect at most once.
-  * It took effect exactly once if any client saw a success.
+  * Rule 1 of harness/audit.py holds: the transfer took effect at most once, and a success is its own.
   * All successful responses have the same status, application fields and body. At most one is not marked as a
     replay.
 
@@ -37,6 +36,7 @@ import threading
 import time
 
 from harness import accepts, clock, free_port, keyed
+from harness.audit import Fault, Payment, Try, booking_violations, describe
 from harness.built import PROGRAM
 from harness.keyed import StoreKind, own_fields, post_bytes
 from harness.sidecar import Sidecar, cluster, route, wait_until
@@ -79,23 +79,21 @@ class JournalledLedger:
         return collections.Counter(line.split(" ", 1)[0] for line in self.journal.read_text().splitlines())
 
 
-class Transfer:
+class Transfer(Payment):
     """One key and its history."""
 
     def __init__(self, key, rng):
-        self.key = key
+        super().__init__(key)
         source = rng.randrange(1, ACCOUNTS)
         self.body = json.dumps({"from": source, "to": source + 1, "amount": rng.randrange(1, 100),
                                 "reference": key}).encode()
         self.lock = threading.Lock()
-        self.history = []
         self.successes = []
         self.unknown = False
         self.sent = 0
 
-    def note(self, began, where, what):
-        with self.lock:
-            self.history.append((began, clock.now(), where, what))
+    def note(self, began, where, status, body):
+        self.tries.append(Try(began, clock.now(), where, status, body))
 
     def took(self, response):
         with self.lock:
@@ -107,11 +105,7 @@ class Transfer:
 
     def violations(self, effects):
         """Returns the violations as sentences."""
-        out = []
-        if effects > 1:
-            out.append(f"took effect {effects} times")
-        if self.successes and effects == 0:
-            out.append("got a success and took no effect")
+        out = booking_violations(self, [{"reference": self.key}] * effects)
         if len({(response.status, tuple(own_fields(response)), response.body)
                 for response in self.successes}) > 1:
             out.append(f"has successful responses that differ: "
@@ -119,8 +113,6 @@ class Transfer:
         originals = [response for response in self.successes if not response.all("idempotent-replayed")]
         if len(originals) > 1:
             out.append(f"got {len(originals)} successes that are not marked as a replay")
-        if any(json.loads(response.body)["reference"] != self.key for response in self.successes):
-            out.append("has another transfer's response")
         return out
 
 
@@ -211,7 +203,7 @@ class Killer:
             clock.sleep(self.rng.uniform(0.02, 0.5))
             process.signal(signal.SIGCONT)
             self.pauses += 1
-        self.done.append((began, clock.now(), f"{what} {name}"))
+        self.done.append(Fault(f"{what} {name}", began, clock.now()))
 
 
 class Client:
@@ -312,15 +304,14 @@ class Run:
                                    fields=[("Content-Type", "application/json")]))
             response = client.response(b"POST")
         except (OSError, ProtocolError) as error:
-            transfer.note(began, f"sidecar {number}", f"{type(error).__name__}: {str(error)[:80]}")
+            transfer.note(began, f"sidecar {number}", 0, repr(error).encode())
             if client:
                 client.reset() if leave == "reset" else client.close()
             with self.lock:
                 self.responses["none"] += 1
             return None
         self._judge(transfer, response)
-        replayed = " replayed" if response.all("idempotent-replayed") else ""
-        transfer.note(began, f"sidecar {number}", f"{response.status}{replayed} {response.body[:200]!r}")
+        transfer.note(began, f"sidecar {number}", response.status, response.body)
         if response.closes:
             client.close()
             return None
@@ -349,7 +340,7 @@ class Run:
             client = self.send(probe, number, TIMEOUT)
             if client:
                 client.close()
-            last[:] = [what for *_, what in probe.history]
+            last[:] = probe.tries
             return bool(probe.successes)
 
         for number, sidecar in enumerate(self.world.sidecars):
@@ -382,8 +373,7 @@ class Run:
                 # A kept connection may have ended, and a sidecar may notice only now that its Redis did.
                 # Nothing fails any more.
                 until = clock.now() + TIMEOUT
-                while (client is None
-                       or transfer.history[-1][3].startswith("503")) and clock.now() < until:
+                while (client is None or transfer.tries[-1].status == 503) and clock.now() < until:
                     if client:
                         client.close()
                     client = self.send(transfer, number, TIMEOUT)
@@ -441,15 +431,7 @@ def check(options):
             "conflicts": run.responses[409] - run.responses["unknown"], "no response": run.responses["none"],
             "refused": sum(run.responses[code] for code in (502, 503, 504)), "effects": sum(effects.values()),
             "kills": killer.kills, "pauses": killer.pauses, "violations": len(found),  # keys
-        }, [describe(transfer, sentences, killer, began) for transfer, sentences in found.items()]
-
-
-def describe(transfer, sentences, killer, zero):
-    events = [(began, ended, f"{where}: {what}") for began, ended, where, what in transfer.history]
-    first, last = min(event[0] for event in events), max(event[1] for event in events)
-    events += [event for event in killer.done if event[1] >= first and event[0] <= last]
-    lines = [f"  {began - zero:8.3f} to {ended - zero:8.3f}  {what}" for began, ended, what in sorted(events)]
-    return f"key {transfer.key} " + ", ".join(sentences) + "\n" + "\n".join(lines)
+        }, [describe(transfer, sentences, killer.done) for transfer, sentences in found.items()]
 
 
 def parse(arguments):

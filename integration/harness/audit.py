@@ -1,0 +1,153 @@
+"""The audit of payments: it joins what the clients were told, what the application did, and the faults.
+
+For each payment:
+
+  1. It took effect at most once, and each 2xx carries its own receipt.
+  2. Its retries end with its own 2xx or planned decline, within 30 s of some replica being able to serve it.
+  3. Or else it is listed for the operator, and has an excuse: a Cut met it when it was sent or next in line,
+     or its own handler failed with a 5xx.
+
+A lock, a reload, a hand-over or an absent store is no excuse. `audit` is pure. harness/payers.py and
+harness/audited_shop.py make its records. All times are those of harness.clock.
+"""
+import collections
+import dataclasses
+import json
+import math
+
+SERVED_WITHIN = 30
+DECLINED = 402
+# A response needs some time from its handler to the store. This is the default of operation_timeout.
+REPORT_SECONDS = 1
+
+# One request of a client. Without a response, the status is 0, and the body names the error.
+Try = collections.namedtuple("Try", "began ended where status body")
+# One run of a handler. A handler that never finished has the status 0, and ended at infinity.
+Execution = collections.namedtuple("Execution", "where began ended status", defaults=(math.inf, 0))
+
+
+@dataclasses.dataclass(eq=False)
+class Payment:
+    key: str
+    declined: bool = False  # as planned
+    tries: list = dataclasses.field(default_factory=list)
+
+    @property
+    def began(self):
+        return min(one.began for one in self.tries)
+
+    @property
+    def served(self):
+        """Returns when the client first got the planned result, or None."""
+        return min((one.ended for one in self.tries
+                    if (one.status == DECLINED if self.declined else one.status // 100 == 2)), default=None)
+
+
+@dataclasses.dataclass(frozen=True)
+class Fault:
+    """A fault that excuses nothing."""
+    name: str
+    began: float
+    ended: float
+
+
+class Outage(Fault):
+    """No replica could serve during this time."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Cut(Fault):
+    """A kill, a drain's timeout or the end of a leader's lease, at the replica `where`.
+
+    `unseen_max` bounds the payments that were written but not read, or were next in line.
+    """
+    where: str
+    unseen_max: int = 0
+
+    def interrupts(self, payment, execution):
+        """An application may read a request after its sidecar has gone, so the execution may begin later."""
+        return (execution.where == self.where and payment.began <= self.ended
+                and execution.ended >= self.began - REPORT_SECONDS)
+
+
+def booking_violations(payment, receipts):
+    """Checks rule 1. `receipts` has a dict for each booking, whose members a 2xx must have in its JSON."""
+    found = []
+    if len(receipts) > 1:
+        found.append(f"took effect {len(receipts)} times")
+    if payment.declined and receipts:
+        found.append("took effect although it had to be declined")
+    for body in sorted({one.body for one in payment.tries if one.status // 100 == 2}):
+        if not any(is_receipt(body, receipt) for receipt in receipts):
+            found.append(f"got a 2xx that is not its own receipt: {body[:200]!r}")
+    if not payment.declined and any(one.status == DECLINED for one in payment.tries):
+        found.append("got another payment's decline")
+    return found
+
+
+def is_receipt(body, receipt):
+    try:
+        return receipt.items() <= json.loads(body).items()
+    except (ValueError, AttributeError):
+        return False
+
+
+def deadline_of(payment, faults):
+    servable = payment.began
+    for fault in sorted(faults, key=lambda one: one.began):
+        if isinstance(fault, Outage) and fault.began <= servable + SERVED_WITHIN:
+            servable = max(servable, fault.ended)
+    return servable + SERVED_WITHIN
+
+
+def take_excuse(payment, executions, unseen_left):
+    """Checks rule 3. `unseen_left` maps each Cut to the unseen payments that it may still excuse."""
+    if any(one.status >= 500 for one in executions):
+        return True
+    if any(cut.interrupts(payment, one) for cut in unseen_left for one in executions):
+        return True
+    if any(one.status // 100 == 2 for one in executions):
+        return False
+    for cut, left in unseen_left.items():
+        # A cut cannot be the cause if the key was unknown before.
+        was_unknown = any(b"idempotency:unknown" in one.body and one.ended < cut.began
+                          for one in payment.tries)
+        if left > 0 and payment.began <= cut.ended and not was_unknown:
+            unseen_left[cut] -= 1
+            return True
+    return False
+
+
+def audit(payments, receipts, executions, faults, listed=(), exactly_once=False):
+    """Returns a text for each payment that breaks a rule, with that payment's history.
+
+    `receipts` and `executions` map keys to lists. `listed` has the keys that `outrider keys list` shows as
+    unknown, or with a stored 5xx. With `exactly_once`, rule 3 excuses nothing.
+    """
+    unseen_left = {fault: fault.unseen_max for fault in faults if isinstance(fault, Cut)}
+    violations = []
+    for payment in payments:
+        found = booking_violations(payment, receipts.get(payment.key, []))
+        own = executions.get(payment.key, [])
+        if payment.served is not None:
+            if (late := payment.served - deadline_of(payment, faults)) > 0:
+                found.append(f"was served {late:.1f} s too late")
+        elif exactly_once:
+            found.append("never got its result")
+        elif payment.key not in listed:
+            found.append("never got its result, and is not listed as unknown")
+        elif not take_excuse(payment, own, unseen_left):
+            found.append("is unknown without an excuse" if own else "is unknown, but was never received")
+        if found:
+            violations.append(describe(payment, found, faults, own))
+    return violations
+
+
+def describe(payment, sentences, faults, executions=()):
+    zero, last = payment.began, max(one.ended for one in payment.tries)
+    events = [(one.began, one.ended, f"{one.where}: {one.status} {one.body[:120]!r}")
+              for one in payment.tries]
+    events += [(one.began, one.ended, f"handler of {one.where}: {one.status}") for one in executions]
+    events += [(one.began, one.ended, one.name) for one in faults if one.ended >= zero and one.began <= last]
+    lines = [f"  {began - zero:8.3f} to {ended - zero:8.3f}  {what}" for began, ended, what in sorted(events)]
+    return f"key {payment.key} " + ", ".join(sentences) + "\n" + "\n".join(lines)

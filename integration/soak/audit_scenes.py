@@ -1,0 +1,350 @@
+"""Runs the audit of payments (harness/audit.py) on combinations of features and faults.
+
+Each feature meets each fault on threaded gunicorn, with the default `on_unknown`. Further scenes cover all
+other valid pairs of values. OUTRIDER_SEED chooses these scenes, and the clients' behaviour.
+
+  python3 -m soak.audit_scenes [--jobs N] [--list] [WORD…]
+
+Words select the scenes that have them all, such as "leader lock". Five words name any valid scene.
+OUTRIDER_BIN names the program. Exit code: 0 no violation, 1 violations, 2 usage.
+"""
+import argparse
+import collections
+import concurrent.futures
+import contextlib
+import itertools
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+
+from harness import SEED, audited_shop, clock, toml_table
+from harness.audit import SERVED_WITHIN, Cut, Fault, Outage, audit
+from harness.coordination import OutriderCluster
+from harness.keyed import Redis, keyed_route
+from harness.ledger_group import SECRET
+from harness.payers import Payers
+from harness.postgres import Postgres, query
+from harness.sidecar import Sidecar, cluster, route, wait_until
+
+OUTAGE_SECONDS = 45
+LOCK_SECONDS = 10
+LEASE_SECONDS = 5  # the default
+WORKERS = 2
+NEXT_IN_LINE = 2 * WORKERS
+BATCH_ITEMS = 10
+RATE, BURST = 5, 40
+
+# Each feature has these settings on its route.
+FEATURES = {
+    "plain": {},
+    "leader": {"leader_guard": "shop"},
+    "batch": {"batch": {"format": "json-array", "path": "/pay/bulk", "atomic": True,
+                        "max_items": BATCH_ITEMS}},
+    "concurrency": {"concurrency": {}},
+    "retry": {"retry": {}},
+    "front": {},
+    "http2": {},
+}
+
+
+class Scene(collections.namedtuple("Scene", "store on_unknown feature application fault")):
+    def __str__(self):
+        return " ".join(self)
+
+    def is_valid(self):
+        if self.on_unknown == "fence" and (self.store != "postgres" or self.feature in ("batch", "retry")):
+            return False
+        if self.store == "log" and (self.feature == "leader" or self.fault == "store_away"):
+            return False
+        if self.feature == "http2" and self.application != "node":
+            return False
+        return self.fault != "quorum_away" or self.feature == "leader"
+
+
+Replica = collections.namedtuple("Replica", "sidecar shop")
+
+
+class World(contextlib.ExitStack):
+    """The processes of a scene. A log belongs to one replica; the other stores have two."""
+
+    def start(self, scene):
+        self.scene = scene
+        self.faults = []
+        self.postgres = self.run(Postgres())
+        self.postgres.sql(audited_shop.TABLES)
+        if scene.on_unknown == "reexecute":
+            self.postgres.sql(audited_shop.UNIQUE_INDEX)
+        self.store = self.enter_context(Redis()) if scene.store == "redis" else self.postgres
+        self.quorum = self.enter_context(OutriderCluster(1)) if scene.feature == "leader" else None
+        self.replicas = [self.start_replica(number) for number in range(1 if scene.store == "log" else 2)]
+        self.sidecars = [replica.sidecar for replica in self.replicas]
+        ports = [sidecar.port for sidecar in self.sidecars]
+        if scene.feature == "front":
+            body = route(cluster="shop", upstream_deduplicates=True, retry={}) + cluster("shop", *ports)
+            self.sidecars.append(self.run(Sidecar(body)))
+            ports = [self.sidecars[-1].port]
+        self.victim()
+        self.payers = self.enter_context(Payers(ports, RATE))
+
+    def run(self, process):
+        self.callback(shutil.rmtree, process.directory, ignore_errors=True)
+        self.callback(process.kill)
+        return process.start()
+
+    def start_shop(self):
+        variables = {"HTTP2": 1} if self.scene.feature == "http2" else {}
+        return self.run(
+            audited_shop.Shop(audited_shop.SERVERS[self.scene.application], self.postgres, **variables))
+
+    def route(self):
+        return keyed_route(idempotency={"on_unknown": self.scene.on_unknown},
+                           match={"path": "/pay"},
+                           upstream_deduplicates=self.scene.on_unknown == "reexecute",
+                           **FEATURES[self.scene.feature])
+
+    def store_settings(self):
+        if self.scene.store == "log":
+            return {"kind": "log", "path": "./keys"}
+        return {"url": self.store.url if self.scene.store == "redis" else self.postgres.url()}
+
+    def start_replica(self, number):
+        shop = self.start_shop()
+        upstream = {"http2": {"protocol": "http2"}, "leader": {"health": {"path": "/healthz"}}}
+        sidecar = Sidecar(self.route() + cluster("app", shop.port, **upstream.get(self.scene.feature, {}))
+                          + toml_table("[store.keys]", self.store_settings()),
+                          workers=WORKERS,
+                          drain={"timeout": "5s" if self.scene.fault == "sigterm" else "30s"})
+        if self.quorum:
+            sidecar.body += (
+                toml_table("[node]", {"name": f"shop-{number}", "state": str(sidecar.directory / "state")})
+                + toml_table("[control]", {"endpoints": [self.quorum.endpoints]})
+                + toml_table("[leadership.shop]", {"backend": "control", "secret": SECRET}))
+        return Replica(self.run(sidecar), shop)
+
+    def victim(self):
+        """Returns the replica that a fault should meet. In a group, it waits for the leader."""
+        return wait_until(lambda: [one for one in self.replicas if not self.quorum
+                                   or one.sidecar.admin("/leader/shop").status == 200], what="a leader")[0]
+
+    @contextlib.contextmanager
+    def recorded(self, kind, name):
+        began = clock.now()
+        yield
+        self.faults.append(kind(name, began, clock.now()))
+
+    def replica_down(self):
+        return self.recorded(Outage if len(self.replicas) == 1 else Fault, "a replica is down")
+
+    def let_payments_queue(self):
+        self.payers.burst(BURST, 0.5)
+        clock.sleep(2)
+
+    @contextlib.contextmanager
+    def busy(self):
+        """Locks the bookings, so that a fault meets payments at each stage."""
+        with self.recorded(Outage, "the table is locked"), \
+                contextlib.closing(self.postgres.connect(autocommit=False)) as connection:
+            query(connection, "LOCK bookings")
+            self.let_payments_queue()
+            yield
+
+    def unread(self, shop):
+        return shop.unread_connections() * (BATCH_ITEMS if self.scene.feature == "batch" else 1)
+
+    def kill(self, shop, *processes):
+        """Kills processes of the shop's replica, as if at one moment."""
+        began = clock.now()
+        for process in processes:
+            os.killpg(process.child.pid, signal.SIGSTOP)
+        unread = self.unread(shop)
+        for process in processes:
+            process.kill()
+        name = "a kill of " + " and ".join(process.name for process in processes)
+        self.faults.append(Cut(name, began, clock.now(), shop.where, unread + NEXT_IN_LINE))
+
+
+# ---- faults ------------------------------------------------------------------------------------------------
+
+
+def no_fault(world):
+    world.let_payments_queue()
+
+
+def reload(world):
+    with world.busy(), world.recorded(Fault, "a reload"):
+        for sidecar in world.sidecars:
+            changed = sidecar.body.replace("[[route]]\n", '[[route]]\ntimeout = "4m"\n')
+            status, result = sidecar.reload(changed, allow="")
+            assert status == 200, result
+
+
+def terminate(process):
+    process.signal(signal.SIGTERM)
+    assert process.wait() == 0, process.log()
+
+
+def sigterm(world):
+    """Restarts a replica in order twice. Only the second drain reaches its timeout."""
+    for times_out in False, True:
+        sidecar, shop = world.victim()
+        with world.replica_down():
+            with world.busy():
+                began = clock.now()
+                sidecar.signal(signal.SIGTERM)
+                if times_out:
+                    sidecar.wait()
+                    world.faults.append(
+                        Cut("a drain's timeout", began, clock.now(), shop.where, world.unread(shop)))
+            assert sidecar.wait() == 0, sidecar.log()
+            terminate(shop)
+            shop.start()
+            sidecar.start()
+        clock.sleep(3)
+
+
+def kill_application(world):
+    shop = world.victim().shop
+    with world.replica_down():
+        with world.busy():
+            world.kill(shop, shop)
+        clock.sleep(OUTAGE_SECONDS)
+        shop.start()
+
+
+def kill_replica(world):
+    """Kills a replica while its application restarts, and then one whose application is busy."""
+    sidecar, shop = world.victim()
+    with world.replica_down():
+        world.kill(shop, shop)
+        world.let_payments_queue()
+        world.kill(shop, sidecar)
+        shop.start()
+        sidecar.start()
+    clock.sleep(LEASE_SECONDS)
+
+    sidecar, shop = world.victim()
+    with world.replica_down():
+        with world.busy():
+            world.kill(shop, sidecar, shop)
+        clock.sleep(OUTAGE_SECONDS)
+        shop.start()
+        sidecar.start()
+
+
+def lock(world):
+    end = clock.now() + LOCK_SECONDS
+    with world.busy():
+        clock.sleep(max(0, end - clock.now()))
+
+
+def take_away(world, name, process):
+    with world.recorded(Outage, f"{name} is away"):
+        with world.busy():
+            process.kill()
+        clock.sleep(OUTAGE_SECONDS)
+        process.start()
+
+
+def store_away(world):
+    take_away(world, "the store", world.store)
+
+
+def quorum_away(world):
+    leader = world.victim()
+    take_away(world, "the quorum", world.quorum.members[0])
+    killed = world.faults[0].ended
+    world.faults.append(Cut("the lease runs out", killed, killed + LEASE_SECONDS, leader.shop.where))
+
+
+FAULTS = {fault.__name__: fault for fault in
+          (no_fault, reload, sigterm, kill_application, kill_replica, lock, store_away, quorum_away)}
+
+
+# ---- scenes ------------------------------------------------------------------------------------------------
+
+
+def valid_scenes():
+    values = ("log", "redis", "postgres"), ("reject", "reexecute", "fence"), FEATURES, audited_shop.SERVERS
+    return [scene for scene in map(Scene._make, itertools.product(*values, FAULTS)) if scene.is_valid()]
+
+
+def pairs_of(scene):
+    return set(itertools.combinations(scene, 2))
+
+
+def chosen_scenes(seed):
+    """Covers the pairs greedily. gunicorn speaks no HTTP/2, so Node stands in for it there."""
+    candidates = valid_scenes()
+    random.Random(seed).shuffle(candidates)
+    uncovered = set().union(*map(pairs_of, candidates))
+    chosen = []
+
+    def choose(among):
+        chosen.append(max(among, key=lambda scene: len(pairs_of(scene) & uncovered)))
+        uncovered.difference_update(pairs_of(chosen[-1]))
+
+    for feature, fault in itertools.product(FEATURES, FAULTS):
+        wanted = ("reject", feature, "node" if feature == "http2" else "threads", fault)
+        if matching := [scene for scene in candidates if scene[1:] == wanted]:
+            choose(matching)
+    while uncovered:
+        choose(candidates)
+    return chosen
+
+
+def play(scene, kind=World):
+    """Returns a summary of the scene, and its violations."""
+    with kind() as world:
+        world.start(scene)
+        clock.sleep(1)
+        FAULTS[scene.fault](world)
+        clock.sleep(2)
+        payments = world.payers.finish(SERVED_WITHIN)
+        violations = audit(payments, audited_shop.receipts_of(world.postgres),
+                           audited_shop.executions_of(one.shop for one in world.replicas), world.faults,
+                           audited_shop.listed_for_operator(world.sidecars[0]),
+                           exactly_once=scene.on_unknown != "reject")
+        for sidecar in world.sidecars:
+            if violations:
+                print(f"log of port {sidecar.port}:\n{sidecar.log(2000)}", file=sys.stderr)
+            terminate(sidecar)
+    unserved = sum(payment.served is None for payment in payments)
+    summary = f"{scene}: {len(payments)} payments, {unserved} not served, {len(violations)} violations"
+    return summary, violations
+
+
+def play_in_child(scene):
+    done = subprocess.run([sys.executable, "-m", "soak.audit_scenes", *scene], capture_output=True, text=True)
+    print(f"FAILED {scene}\n{done.stdout}{done.stderr}" if done.returncode else done.stdout, end="",
+          flush=True)
+    return done.returncode == 0
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("words", nargs="*")
+    parser.add_argument("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)), help="scenes at once")
+    parser.add_argument("--list", action="store_true", help="only names the scenes")
+    options = parser.parse_args()
+    among = valid_scenes() if len(options.words) == len(Scene._fields) else chosen_scenes(SEED)
+    scenes = [scene for scene in among if set(options.words) <= set(scene)]
+    if not scenes:
+        parser.error("no scene has all these words; --list names the scenes")
+    if options.list:
+        print(*scenes, sep="\n")
+        return 0
+    if len(scenes) == 1:
+        summary, violations = play(scenes[0])
+        print(summary, *violations[:2], sep="\n")
+        return int(bool(violations))
+    with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
+        passed = sum(pool.map(play_in_child, scenes))
+    print(f"{passed} passed, {len(scenes) - passed} failed")
+    return int(passed != len(scenes))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

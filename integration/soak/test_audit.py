@@ -1,0 +1,62 @@
+"""The audit finds each kind of violation, and a few of its scenes pass. `scripts/soak audit` runs all."""
+import pytest
+
+from harness.audit import Cut, Execution, Fault, Outage, Payment, Try, audit
+from soak.audit_scenes import Scene, chosen_scenes, pairs_of, play, valid_scenes
+
+RECEIPT = {"id": 1}
+KILL = Cut("a kill", 10, 10.1, "a")
+
+
+def told(status, ended=11, body=b'{"id": 1}', key="k", declined=False):
+    return Payment(key, declined, [Try(5, ended, "a", status, body)])
+
+
+def verdict(payment, receipts=(), executions=(), faults=(), listed="k", **options):
+    found = audit([payment], {"k": receipts}, {"k": executions}, faults, listed, **options)
+    return found[0].splitlines()[0].removeprefix("key k ") if found else "passes"
+
+
+def test_a_payment_is_booked_once_and_gets_its_own_result():
+    assert verdict(told(201), [RECEIPT]) == verdict(told(402, declined=True)) == "passes"
+    assert verdict(told(201), [RECEIPT, {"id": 2}]) == "took effect 2 times"
+    assert "not its own receipt" in verdict(told(201), [{"id": 2}])
+    assert "not its own receipt" in verdict(told(201))
+    assert "another payment's decline" in verdict(told(402))
+    assert "had to be declined" in verdict(told(402, declined=True), [RECEIPT])
+
+
+def test_only_an_outage_within_its_time_lets_a_payment_take_longer():
+    late = told(201, ended=70)
+    assert verdict(late, [RECEIPT], faults=[Outage("the store", 6, 45)]) == "passes"
+    for fault in Fault("one replica", 6, 45), Outage("a later one", 36, 69):
+        assert verdict(late, [RECEIPT], faults=[fault]) == "was served 35.0 s too late"
+
+
+def test_an_unknown_payment_needs_an_excuse_and_must_be_listed():
+    unknown, running = told(409), [Execution("a", 6)]
+    assert verdict(unknown, executions=running, faults=[KILL]) == "passes"
+    assert verdict(unknown, executions=[Execution("a", 6, 7, 500)]) == "passes"
+    assert "not listed" in verdict(unknown, executions=running, faults=[KILL], listed=())
+    assert verdict(unknown, executions=running, faults=[KILL], exactly_once=True) == "never got its result"
+    for execution, fault in ((running[0], Outage("a lock", 4, 14)), (Execution("b", 6), KILL),
+                             (Execution("a", 6, 7, 201), KILL), (running[0], Cut("earlier", 1, 2, "a", 9))):
+        assert verdict(unknown, executions=[execution], faults=[fault]) == "is unknown without an excuse"
+
+
+def test_a_cut_excuses_only_so_many_payments_that_were_never_received():
+    payments = [told(409, key=key) for key in "klmno"]
+    assert len(audit(payments, {}, {}, [Cut("a kill", 10, 10.1, "a", unseen_max=2)], "klmno")) == 3
+
+
+def test_the_scenes_cover_each_valid_pair():
+    assert set().union(*map(pairs_of, chosen_scenes(1))) == set().union(*map(pairs_of, valid_scenes()))
+
+
+@pytest.mark.needs("gunicorn", "node")
+@pytest.mark.parametrize("scene", ["log reject plain sync kill_replica", "redis reject leader threads lock",
+                                   "log reject batch threads sigterm", "postgres fence http2 node sigterm"])
+def test_a_scene_passes_the_audit(scene, report):
+    summary, violations = play(Scene(*scene.split()))
+    report.append(summary)
+    assert not violations, violations[0]
