@@ -159,6 +159,15 @@ void BatchLayer::Batch::on_progress(Progress progress) {
     }
 }
 
+// Each part is asked, so that all claim their keys at the same time.
+bool BatchLayer::Batch::prepare_to_send(SendTime when) {
+    bool all_ready = true;
+    for (const Slot& slot : slots_) {
+        if (slot.part != nullptr && !slot.part->prepare_to_send(when)) all_ready = false;
+    }
+    return all_ready;
+}
+
 // ---- parts that leave, and the call's end -----------------------------------------------------------------
 
 void BatchLayer::Batch::abandon(const Part& part) {
@@ -179,6 +188,8 @@ void BatchLayer::Batch::abandon(const Part& part) {
     } else {
         std::erase_if(slots_, has_left);
         compose_body();
+        // The call may have waited only for the claim of the part that left.
+        resume_sending();
     }
 
     expire_unless_awaited();

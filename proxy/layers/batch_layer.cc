@@ -283,8 +283,9 @@ void BatchLayer::Part::queue(std::string_view rest) {
     begin_waiting();
 
     // The item replaces the body. A guarded request keeps its body, because it may have to go
-    // to another leader.
-    if (request->branch != Request::Branch::kLeader) request->body.release_retry_buffer();
+    // to another leader. So does a request with a key, which starts again if a duplicate displaces it.
+    if (request->branch != Request::Branch::kLeader && !request->owns_key())
+        request->body.release_retry_buffer();
 }
 
 void BatchLayer::Part::begin_waiting() {
@@ -338,6 +339,11 @@ void BatchLayer::Part::read_enable() {
         return;
     }
     if (batch_) batch_->read_enable();
+}
+
+void BatchLayer::Part::resume_sending() {
+    if (unbatched_call_) unbatched_call_->resume_sending();
+    if (batch_) batch_->resume_sending();
 }
 
 void BatchLayer::Part::expire() {
@@ -397,6 +403,7 @@ void BatchLayer::Part::fail_later(const Failed& failed) {
 
 void BatchLayer::Part::wait_again() {
     detach_from_call();
+    prepare_to_send(SendTime::kLater);
     begin_waiting();
 }
 

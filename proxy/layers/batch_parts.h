@@ -46,7 +46,11 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void start() override { request_body_.start(); }
     void read_disable() override;
     void read_enable() override;
+    void resume_sending() override;
     void expire() override;
+
+    // Asks the sink, unless an earlier call with this part may have been executed.
+    bool prepare_to_send(SendTime when) { return sent_ || sink().prepare_to_send(when); }
 
     // Describes the part to the queue. `item` must be set.
     filters::BatchQueue::Member member() const;
@@ -152,6 +156,10 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     void read_disable();
     void read_enable();
 
+    void resume_sending() {
+        if (call_) call_->resume_sending();
+    }
+
     // Returns true if the upstream may have executed the call.
     bool sent() const { return request_->sent && !not_executed_; }
 
@@ -170,6 +178,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     };
 
     void on_progress(Progress progress) override;
+    bool prepare_to_send(SendTime when) override;
     void on_informational(http::ResponseHead&) override {}
     void on_head(http::ResponseHead& head) override;
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;

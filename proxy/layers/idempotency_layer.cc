@@ -152,18 +152,21 @@ void IdempotentRequest::on_grpc_silence() {
 
 void IdempotentRequest::claim() {
     const filters::RequestIdentity identity = filters::identity_of(request_->context);
-    enter(Stage::kClaiming);
-    request_->claims_key = true;
-    request_->waits_for = WaitsFor::kKey;
     const filters::IdempotencyKey& key = *request_->context.key;
     const idempotency::Digest fingerprint =
         fingerprint_of(request_->context, spelling_, identity.range_key, request_->body.text());
-    idempotency::KeyedRequest keyed{
-        .key = key.digest,
-        .fingerprint = fingerprint,
-        .operation = idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
-        .shared_key = key.shared,
-        .label = key_label_of(*request_)};
+    keyed_ = {.key = key.digest,
+              .fingerprint = fingerprint,
+              .operation = idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
+              .shared_key = key.shared,
+              .label = key_label_of(*request_)};
+    ask_store();
+}
+
+void IdempotentRequest::ask_store() {
+    enter(Stage::kClaiming);
+    request_->claims_key = true;
+    request_->waits_for = WaitsFor::kKey;
     if (debug_log_enabled()) {
         log_debug("request {}: idempotency key: waits for the store, and for a duplicate in flight",
                   request_->context.request_id);
@@ -171,18 +174,19 @@ void IdempotentRequest::claim() {
 
     const RouteIdempotency& route = *request_->route->idempotency;
     if (policy_ != KeyPolicy::kContent) {
-        store().arrive(*this, keyed, route.policy, now());
+        store().arrive(*this, keyed_, route.policy, now());
         return;
     }
 
-    keyed.person = key.person;
-    keyed.label.key = key.person.hex();
+    const filters::IdempotencyKey& key = *request_->context.key;
+    keyed_.person = key.person;
+    keyed_.label.key = key.person.hex();
     idempotency::IdempotencyPolicy policy = route.content_policy;
     // A stored response must not be replayed after execute_copy() has rejected it. Nor may it be replayed if
     // the sender has since made a write that the store has missed.
     policy.stale_after =
         key.cookie_changed ? Duration(0) : route.store->missed_writes.time_since(key.person, now());
-    store().arrive(*this, keyed, policy, now());
+    store().arrive(*this, keyed_, policy, now());
 }
 
 // Executes a duplicate because the stored response may belong to another guest. The request claims the key
@@ -217,7 +221,7 @@ void IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) 
             end_without_client();
             return;
         }
-        owner_ = unused->owner;
+        claim_.hold(unused->owner);
         decide(OwnerEvent::kNotSent);
         return;
     }
@@ -244,11 +248,41 @@ void IdempotentRequest::act_on(const idempotency::ClaimResult& result) {
 
 void IdempotentRequest::forward(const idempotency::Forward& allowed) {
     enter(Stage::kOwner);
-    owner_ = allowed.owner;
+    claim_.hold(allowed.owner);
     request_->context.key_outcome = KeyOutcome::kFirst;
     request_->claim = request_->arena.copy(allowed.fence);
     request_->attempt_end = allowed.attempt_end;
+    prepare_to_send(SendTime::kLater);
     start_inner(*layer_.next_);
+}
+
+// A route that forwards after a store's error keeps its claims, because all waiting duplicates of a released
+// key would be executed if the store failed. With kFence, a crash strands no key anyway.
+bool IdempotentRequest::prepare_to_send(SendTime when) {
+    const bool keeps_claim = policy_ == KeyPolicy::kContent || policy_ == KeyPolicy::kFence ||
+                             settings().on_store_error == config::OnStoreError::kForward || was_displaced_ ||
+                             request_->late;
+    return claim_.prepare_to_send(keeps_claim ? SendTime::kNow : when);
+}
+
+void IdempotentRequest::on_second_claim(const idempotency::ClaimResult& result) {
+    if (const auto* const granted = std::get_if<idempotency::Forward>(&result)) {
+        request_->attempt_end = granted->attempt_end;
+        inner_->resume_sending();
+        return;
+    }
+
+    release_inner();
+    cancel_response_timers();
+    request_->attempt_end.reset();
+    request_->context.key_outcome = KeyOutcome::kConflict;
+    const auto* const conflict = std::get_if<idempotency::Conflict>(&result);
+    if (has_sink() && conflict != nullptr && conflict->why == idempotency::ConflictReason::kInFlight) {
+        was_displaced_ = true;
+        ask_store();
+        return;
+    }
+    on_claim_result(result);
 }
 
 void IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {

@@ -5,7 +5,8 @@
 //     body -> claim --granted--> upstream -> report to the store -> response
 //                   \--not granted--> replay or error
 //
-// claim_step.h decides what follows a claim, and key_fate.h decides the report.
+// claim_step.h decides what follows a claim, and key_fate.h decides the report. owner_claim.h releases the
+// claim of an owner that waits unsent.
 //
 // The layer buffers the owner's response until the store has recorded it. These cases differ:
 //   * A response streams if it exceeds max_response, or has no length and lasts 100 ms. Only its end waits
@@ -48,5 +49,9 @@ class IdempotencyLayer final : public Layer {
     idempotency::StoreClient* const store_;
     const Ref<Layer> next_;
 };
+
+// Ends the requests that a stopping worker has detached from their clients. The unsent ones free their keys.
+// A request stays in WorkerContext::detached_requests() until its store has replied.
+void give_up_detached_requests(WorkerContext& worker);
 
 }  // namespace outrider::proxy

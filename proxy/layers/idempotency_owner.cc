@@ -251,7 +251,7 @@ void IdempotentRequest::decide(OwnerEvent event) {
     enter(Stage::kReport);
     loop().cancel(unused_stream_timer_);
     request_->waits_for = WaitsFor::kStore;
-    store().settle(*this, request_->context.key->digest, owner_, report_of(*fate));
+    claim_.settle(report_of(*fate));
 }
 
 void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
@@ -408,6 +408,21 @@ void IdempotentRequest::on_attempt_deadline() {
     if (ended_ || stage_ != Stage::kOwner) return;
     inner_.reset();
     decide(OwnerEvent::kBrokenOff);
+}
+
+// The timeout fails an unsent request, which frees its key. A sent request would go on as a late one.
+void IdempotentRequest::give_up() {
+    if (stage_ == Stage::kOwner && !request_->late) inner_->expire();
+    if (stage_ == Stage::kOwner) end_without_client();
+}
+
+void give_up_detached_requests(WorkerContext& worker) {
+    // A request that gives up may leave the list, but is freed only after the event.
+    std::vector<IdempotentRequest*> requests;
+    for (const uv::DeferredDeletable::Link& link : worker.detached_requests())
+        requests.push_back(static_cast<IdempotentRequest*>(&link.object));
+    for (IdempotentRequest* const request : requests)
+        request->give_up();
 }
 
 // The store has made its last callback, and nobody needs the rest of the response.

@@ -16,6 +16,7 @@
 #include "proxy/layers/claim_step.h"
 #include "proxy/layers/idempotency_layer.h"
 #include "proxy/layers/key_fate.h"
+#include "proxy/layers/owner_claim.h"
 #include "proxy/layers/relay.h"
 #include "proxy/layers/whole_body.h"
 
@@ -23,7 +24,7 @@ namespace outrider::proxy {
 
 // The sink may cancel the request while the store still needs it. WorkerContext::detached_requests() then
 // owns the object until the store's last callback.
-class IdempotentRequest final : public Relay, private WholeBody::Owner, private idempotency::Claimant {
+class IdempotentRequest final : public Relay, private WholeBody::Owner, private OwnerClaim::Listener {
   public:
     // `request` must have a key.
     IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink);
@@ -35,6 +36,9 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
         if (has_sink() && !ended_ && (response_.too_large || response_.status == 0)) Relay::read_disable();
     }
     void expire() override;
+
+    // Implements give_up_detached_requests() for this request, which must have no sink.
+    void give_up();
 
   private:
     enum class Stage : std::uint8_t {
@@ -56,6 +60,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void on_body_refused(bool too_large) override;
     void on_grpc_silence();
     void claim();
+    void ask_store();
     void on_claim_result(const idempotency::ClaimResult& result) override;
     void act_on(const idempotency::ClaimResult& result);
     // Sends the request upstream as the owner of its key.
@@ -67,6 +72,10 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void fail_sink(const Failed& failed) { take_sink().on_failed(failed); }
     // Sends the request upstream without a claim. The response goes straight to the sink, and is not stored.
     void forward_unprotected();
+
+    // These release the claim while the owner waits unsent (owner_claim.h).
+    bool prepare_to_send(SendTime when) override;
+    void on_second_claim(const idempotency::ClaimResult& result) override;
 
     // These serve content mode (filters/content_copies.h).
     bool changes_cookie(const http::ResponseHead& head) const {
@@ -124,8 +133,13 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     const KeyPolicy policy_;
     WholeBody request_body_;
     Stage stage_ = Stage::kBody;
-    idempotency::Owner owner_;
+    idempotency::KeyedRequest keyed_;
+    OwnerClaim claim_{loop(), store(), keyed_, request_->route->idempotency->policy, *this};
     bool claim_abandoned_ = false;
+
+    // True once a duplicate has cost this request its place in a queue. The request then keeps its next
+    // claim, or two duplicates could displace each other for ever.
+    bool was_displaced_ = false;
 
     // True while this request counts in WorkerContext::keyed_requests().
     bool needs_application_ = false;

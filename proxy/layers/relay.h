@@ -19,6 +19,9 @@ class Relay : public ResponseSource, protected ResponseSink {
     void read_enable() override {
         if (inner_) inner_->read_enable();
     }
+    void resume_sending() override {
+        if (inner_) inner_->resume_sending();
+    }
 
     // Passes the timeout to the inner source. Without an inner source, the request fails with kRouteTimeout.
     void expire() override;
@@ -38,6 +41,7 @@ class Relay : public ResponseSource, protected ResponseSink {
         sink().on_local_response(response);
     }
     void on_progress(Progress progress) override { sink().on_progress(progress); }
+    bool prepare_to_send(SendTime when) override { return sink().prepare_to_send(when); }
     void on_informational(http::ResponseHead& head) override { sink().on_informational(head); }
     void on_head(http::ResponseHead& head) override { sink().on_head(head); }
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override {

@@ -95,7 +95,7 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
         end(AttemptOutcome::kConnectFailed, /*failed=*/false);
         call_.attempt_unlisted();
     } else if (stream_->connected()) {
-        call_.attempt_ready();
+        send_when_claimed();
     }
 }
 
@@ -115,6 +115,8 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     uv::Loop& loop = call_.worker().loop();
     loop.cancel(per_try_timer_);
     loop.cancel(go_ahead_timer_);
+    loop.cancel(send_timer_);
+    awaits_claim_ = false;
     endpoint_->accept_line.leave(loop, accept_waiter_);
     metric_for(cluster_->metrics(), outcome).counter->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
@@ -243,7 +245,7 @@ void Attempt::send_when_accepted() {
     const Request& request = call_.request();
     if (!request.owns_key() || !endpoint_->local || !stream_->awaits_accept()) {
         endpoint_->accept_line.leave(loop, accept_waiter_);
-        call_.attempt_ready();
+        send_when_claimed();
         return;
     }
 
@@ -252,7 +254,21 @@ void Attempt::send_when_accepted() {
         give_up_on_accept();
         return;
     }
+    if (accept_waiter_.has_moved_up) call_.prepare_to_send(SendTime::kSoon);
     endpoint_->accept_line.wait(loop, accept_waiter_);
+}
+
+void Attempt::send_when_claimed() {
+    awaits_claim_ = !call_.prepare_to_send(SendTime::kNow);
+    if (awaits_claim_) {
+        call_.request().waits_for = WaitsFor::kKey;
+        return;
+    }
+    call_.attempt_ready();
+}
+
+void Attempt::resume_sending() {
+    if (awaits_claim_) call_.worker().loop().schedule(send_timer_, Duration(0));
 }
 
 // A request without a key would wait in the same queue for its response, so this is no connect timeout.
@@ -406,7 +422,9 @@ void Attempt::on_per_try_timeout() {
 
     // The body was too large to keep, so no retry could follow this attempt.
     if (head_sent_ && !call_.request().body.replayable()) return;
-    if (head_sent_ && !call_.request().body.complete()) {  // still waiting for the client
+
+    // A wait for the store or for the client is not the endpoint's fault.
+    if (awaits_claim_ || (head_sent_ && !call_.request().body.complete())) {
         call_.worker().loop().schedule(per_try_timer_, per_try_timeout_);
         return;
     }

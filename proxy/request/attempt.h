@@ -43,6 +43,9 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     http::ClientStream& stream() { return *stream_; }
     const http::ClientStream& stream() const { return *stream_; }
 
+    // Implements ResponseSource::resume_sending().
+    void resume_sending();
+
     // Call this just before the request head is written.
     void begin_sending();
 
@@ -87,6 +90,9 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     void send_when_accepted();
     void give_up_on_accept();
 
+    // Lets the call write, unless the request must first claim its key again.
+    void send_when_claimed();
+
     // These implement http::ClientHandler.
     void on_connected() override;
     void record_sign_of_life();
@@ -119,13 +125,14 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     http::ClientStream* stream_ = nullptr;
     MemberTimer<&Attempt::on_per_try_timeout> per_try_timer_{*this};
     MemberTimer<&Attempt::go_ahead> go_ahead_timer_{*this};
-    MemberTimer<&Attempt::send_when_accepted> accept_poll_{*this};
-    AcceptLine::Waiter accept_waiter_{accept_poll_};
+    MemberTimer<&Attempt::send_when_accepted> send_timer_{*this};
+    AcceptLine::Waiter accept_waiter_{send_timer_};
     Instant began_{};
     Duration per_try_timeout_{};
     std::optional<Duration> latency_;  // until the response's head
     PipelineGroup pipeline_group_ = PipelineGroup::kNone;
     bool head_sent_ = false;
+    bool awaits_claim_ = false;
 
     // True if the next 102 response is the go-ahead, which the client must not get.
     bool go_ahead_due_ = false;

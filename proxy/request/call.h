@@ -48,6 +48,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void start() override;
     void read_disable() override;
     void read_enable() override;
+    void resume_sending() override { attempt_.resume_sending(); }
     void expire() override;
 
     // Puts a call into WorkerContext::open_calls(), from its start until its response ends or fails.
@@ -97,7 +98,10 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     // endpoint gets the request.
     bool leaves_busy_server();
 
-    // Reports that the stream is connected. The call then writes the request.
+    // Asks the sink, unless an attempt may have been executed. Such a request keeps its claim.
+    bool prepare_to_send(SendTime when) { return request_->sent || sink().prepare_to_send(when); }
+
+    // Reports that the stream is connected, and that the sink agrees. The call then writes the request.
     void attempt_ready();
 
     // Reports that the upstream's socket has taken all bytes written so far.
@@ -159,6 +163,7 @@ class Call final : public ResponseSource, private RequestBody::Reader, private W
     void on_request_end() override;
     std::size_t request_limit() const override;
     void on_may_start() override;
+    void on_next_in_line() override { prepare_to_send(SendTime::kSoon); }
     void on_probe_end(bool refusing) override;
     void on_hold_deadline();
     void on_backoff_end();

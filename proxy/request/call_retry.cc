@@ -160,6 +160,7 @@ void Call::log_step(std::string_view event, const filters::Step& step) const {
 }
 
 void Call::resend(const filters::Step& step) {
+    prepare_to_send(SendTime::kLater);
     if (!step.backoff) {
         begin_attempt({.fresh = step.fresh});
         return;

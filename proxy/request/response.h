@@ -60,6 +60,13 @@ enum class Progress : std::uint8_t {
     kSent,     // completely written upstream
 };
 
+// Says when a request that no upstream has executed will be written.
+enum class SendTime : std::uint8_t {
+    kLater,  // after a wait
+    kSoon,   // it is next in line
+    kNow,    // its connection is ready
+};
+
 // True if an upstream that sends this final head may still want the rest of the request (RFC
 // 9112 section 9.5).
 inline bool accepts_upload(const http::ResponseHead& head) {
@@ -70,7 +77,7 @@ inline bool accepts_upload(const http::ResponseHead& head) {
 // on_failed(). A failure may come before or after the head. Heads and trailers are valid only during the call
 // that delivers them.
 //
-// A sink may release its source in any callback except the first four below.
+// A sink may release its source in any callback except the first five below.
 class ResponseSink {
   public:
     // Reports the request's progress. The same value may be reported several times.
@@ -79,6 +86,11 @@ class ResponseSink {
     // Returns why the call may not look for an endpoint now, or no value to admit the call. A call asks its
     // direct sink at its start, and whenever it leaves the cluster's queue.
     virtual std::optional<Failed> check_admission() { return {}; }
+
+    // Lets a layer claim or release the request's idempotency key (proxy/layers/owner_claim.h). A source must
+    // not call this once the request may have been executed. With kNow, the result says whether the request
+    // may be written. After false, the source gets resume_sending(), or is cancelled.
+    virtual bool prepare_to_send(SendTime) { return true; }
 
     // Reports that the request's time limit is known. Only a sink above a FilterLayer gets this call.
     virtual void on_filters_passed() {}
@@ -131,6 +143,9 @@ class ResponseSource : public uv::DeferredDeletable {
     // These two pause and resume the response body, for backpressure.
     virtual void read_disable() = 0;
     virtual void read_enable() = 0;
+
+    // Makes a source that waits for its sink's prepare_to_send() ask again, in a later event.
+    virtual void resume_sending() {}
 
     // Signals the request's timeout. The sink gets on_overdue() or on_failed() at once, or on_failed() after
     // a store has recorded the failure.

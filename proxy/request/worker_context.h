@@ -92,7 +92,7 @@ class WorkerContext {
     Pool<CallMemory>& calls() { return calls_; }
     Pool<Exchange>& exchanges() { return exchanges_; }
 
-    // Owns the cancelled sources that still wait for their store.
+    // Owns the cancelled sources that still wait for their store. Each is an IdempotentRequest.
     List<uv::DeferredDeletable::Link>& detached_requests() { return detached_requests_; }
 
     // Lists the exchanges that still deliver their request after the client's connection has closed.

@@ -491,7 +491,7 @@ void Server::begin_drain(Drain::Scope scope) {
     drain_.start(scope, times,
                  listeners_.uses_inherited_socket() ? uv::SocketOrigin::kInherited : uv::SocketOrigin::kOwn,
                  *leadership_);
-    // Held requests must end before drain.timeout aborts them, which would make their keys unknown.
+    // Held requests must get a response before drain.timeout aborts them.
     pauses_->end_within(snapshot_->settings.drain.timeout / 2);
     if (gossip_) gossip_->refresh();
     if (rollouts_) rollouts_->refresh();

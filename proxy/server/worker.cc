@@ -37,6 +37,8 @@ constexpr Duration kAcceptGrace = std::chrono::milliseconds(40);
 constexpr Duration kClosedPortIdle = std::chrono::milliseconds(10);
 // The loop runs this long after stop(), because libuv finishes closing handles only in later turns.
 constexpr Duration kLoopStopDelay = std::chrono::milliseconds(10);
+// A stopping worker gives its stores this long to free the keys of unsent requests.
+constexpr Duration kLastReportsWaitMax = std::chrono::seconds(1);
 
 // Names a connection that could be closed to make room, and since when it has been idle or stalled.
 struct Victim {
@@ -570,12 +572,22 @@ void Worker::stop(std::function<void(std::size_t)> aborted) {
             count += listener->kill();
         while (Exchange* const exchange = detached_exchanges_.front())
             exchange->release();
-        close_stores();
-        for (auto& [name, cluster] : clusters_)
-            cluster->close_idle();
-        aborted(count);
-        loop_.after(kLoopStopDelay, [this] { loop_.stop(); });
+        give_up_detached_requests(*this);
+        stop_after_reports(loop_.now() + kLastReportsWaitMax, std::bind_front(aborted, count));
     });
+}
+
+void Worker::stop_after_reports(Instant deadline, const std::function<void()>& stopped) {
+    if (!detached_requests_.empty() && loop_.now() < deadline) {
+        loop_.after(kLoopStopDelay, [this, deadline, stopped] { stop_after_reports(deadline, stopped); });
+        return;
+    }
+
+    close_stores();
+    for (auto& [name, cluster] : clusters_)
+        cluster->close_idle();
+    stopped();
+    loop_.after(kLoopStopDelay, [this] { loop_.stop(); });
 }
 
 // After this call the stores make no more callbacks. A key that is still claimed becomes "unknown" when its

@@ -146,6 +146,7 @@ class Worker final : public WorkerContext {
     std::shared_ptr<idempotency::StoreClient> store_client(const std::string& name,
                                                            const RouteIdempotency& route);
     void close_unused_stores();
+    void stop_after_reports(Instant deadline, const std::function<void()>& stopped);
     void close_stores();
     void on_accept(Listener& listener, int fd);
     void serve(const std::string& listener, int fd, bool full);

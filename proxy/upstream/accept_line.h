@@ -14,15 +14,23 @@
 
 namespace outrider::proxy {
 
+// When a queue moves, this many requests at its front claim their idempotency keys early. Otherwise a busy
+// application would stand idle during each claim (proxy/layers/owner_claim.h).
+inline constexpr int kNextInLine = 2;
+
 class AcceptLine {
   public:
     struct Waiter final : Linked {
         explicit Waiter(Timer& timer) : poll(timer) {}
         Timer& poll;
+
+        // True if the line has moved since the last poll, and this waiter is among the first kNextInLine.
+        bool has_moved_up = false;
     };
 
     // Schedules the waiter's next poll. A new waiter joins the end of the line.
     void wait(uv::Loop& loop, Waiter& waiter) {
+        waiter.has_moved_up = false;
         if (!waiter.in_list()) {
             waiters_.push_back(waiter);
             ++size_;
@@ -36,7 +44,12 @@ class AcceptLine {
         loop.cancel(waiter.poll);
         waiter.leave_list();
         --size_;
-        if (Waiter* const first = waiters_.front()) loop.schedule(first->poll, Duration(0));
+        waiter.has_moved_up = false;
+        auto next = waiters_.begin();
+        for (int place = 0; place < kNextInLine && next != waiters_.end(); ++place, ++next) {
+            (*next).has_moved_up = true;
+            loop.schedule((*next).poll, Duration(0));
+        }
     }
 
   private:

@@ -1,5 +1,7 @@
 #include "proxy/upstream/pending_queue.h"
 
+#include "proxy/upstream/accept_line.h"
+
 namespace outrider::proxy {
 
 namespace {
@@ -61,14 +63,20 @@ void PendingQueue::release() {
 
     // A released waiter may rejoin at the end of the queue. The count keeps it from being visited twice.
     const std::size_t all = size();
-    for (std::size_t released = 0; released != all && size() != 0; ++released) {
+    std::size_t released = 0;
+    for (; released != all && size() != 0; ++released) {
         if (!release_all &&
             (capacity_.no_endpoint() || !capacity_.connection_available() || !may_release(released)))
-            return;
+            break;
         Waiter& waiter = *waiters_.front();
         remove(waiter);
         waiter.on_may_start();
     }
+
+    if (released == 0 || release_all) return;
+    auto next = waiters_.begin();
+    for (int place = 0; place < kNextInLine && next != waiters_.end(); ++place, ++next)
+        (*next).on_next_in_line();
 }
 
 // After an outage, each response releases more waiters (Recovery). The timer checks again if a

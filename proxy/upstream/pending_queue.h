@@ -30,6 +30,10 @@ class Waiter : public Linked {
     // for admission again.
     virtual void on_may_start() = 0;
 
+    // Reports that the queue has moved, and that this waiter is among the first kNextInLine. The waiter must
+    // not change the queue.
+    virtual void on_next_in_line() {}
+
     // Ends the wait of WorkerCluster::await_probe(). `refusing` is true if the endpoint has closed or refused
     // the probe's connection.
     virtual void on_probe_end(bool /*refusing*/) {}
