@@ -11,6 +11,7 @@
 #include "base/function_ref.h"
 #include "base/tls/caller.h"
 #include "config/rules/shadowed_routes.h"
+#include "config/text/credentials.h"
 #include "config/text/syntax.h"
 
 namespace outrider::config {
@@ -127,6 +128,13 @@ MatchSettings in_lower_case(MatchSettings match) {
     return match;
 }
 
+// Returns true if `one` ignores a field that is part of the digests of the keys of `other`.
+bool ignores_more_accounts(const IdempotencySettings& one, const IdempotencySettings& other) {
+    return std::ranges::any_of(one.ignore_headers, [&](const std::string& name) {
+        return names_account(name) && !other.ignores(name);
+    });
+}
+
 // Returns why `new_route` could execute again what `old_route` has executed with `method`, or "".
 std::string_view keys_lost(const Route& old_route, const Route* new_route, const std::string& method) {
     if (new_route == nullptr) return "loses requests that have keys, so a retry does not get its response";
@@ -142,6 +150,8 @@ std::string_view keys_lost(const Route& old_route, const Route* new_route, const
     if (!std::is_permutation(before.cookies.begin(), before.cookies.end(), after.cookies.begin(),
                              after.cookies.end()))
         return "forgets its keys, because its cookies change";
+    if (ignores_more_accounts(before, after) || ignores_more_accounts(after, before))
+        return "forgets its keys, because its ignore_headers change";
     if (!same_selectors(before.key, after.key)) return "forgets its keys, because its key changes";
     // A change to content mode keeps the keys that clients send, but not the keys of webhooks.
     if (before.mode != after.mode && (before.webhook() || !after.content()))

@@ -34,9 +34,7 @@ bool application_gets(const Context& context, const http::FieldRef& field) {
 }
 
 bool is_ignored_header(const Context& context, std::string_view name) {
-    return context.idempotency_settings() &&
-           std::ranges::any_of(context.idempotency_settings()->ignore_headers,
-                               [name](const std::string& one) { return iequals(one, name); });
+    return context.idempotency_settings() && context.idempotency_settings()->ignores(name);
 }
 
 }  // namespace

@@ -90,6 +90,7 @@ bool is_compared(const Context& context, const http::FieldRef& field, FieldKind 
     if (iequals(name, "Idempotency-Key") ||
         (context.idempotency_settings() && context.idempotency_settings()->key_in_field(name)))
         return false;
+    if (kind == FieldKind::kAccount && context.idempotency_settings()->ignores(name)) return false;
     // The session field says how new a replica's data must be. A retry may carry a newer value.
     if (iequals(name, http::kSessionField)) return false;
     // A member of a leadership group drops untrusted forwarding fields when it forwards to the leader. A
@@ -193,6 +194,20 @@ std::string sorted_lines(std::vector<std::string> lines) {
 
 bool is_compared_credential(const Context& context, const http::FieldRef& field) {
     return is_compared(context, field, FieldKind::kCredential);
+}
+
+std::string compared_field_names(const Context& context) {
+    constexpr std::size_t kBytesMax = 256;
+    std::string names = "host";
+    if (!contains(context.idempotency_settings()->scope, config::Selector{Kind::kCredentials})) return names;
+    for (const http::FieldRef& field : context.edits.received_fields()) {
+        if (!is_compared_credential(context, field) && !is_compared(context, field, FieldKind::kAccount))
+            continue;
+        const std::string_view name = context.request->name(field);
+        if (names.size() + name.size() > kBytesMax) return names + ", and others";
+        names.append(", ").append(to_lower(name));
+    }
+    return names;
 }
 
 Value select_verbatim(const config::Selector& selector, const Context& context) {

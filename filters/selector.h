@@ -51,6 +51,10 @@ std::string named_cookies(const Context& context, std::span<const std::string> n
 // Returns whether the selector `credentials` includes this received field.
 bool is_compared_credential(const Context& context, const http::FieldRef& field);
 
+// Lists the request's fields that a retry with its idempotency key must repeat, for an operator. The text has
+// only names, and a bounded length. The route must have [route.idempotency].
+std::string compared_field_names(const Context& context);
+
 // Sorts "name: value" lines by name, and joins them with newlines. The lines of one field keep their order.
 std::string sorted_lines(std::vector<std::string> lines);
 

@@ -103,10 +103,6 @@ void check_scope_identifies_person(TableReader& table, const std::vector<Selecto
 }
 
 void check_ignored_headers(TableReader& table, const IdempotencySettings& settings) {
-    if (!settings.ignore_headers.empty() && !settings.content()) {
-        table.error("ignore_headers", "requires mode = \"content\"; no other mode compares these fields");
-        return;
-    }
     for (const std::string& name : settings.ignore_headers) {
         const bool in_scope = std::ranges::any_of(settings.scope, [&](const Selector& entry) {
             return entry.kind == Selector::Kind::kHeader && iequals(entry.name, name);
@@ -117,6 +113,8 @@ void check_ignored_headers(TableReader& table, const IdempotencySettings& settin
                    iequals(name, "Content-Type")) {
             table.error("ignore_headers",
                         name + " says what a request means, so it always counts; remove it");
+        } else if (!settings.content() && (settings.webhook() || !names_account(name))) {
+            table.error("ignore_headers", "this mode does not compare " + name + "; remove it");
         } else if (identifies_caller(name)) {
             table.warning("ignore_headers",
                           "a copy with a wrong " + name + " gets the response of the first request");

@@ -66,8 +66,7 @@ struct IdempotencySettings {
     Bytes max_response{256 * 1024};
     OnStoreError on_store_error = OnStoreError::kReject;
     OnUnknown on_unknown = OnUnknown::kReject;
-    std::vector<std::string> not_executed{"301",
-                                          "307",
+    std::vector<std::string> not_executed{"307",
                                           "308",
                                           "401",
                                           "403",
@@ -106,6 +105,12 @@ struct IdempotencySettings {
         return std::any_of(key.begin(), key.end(), [name](const Selector& part) {
             return part.kind == Selector::Kind::kHeader && iequals(part.name, name);
         });
+    }
+
+    // Returns whether `ignore_headers` lists the field `name`. Letter case is ignored.
+    bool ignores(std::string_view name) const {
+        return std::any_of(ignore_headers.begin(), ignore_headers.end(),
+                           [name](const std::string& one) { return iequals(one, name); });
     }
 
     friend bool operator==(const IdempotencySettings&, const IdempotencySettings&) = default;
@@ -154,12 +159,14 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
          .values = "names of cookies",
          .doc = "The cookies that are credentials, such as `[\"session\"]`. Other cookies may then change "
                 "between a request and its retry. If a request has none of these, all its cookies count."});
-    v.list("ignore_headers", s.ignore_headers, parse_header_name, {1, 32},
-           {.unset = "none",
-            .values = "names of headers",
-            .doc = "With `content`: further fields in which [two copies may "
-                   "differ](../explanations/equal-requests.md), such as a client's count of its attempts. "
-                   "The application still gets them. Credentials, `Host` and `Content-Type` always count."});
+    v.list(
+        "ignore_headers", s.ignore_headers, parse_header_name, {1, 32},
+        {.unset = "none",
+         .values = "names of headers",
+         .doc = "Fields that [seem to name an account](#which-fields-carry-credentials), but change between "
+                "a request and its retry. With `content`, also further fields in which [two copies may "
+                "differ](../explanations/equal-requests.md), such as a client's count of its attempts. "
+                "The application still gets them. Credentials, `Host` and `Content-Type` always count."});
     v.field("window", s.window, {1s, 30 * 24h},
             {.doc = "How long outrider remembers a key, from its first request on. Make it longer than any "
                     "client retries, because a later retry is executed again. Memory and disk use grow with "

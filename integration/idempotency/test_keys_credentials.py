@@ -123,3 +123,32 @@ def test_one_merchant_never_gets_the_receipt_of_another(subject):
         assert_replay(pay("ann", 2), first)
         problem_of(pay("bob", 1), 409, "other-credentials")
         assert (pay("bob", 1, body=b"amount=2").status, heads(app)) == (201, 2)
+
+
+def from_gateway(address, account="1"):
+    return [*OLD, ("X-Fapi-Customer-Ip-Address", address), ("X-Account", account), ("Accept", "*/*")]
+
+
+def test_the_page_counts_refused_retries_and_names_the_compared_fields(subject):
+    with endpoints(BOOKS) as (app,):
+        sidecar, key = subject.serve(app.port, route_name="gateway"), fresh_key()
+        post(sidecar, key, fields=from_gateway("192.0.2.1"))
+        problem_of(post(sidecar, key, fields=from_gateway("192.0.2.2")), 409, "other-credentials")
+        wait_until(lambda: sidecar.json("/overview")["routes"][0]["keys"]["other_credentials"] == 1)
+        page = sidecar.json("/overview")
+        assert page["routes"][0]["keys"]["compared_fields"] == (
+            "host, authorization, x-fapi-customer-ip-address, x-account")
+        assert "gateway" not in str(page["alerts"])
+        assert b"x-fapi-customer-ip-address" in sidecar.admin("/", fields=[("Accept", "text/html")]).body
+
+
+def test_ignore_headers_exempts_only_the_listed_account_field(subject):
+    with endpoints(BOOKS) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"ignore_headers": ["x-fapi-customer-ip-address"]})
+        key = fresh_key()
+        first = post(sidecar, key, fields=from_gateway("192.0.2.1"))
+        assert_replay(post(sidecar, key, fields=from_gateway("192.0.2.2")), first)
+        problem_of(post(sidecar, key, fields=from_gateway("192.0.2.1", "2")), 409, "other-credentials")
+        assert heads(app) == 1
+        _, refusal = sidecar.reload(sidecar.body.replace("x-fapi-customer", "x-customer"), allow="")
+        assert "its ignore_headers change" in str(refusal)

@@ -23,7 +23,7 @@ def subject(request):
 
 
 def test_by_default_the_retry_after_a_refusal_is_executed(subject):
-    codes = [301, 307, 308, 401, 403, 404, 405, 421, 425, 429]
+    codes = [307, 308, 401, 403, 404, 405, 421, 425, 429]
     with endpoints(Turns(*map(status, codes), status(503, fields=LATER), BOOKS)) as (app,):
         sidecar, key = subject.serve(app.port), fresh_key()
         for code in [*codes, 503]:

@@ -171,7 +171,9 @@ Json keys_json(const RouteEntry& route) {
     return {{"store", route.settings->idempotency->store},
             {"namespace", route.settings->idempotency->key_namespace},
             {"executed", keys.total(kFirst)},
-            {"replayed", keys.total(kReplayed) + keys.total(kWaited)}};
+            {"replayed", keys.total(kReplayed) + keys.total(kWaited)},
+            {"other_credentials", keys.total(kOtherCredentials)},
+            {"compared_fields", keys.other_credentials.recent_detail(uv::read_wall_clock()).value_or("")}};
 }
 
 void add_policies(Json& entry, const RouteEntry& route) {

@@ -151,7 +151,11 @@ function keys() {
     dot(s.ok ? 'good' : s.works ? 'warn' : 'bad', s.ok ? 'works' : s.works ? 'works, but may lose keys' : 'fails'),
     count(total(s.store, 'executed')), count(total(s.store, 'replayed')), known(s.in_flight), known(s.done),
     s.unknown ? h('a', {class: 'warn', href: `/idempotency/${s.store}?state=unknown`}, count(s.unknown)) : known(s.unknown)];
-  return [h('h2', {}, 'Idempotency keys'), h('div', {class: 'card plain'}, table(heads, data.stores.map(row)))];
+  const refusals = r => h('p', {class: 'note'},
+    `Route ${r.name} has refused ${count(r.keys.other_credentials)} of its retries with 409, because their credentials had changed.`,
+    r.keys.compared_fields && ` The latest was compared in: ${r.keys.compared_fields}. If a gateway changes a field that names no caller, see ignore_headers.`);
+  return [h('h2', {}, 'Idempotency keys'), h('div', {class: 'card plain'}, table(heads, data.stores.map(row))),
+    ...data.routes.filter(r => r.keys?.other_credentials).map(refusals)];
 }
 
 function failures(route) {

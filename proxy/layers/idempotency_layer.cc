@@ -10,6 +10,7 @@
 #include "base/overloaded.h"
 #include "filters/content_copies.h"
 #include "filters/request_identity.h"
+#include "filters/selector.h"
 #include "proxy/layers/idempotent_request.h"
 #include "proxy/layers/stored_response.h"
 #include "proxy/request/cors.h"
@@ -377,6 +378,11 @@ void IdempotentRequest::forward_unprotected() {
 void IdempotentRequest::refuse(const RefuseKey& refusal) {
     enter(Stage::kDone);
     request_->context.key_outcome = refusal.outcome;
+    if (refusal.outcome == KeyOutcome::kOtherCredentials) {
+        const RouteEntry& route = *request_->route;
+        route.idempotency->other_credentials.record(
+            route.settings->name, filters::compared_field_names(request_->context), loop().wall());
+    }
     fail_sink(refusal.failed);
 }
 

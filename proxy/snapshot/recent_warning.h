@@ -1,5 +1,5 @@
 // Remembers the latest request that suggests a wrong setting. The first such request is logged, and the admin
-// page shows an alert while more keep coming. The class is thread-safe.
+// page shows an alert or a note while more keep coming. The class is thread-safe.
 #pragma once
 
 #include <atomic>
@@ -72,6 +72,14 @@ inline constexpr RecentWarning::Kind kUnreadableResponse{
         "Its retries get 409, and are not executed. List in the store's encryption_keys every key with which "
         "a sidecar has encrypted within the window (docs/recipes/store-secrets.md).",
     .recent_seconds = 3600,
+    .once_a_second = true};
+
+// The detail names the compared fields. Any stranger can cause such a refusal, so it raises no alert.
+inline constexpr RecentWarning::Kind kOtherCredentialsRefusal{
+    .subject = "route",
+    .event = "refused a retry whose credentials differ from the first request's; the compared fields are",
+    .advice = "If a gateway changes one of these fields, see ignore_headers (docs/reference/idempotency.md).",
+    .recent_seconds = 24 * 3600,
     .once_a_second = true};
 
 }  // namespace outrider::proxy

@@ -71,6 +71,7 @@ struct RouteIdempotency {
 
     mutable RecentWarning keyless{kKeylessRequest};
     mutable RecentWarning unreadable{kUnreadableResponse};
+    mutable RecentWarning other_credentials{kOtherCredentialsRefusal};
 
     // Sums `metrics` over the workers.
     std::uint64_t total(filters::KeyOutcome outcome) const {

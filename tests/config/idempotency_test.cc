@@ -152,7 +152,9 @@ TEST(ConfigIdempotency, IgnoredHeadersCannotMergePeople) {
            {R"(cookies = ["s"], scope = ["header:X-A"], ignore_headers = ["x-a"])", "x-a tells people apart"},
            {R"(cookies = ["s"], ignore_headers = ["Content-Type"])", "so it always counts"},
            {R"(cookies = ["s"], ignore_headers = ["X-Signature"])", "a copy with a wrong X-Signature"}});
-    check(keyed, {{R"(ignore_headers = ["X-Try"])", "ignore_headers: requires mode"}});
+    check(keyed, {{R"(ignore_headers = ["X-Try"])", "this mode does not compare X-Try"},
+                  {R"(ignore_headers = ["X-Fapi-Customer-Ip-Address"])", ""},
+                  {R"(ignore_headers = ["X-Customer-Token"])", "X-Customer-Token tells people apart"}});
 }
 
 TEST(ConfigIdempotency, ContentModeMustTellPeopleApart) {

@@ -135,12 +135,12 @@ def test_a_redirect_between_the_forms_releases_the_key(named, other, matched, st
     routes = route("pay", match={"path": matched}, cluster="app", idempotency=keys) + route(cluster="app")
     with app(script=script) as upstream, Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
         seen = [pay(sidecar, path).status for path in (other, named, named)], len(upstream.heads)
-        # A 302 may follow an effect.
-        assert seen == (([302] * 3, 1) if status == 302 else ([status, 201, 201], 2))
+        # A 301 or a 302 may follow an effect.
+        assert seen == (([status] * 3, 1) if status < 307 else ([status, 201, 201], 2))
 
 
 @pytest.mark.parametrize("matched", ["/api/{id}", "/API/{id}"])
-@pytest.mark.parametrize("status,expected", [(301, [301, 201, 201]), (302, [302, 302, 302])])
+@pytest.mark.parametrize("status,expected", [(308, [308, 201, 201]), (301, [301] * 3), (302, [302] * 3)])
 def test_a_redirect_to_another_case_releases_the_key_unless_it_may_follow_an_effect(matched, status,
                                                                                     expected):
     def script(exchange):
@@ -184,9 +184,9 @@ def test_each_spelling_has_the_shard_of_its_route():
 def test_only_not_executed_lets_a_redirect_release_the_key():
     keys = {"store": "keys", "not_executed": []}
     routes = route(match={"path_prefix": "/pay"}, cluster="app", idempotency=keys)
-    with app(script=lambda exchange: exchange.reply(301, fields=[(b"Location", b"/pay/")])) as upstream, \
+    with app(script=lambda exchange: exchange.reply(308, fields=[(b"Location", b"/pay/")])) as upstream, \
          Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
-        assert [pay(sidecar, "/pay").status for _ in range(2)] == [301, 301] and len(upstream.heads) == 1
+        assert [pay(sidecar, "/pay").status for _ in range(2)] == [308, 308] and len(upstream.heads) == 1
 
 
 # ---- the admin port ----------------------------------------------------------------------------------------
