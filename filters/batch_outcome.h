@@ -47,7 +47,9 @@ inline constexpr BatchOutcomeText kBatchOutcomes[] = {
     {"unsplittable", "the server has sent a 2xx for this path and query that batch.format cannot split"},
     {"request", "the method, the content type or the connection's login does not allow a shared call"},
     {"query", "batch.queries does not list the query, or batch.format takes none"},
-    {"key", "the application needs the request's idempotency key"},
+    {"key",
+     "the request has an idempotency key, and the application needs that key, or the route is neither safe "
+     "nor atomic"},
     {"encoding", "the body has a digest or a range, or is not gzip or deflate within batch.max_bytes"},
     {"body", "the body does not fit batch.format"},
     {"timestamp", "a point has no timestamp, and the precision is too coarse to give each request its own"},

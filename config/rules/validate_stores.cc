@@ -174,12 +174,13 @@ class RouteWarnings {
     void check_retries(const IdempotencySettings& keys) {
         const bool retries = route_.retry && (route_.retry->on.reset || route_.retry->on.timeout ||
                                               route_.retry->on.any_5xx || !route_.retry->on.statuses.empty());
-        if (route_.upstream_deduplicates && route_.batch) {
-            warning("upstream_deduplicates",
-                    "does not apply to batches, which carry no keys; remove it unless you need it for "
-                    "requests that go alone");
+        if (route_.batch && !route_.batches_keys()) {
+            warning(
+                "batch",
+                "does not apply to requests with a key, which go alone to their own path. They share calls "
+                "only on a safe or atomic route without upstream_deduplicates");
         }
-        if (route_.upstream_deduplicates && !route_.batch) {
+        if (route_.upstream_deduplicates) {
             warning(
                 "upstream_deduplicates",
                 "sends a key several times, and this route's store does not prevent that; remove it unless "

@@ -243,6 +243,10 @@ struct RouteSettings {
 
     Duration timeout_or_default() const { return timeout.value_or(default_timeout); }
 
+    // Returns whether a request with an idempotency key may share a call. After a refused call, each key
+    // needs its own result, which only smaller calls can give. An upstream that deduplicates needs each key.
+    bool batches_keys() const { return batch && (safe || batch->atomic) && !upstream_deduplicates; }
+
     friend bool operator==(const RouteSettings&, const RouteSettings&) = default;
 };
 

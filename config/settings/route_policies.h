@@ -221,7 +221,7 @@ inline void describe(FieldVisitor& v, BatchSettings& s) {
             {.shown = s.format == BatchFormat::kJsonArray || s.format == BatchFormat::kNdjson,
              .doc = "Only with `json-array` and `ndjson`: elements of the response are `{\"status\": 201, "
                     "\"headers\": {\"Location\": \"/7\"}, \"body\": …}`, so that each request can have a "
-                    "status of its own. Without it each element is the body of a 200."});
+                    "status of its own. Without it each element is a body, with the call's status."});
     v.field(
         "atomic", s.atomic,
         {.doc = "Says that sending a refused call again stores nothing twice. The call is then halved, as on "

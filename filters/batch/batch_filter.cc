@@ -97,6 +97,7 @@ BatchOutcome set_batch_group(Context& context) {
     if (context.pin_id != 0 || context.grpc || request.method != http::Method::kPost || request.upgrade ||
         request.framing == http::Framing::kNone || !fits_format(request, batch))
         return BatchOutcome::kRequest;
+    if (context.key && !context.route->batches_keys()) return BatchOutcome::kKey;
     const std::string target = without_parameters(request.path_and_query(), batch.ignore_query);
     if (!fits_query(target, batch)) return BatchOutcome::kQuery;
 

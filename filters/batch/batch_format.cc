@@ -60,7 +60,6 @@ BatchSplitter::Part failed_part(std::string_view why) {
 BatchSplitter::Part read_element(bool envelope, dom::element element, std::string_view text) {
     BatchSplitter::Part part;
     if (!envelope) {
-        part.status = 200;
         part.body[0] = text;
         return part;
     }
@@ -102,7 +101,6 @@ std::optional<std::size_t> take_response(dom::element element, std::string_view 
 
     const std::size_t index = number - 1;
     const auto begin = static_cast<std::size_t>(id.text.data() - text.data());
-    parts[index].status = 200;
     parts[index].body = {text.substr(0, begin), items[index]->piece(), text.substr(begin + id.text.size())};
     return index;
 }

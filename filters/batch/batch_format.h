@@ -20,12 +20,14 @@
 // With `envelope`, each response element is an object {"status": 201, "headers": {"Location": "/7"}, "body":
 // …}. The status is 200 to 999. The optional headers are strings or arrays of strings. The optional body is
 // any value, and is passed on as JSON. Framing and connection fields are dropped, since each message gets its
-// own framing. Without `envelope`, each element is the body of a 200.
+// own framing. Without `envelope`, each element is a body, and gets the status of the call.
 //
 // json-field
 //   * A member is an object with a non-empty array or a single string at `items`. Members share a call only
 //     if they are equal apart from their items (Decision::rest). The call is built around its first member.
 //   * Each member gets the response with only its own results. The response may contain NaN and Infinity.
+//   * The response to a lone member cannot be split if a second array has one element for each item. A shared
+//     call would show all of that array to each member.
 //   * Each number in the response's top-level property "usage" is divided among the members, in proportion to
 //     the bytes of their items. The shares add up to the whole.
 //   * `renumber` names the property of a result that holds the index of its item. That index is rewritten to

@@ -77,6 +77,25 @@ std::pair<std::string, std::string> frame_of(dom::object root, std::string_view 
     return {frame.substr(0, cut), frame.substr(cut)};
 }
 
+// Returns true if `value` is or contains an array of `size` elements that lies neither inside nor around
+// `results`. The reader has bounded the depth.
+bool has_other_array(dom::element value, std::string_view text, std::string_view results, std::size_t size) {
+    if (text.data() == results.data()) return false;
+    if (dom::array array; value.get(array) == simdjson::SUCCESS) {
+        if (array.size() == size && !encloses(text, results)) return true;
+        JsonSlices slices(text);
+        for (const dom::element child : array) {
+            if (has_other_array(child, slices.next(), results, size)) return true;
+        }
+    } else if (dom::object object; value.get(object) == simdjson::SUCCESS) {
+        JsonSlices slices(text);
+        for (const dom::key_value_pair pair : object) {
+            if (has_other_array(pair.value, slices.next(), results, size)) return true;
+        }
+    }
+    return false;
+}
+
 // Locates one client's items among the `total` bytes of all items of the call.
 struct ItemBytes {
     std::uint64_t begin = 0;
@@ -217,6 +236,9 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     surplus_ = static_cast<std::ptrdiff_t>(array.size()) - static_cast<std::ptrdiff_t>(count);
     const auto results = read_results(array, found.text, count, shape_.renumber);
     if (!results) return results.error();
+    // In a shared call, any array of a fixed size would sooner or later match by chance.
+    if (items.size() == 1 && has_other_array(*root, held, found.text, count))
+        return Error{"the batch response has a second array with one element for each item"};
 
     auto [before, after] = frame_of(object, held, found.text);
     Parts parts;

@@ -27,16 +27,19 @@ bool is_clickhouse_parse_error(std::string_view body) {
 AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_try) {
     const bool bad_content =
         status == 400 || status == 413 || status == 422 || (status == 500 && is_clickhouse_parse_error(body));
+    if (second_try == SecondTry::kMayDouble)
+        return bad_content ? AfterRefusal::kUnknown : AfterRefusal::kShareStatus;
+
+    // All members have the same credentials, a 408 may precede a commit, and a 429 asks for fewer calls.
+    const bool is_about_call = status == 401 || status == 408 || status == 429;
+    const bool bad_item = bad_content || (status / 100 == 4 && !is_about_call) ||
+                          (status == 500 && second_try == SecondTry::kSafe);
+    if (!bad_item) return AfterRefusal::kShareStatus;
+
     // ClickHouse has stored the rows in their table before a materialized view refuses one.
     const bool stored =
         second_try == SecondTry::kAtomic && body.find("while pushing to view") != std::string_view::npos;
-    if (second_try == SecondTry::kMayDouble || stored)
-        return bad_content ? AfterRefusal::kUnknown : AfterRefusal::kShareStatus;
-
-    // One item may be forbidden, name something that is missing, or exist already.
-    const bool bad_item = bad_content || status == 403 || status == 404 || status == 409 ||
-                          (status == 500 && second_try == SecondTry::kSafe);
-    return bad_item ? AfterRefusal::kSendHalves : AfterRefusal::kShareStatus;
+    return stored ? AfterRefusal::kUnknown : AfterRefusal::kSendHalves;
 }
 
 }  // namespace outrider::filters

@@ -301,9 +301,10 @@ void BatchLayer::Batch::on_head(http::ResponseHead& head) {
     }
 
     for (const http::FieldRef& field : head.all()) {
-        if (!field.dropped && field.id != http::FieldId::kTransferEncoding &&
-            filters::is_for_every_client(head.name(field)))
-            fields_.emplace_back(head.name(field), head.value(field));
+        if (field.dropped || field.id == http::FieldId::kTransferEncoding) continue;
+        const std::string_view name = head.name(field);
+        if (filters::is_for_every_client(name) || (slots_.size() == 1 && iequals(name, "Set-Cookie")))
+            fields_.emplace_back(name, head.value(field));
     }
 }
 
@@ -357,7 +358,7 @@ void BatchLayer::Batch::on_end(std::span<const http::Field> trailers) {
 }
 
 // Formats a head as http::serialize_head() does. The fields in `own`, and a `content_type` that is not empty,
-// replace those of the call's response.
+// replace those of the call's response. Only cookies add up.
 std::string BatchLayer::Batch::head_text(int status, std::string_view content_type, const Fields& own) const {
     std::string out(http::reason_phrase(status));
     out += "\r\n";
@@ -365,8 +366,8 @@ std::string BatchLayer::Batch::head_text(int status, std::string_view content_ty
         out.append(name).append(": ").append(value).append("\r\n");
     };
     for (const auto& [name, value] : fields_) {
-        if (!has_field(own, name) && (content_type.empty() || !iequals(name, "Content-Type")))
-            line(name, value);
+        const bool replaced = has_field(own, name) && !iequals(name, "Set-Cookie");
+        if (!replaced && (content_type.empty() || !iequals(name, "Content-Type"))) line(name, value);
     }
 
     for (const auto& [name, value] : own)
@@ -403,6 +404,8 @@ void BatchLayer::Batch::on_refused() {
 
     switch (filters::after_refusal(status_, response_body_, second_try)) {
         case filters::AfterRefusal::kShareStatus:
+            for (const Slot& slot : slots_)
+                slot.request->shares_error = true;
             deliver_to_all("application/problem+json",
                            problem_json({.status = status_, .detail = kRefusedWithOthers}));
             return;
@@ -480,13 +483,10 @@ void BatchLayer::Batch::split_response() {
 
     inflate_response();
     const auto split = layer_->splitter_.split(items(), response_body_);
-    if (settings.keeps_format()) {
-        record_proof(split.ok());
-        // Safe requests may be sent again. The queue now sends each part alone, because the split has failed.
-        if (!split && request_->route->settings->safe) {
-            send_halves();
-            return;
-        }
+    if (settings.keeps_format()) record_proof(split.ok());
+    if (!split && slots_.size() > 1 && request_->route->settings->safe) {
+        send_halves();
+        return;
     }
 
     if (!split) {

@@ -63,6 +63,7 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
                  .not_executed = request_->not_executed(head.status, head.find("Retry-After") != nullptr, {}),
                  .in_flight_upstream = in_flight_upstream(*request_, head),
                  .other_attempt_sent = request_->other_attempt_sent,
+                 .shared_error = request_->shares_error,
                  .is_stream = head.framing != http::Framing::kLength && is_stream_type(type),
                  .changes_cookie = changes_cookie(head)};
     if (request_->context.grpc) {

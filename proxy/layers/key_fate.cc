@@ -17,7 +17,7 @@ constexpr int kGrpcDeadlineExceeded = 504;
 std::optional<KeyFate> after_refusal(const OwnerResponse& response, KeyPolicy policy) {
     if (response.in_flight_upstream) return kFreed;
     if (policy == KeyPolicy::kContent) return response.status >= 400 ? std::optional(kFreed) : std::nullopt;
-    if (!response.not_executed) return std::nullopt;
+    if (!response.not_executed) return response.shared_error ? std::optional(kUnknown) : std::nullopt;
     return response.other_attempt_sent ? kUnknown : kFreed;
 }
 

@@ -5,6 +5,7 @@
 //   was never sent                                     freed
 //   got a status of `not_executed`                     freed; unknown if another attempt was sent
 //   is still in flight at the next sidecar             freed, because that sidecar guards the key
+//   got another error of its whole batch               unknown, because a neighbour may have caused it
 //   got no complete response                           unknown
 //   got DEADLINE_EXCEEDED or CANCELLED                 unknown, because the handler may still run
 //   got any other complete response                    done
@@ -49,6 +50,9 @@ struct OwnerResponse {
 
     // An earlier attempt of the same request may have been executed.
     bool other_attempt_sent = false;
+
+    // The status is no 2xx, and was given to a call of several requests.
+    bool shared_error = false;
 
     // The response has no length, and consists of events, NDJSON or gRPC messages. It may never end.
     bool is_stream = false;

@@ -141,6 +141,9 @@ struct RequestSending {
     // True if an attempt before the one with the accepted response may have been executed.
     bool other_attempt_sent = false;
 
+    // True if the response is the error of a whole batch, which another request may have caused.
+    bool shares_error = false;
+
     // GET /requests shows this value. Any code that makes the request wait must set it.
     WaitsFor waits_for = WaitsFor::kRequestBody;
 };
