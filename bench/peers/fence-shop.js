@@ -1,29 +1,7 @@
-// The application of bench/fence for Node. A payment takes 20 ms before its commit, and 20 ms after it.
-// It is marked only if its request has a claim. MIDDLEWARE=memory or postgres adds express-idempotency.
-const { setTimeout: sleep } = require('node:timers/promises')
+// The application of bench/fence for Node: the shop of the audit, in Express.
+// MIDDLEWARE=memory or postgres adds express-idempotency.
 const express = require('express')
-const { Pool } = require('pg')
-
-const pool = new Pool({ connectionString: process.env.DATABASE_URL })
-pool.on('error', console.error).on('connect', db => db.on('error', console.error))
-
-async function book(claim, payment) {
-  const db = await pool.connect()
-  try {
-    await db.query('BEGIN')
-    const { rows } = await db.query('INSERT INTO bookings (payment) VALUES ($1) RETURNING id', [payment])
-    const receipt = JSON.stringify(rows[0])
-    await sleep(20)
-    if (claim) await db.query('SELECT outrider.mark($1, 201, $2)', [claim, receipt])
-    await db.query('COMMIT')
-    return receipt
-  } catch (error) {
-    await db.query('ROLLBACK')
-    throw error
-  } finally {
-    db.release()
-  }
-}
+const { pool, pay, listen } = require('../../integration/harness/audited_shop.js')
 
 // The middleware's documentation asks for such an adapter in production.
 const inPostgres = {
@@ -44,14 +22,12 @@ if (process.env.MIDDLEWARE) {
 
 app.post('/pay', async (request, response) => {
   if (keys?.isHit(request)) return
-  try {
-    const receipt = await book(request.get('outrider-claim'), request.body.payment)
-    await sleep(20)
-    response.status(201).send(receipt)
-  } catch (error) {
+  const [status, body] = await pay(request.body, request.get('outrider-claim'))
+  if (status == 500) {
     await keys?.reportError(request)
-    throw error
+    throw new Error(body.error)
   }
+  response.status(status).send(JSON.stringify(body))
 })
 
 // bench/idempotency calls these two, which do no work. The second one is what a team would write by hand.
@@ -66,5 +42,4 @@ app.post('/orders-with-own-keys', async (request, response) => {
   response.send(ORDER)
 })
 
-const server = app.listen(process.env.PORT, '127.0.0.1')
-process.on('SIGTERM', () => server.close(() => pool.end()))
+listen(app)

@@ -31,6 +31,7 @@ class Payment:
     key: str
     declined: bool = False  # as planned
     tries: list = dataclasses.field(default_factory=list)
+    decline_status: int = DECLINED
 
     @property
     def began(self):
@@ -39,8 +40,8 @@ class Payment:
     @property
     def served(self):
         """Returns when the client first got the planned result, or None."""
-        return min((one.ended for one in self.tries
-                    if (one.status == DECLINED if self.declined else one.status // 100 == 2)), default=None)
+        planned = [self.decline_status] if self.declined else range(200, 300)
+        return min((one.ended for one in self.tries if one.status in planned), default=None)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -80,7 +81,7 @@ def booking_violations(payment, receipts):
     for body in sorted({one.body for one in payment.tries if one.status // 100 == 2}):
         if not any(is_receipt(body, receipt) for receipt in receipts):
             found.append(f"got a 2xx that is not its own receipt: {body[:200]!r}")
-    if not payment.declined and any(one.status == DECLINED for one in payment.tries):
+    if not payment.declined and any(one.status == payment.decline_status for one in payment.tries):
         found.append("got another payment's decline")
     return found
 

@@ -41,9 +41,10 @@ class Payers:
     try within 100 ms. `request` returns a payment's bytes, which must ask to close the connection.
     """
 
-    def __init__(self, ports, rate, declined=0.1, impatient=0.2, request=shop_request):
+    def __init__(self, ports, rate, declined=0.1, impatient=0.2, request=shop_request,
+                 decline_status=DECLINED):
         self.ports, self.rate, self.request = ports, rate, request
-        self.declined, self.impatient = declined, impatient
+        self.declined, self.impatient, self.decline_status = declined, impatient, decline_status
         self.payments = []
         self._tasks = []
         self._give_up_at = math.inf
@@ -84,7 +85,8 @@ class Payers:
     async def _pay(self, number, delay):
         await asyncio.sleep(delay)
         rng = random.Random(f"{SEED}:{number}")
-        payment = Payment(f"payment-{number}", declined=rng.random() < self.declined)
+        payment = Payment(f"payment-{number}", declined=rng.random() < self.declined,
+                          decline_status=self.decline_status)
         self.payments.append(payment)
         timeout = rng.uniform(0.005, 0.1) if rng.random() < self.impatient else TIMEOUT
         backoff = BACKOFF_MIN
@@ -100,7 +102,7 @@ class Payers:
         try:
             response = await asyncio.wait_for(exchange(port, self.request(payment)), timeout)
             status, body = response.status, response.read()
-            is_final = (status // 100 == 2 or status == DECLINED
+            is_final = (status // 100 == 2 or status == self.decline_status
                         or response.headers["X-Should-Retry"] == "false")
         except (OSError, asyncio.TimeoutError, http.client.HTTPException) as error:
             status, body, is_final = 0, repr(error).encode(), False

@@ -74,9 +74,7 @@ class World(contextlib.ExitStack):
         self.scene = scene
         self.faults = []
         self.postgres = self.run(Postgres())
-        self.postgres.sql(audited_shop.TABLES)
-        if scene.on_unknown == "reexecute":
-            self.postgres.sql(audited_shop.UNIQUE_INDEX)
+        self.create_tables()
         self.store = self.enter_context(Redis()) if scene.store == "redis" else self.postgres
         self.quorum = self.enter_context(OutriderCluster(1)) if scene.feature == "leader" else None
         self.replicas = [self.start_replica(number) for number in range(1 if scene.store == "log" else 2)]
@@ -87,23 +85,37 @@ class World(contextlib.ExitStack):
             self.sidecars.append(self.run(Sidecar(body)))
             ports = [self.sidecars[-1].port]
         self.victim()
-        self.payers = self.enter_context(Payers(ports, RATE))
+        self.payers = self.enter_context(self.make_payers(ports))
 
     def run(self, process):
         self.callback(shutil.rmtree, process.directory, ignore_errors=True)
         self.callback(process.kill)
         return process.start()
 
-    def start_shop(self):
-        variables = {"HTTP2": 1} if self.scene.feature == "http2" else {}
-        return self.run(
-            audited_shop.Shop(audited_shop.SERVERS[self.scene.application], self.postgres, **variables))
+    # A test of another application overrides the next five methods.
 
-    def route(self):
-        return keyed_route(idempotency={"on_unknown": self.scene.on_unknown},
-                           match={"path": "/pay"},
-                           upstream_deduplicates=self.scene.on_unknown == "reexecute",
-                           **FEATURES[self.scene.feature])
+    def create_tables(self):
+        self.postgres.sql(audited_shop.TABLES)
+        if self.scene.on_unknown == "reexecute":
+            self.postgres.sql(audited_shop.UNIQUE_INDEX)
+
+    def make_shop(self):
+        variables = {"HTTP2": 1} if self.scene.feature == "http2" else {}
+        return audited_shop.Shop(audited_shop.SERVERS[self.scene.application], self.postgres, **variables)
+
+    def sidecar_body(self, shop):
+        _, on_unknown, feature, *_ = self.scene
+        upstream = {"http2": {"protocol": "http2"}, "leader": {"health": {"path": "/healthz"}}}
+        return (keyed_route(idempotency={"on_unknown": on_unknown}, match={"path": "/pay"},
+                            upstream_deduplicates=on_unknown == "reexecute", **FEATURES[feature])
+                + cluster("app", shop.port, **upstream.get(feature, {}))
+                + toml_table("[store.keys]", self.store_settings()))
+
+    def make_payers(self, ports):
+        return Payers(ports, RATE)
+
+    def receipts(self):
+        return audited_shop.receipts_of(self.postgres)
 
     def store_settings(self):
         if self.scene.store == "log":
@@ -111,11 +123,8 @@ class World(contextlib.ExitStack):
         return {"url": self.store.url if self.scene.store == "redis" else self.postgres.url()}
 
     def start_replica(self, number):
-        shop = self.start_shop()
-        upstream = {"http2": {"protocol": "http2"}, "leader": {"health": {"path": "/healthz"}}}
-        sidecar = Sidecar(self.route() + cluster("app", shop.port, **upstream.get(self.scene.feature, {}))
-                          + toml_table("[store.keys]", self.store_settings()),
-                          workers=WORKERS,
+        shop = self.run(self.make_shop())
+        sidecar = Sidecar(self.sidecar_body(shop), workers=WORKERS,
                           drain={"timeout": "5s" if self.scene.fault == "sigterm" else "30s"})
         if self.quorum:
             sidecar.body += (
@@ -303,7 +312,7 @@ def play(scene, kind=World):
         FAULTS[scene.fault](world)
         clock.sleep(2)
         payments = world.payers.finish(SERVED_WITHIN)
-        violations = audit(payments, audited_shop.receipts_of(world.postgres),
+        violations = audit(payments, world.receipts(),
                            audited_shop.executions_of(one.shop for one in world.replicas), world.faults,
                            audited_shop.listed_for_operator(world.sidecars[0]),
                            exactly_once=scene.on_unknown != "reject")
