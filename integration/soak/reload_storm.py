@@ -60,7 +60,7 @@ def policies(rng, path):
     maybe(0.3, "rate_limit", {"rate": rng.choice([50, 100_000])})
     maybe(0.2, "fault", {"percent": 20, "delay": rng.choice(["1ms", "60ms"])})
     if path == "/orders":
-        maybe(0.7, "batch", {"format": "json-array", "path": "/orders/bulk",
+        maybe(0.7, "batch", {"format": "json-array", "path": "/orders/bulk", "atomic": True,
                              "max_items": rng.choice([2, 100]), "linger": rng.choice(["0s", "5ms"])})
     if path in ("/pay", "/orders"):
         maybe(0.7, "idempotency",

@@ -104,7 +104,8 @@ class World(contextlib.ExitStack):
         if name != "json-field":
             return 204, b"", cookie
         results = rng.sample([{"index": index, "of": row} for index, row in enumerate(rows)], len(rows))
-        return 200, json.dumps({"out": results, "usage": list(names)}).encode(), cookie
+        # An array with one element for each row would end the batching.
+        return 200, json.dumps({"out": results, "usage": [*names, *rows]}).encode(), cookie
 
     def serve_http1(self, exchange):
         target, caller = exchange.request.target.decode(), exchange.request.one("authorization").decode()

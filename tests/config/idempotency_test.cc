@@ -372,9 +372,9 @@ TEST(ConfigIdempotency, RetriesArePointedOutOnlyWhereTheyCanExecuteAKeyTwice) {
            {"retry = {}", ""},
            {"upstream_deduplicates = true",
             "warning: route[1].upstream_deduplicates: sends a key several times"},
-           {"upstream_deduplicates = true\nmatch = { path = \"/one\" }\n"
+           {"match = { path = \"/one\" }\n"
             "batch = { format = \"ndjson\", path = \"/all\" }",
-            "warning: route[1].upstream_deduplicates: does not apply to batches, which carry no keys"}});
+            "warning: route[1].batch: does not apply to requests with a key"}});
     check(with_memory, {{"retry = {}\nidempotency = { store = \"s\", methods = [\"PUT\"] }",
                          "warning: route[1].retry: may send a PUT or DELETE twice although it has a key"},
                         {"retry = {}\nidempotency = { store = \"s\", methods = [\"DELETE\"] }",

@@ -114,7 +114,8 @@ void check_response(BatchFormat format, std::size_t members, std::string_view re
     std::size_t from = 0;
     for (const auto& part : parts->parts) {
         if (!part.error.empty()) continue;
-        require(part.status >= 200 && part.status <= 999, "a part has a final status");
+        require(part.status == 0 || (part.status >= 200 && part.status <= 999),
+                "a part has a final status, or that of its call");
         const std::string body = part.joined();
         if (body.empty()) continue;
         require(check.decide(body).fit == BatchFit::kMember, "a part is one JSON value");

@@ -32,6 +32,7 @@ def serve(subject):
     def with_batch(*ports, keys=False, format="json-array", batch=None, **more):
         if keys:
             more["idempotency"] = {"store": "keys", **(keys if isinstance(keys, dict) else {})}
+            batch = {"atomic": True, **(batch or {})}
         # The store stays once it is there: it cannot be removed at run time.
         return subject.serve(*ports, match={"path": "/orders"},
                              batch={"format": format, "path": "/orders/bulk", **(batch or {})},
@@ -356,36 +357,58 @@ def keyed(body, key):
     return post(body, fields=[("Idempotency-Key", f'"{key}"')])
 
 
-def test_a_refused_atomic_call_is_halved_and_each_key_stores_its_own_response(serve):
+@pytest.mark.parametrize("code", [402, 413, 422])
+def test_a_refused_atomic_call_is_halved_and_each_key_stores_its_own_response(serve, code):
     def spoilt(exchange):
         items = json.loads(exchange.read_body())
         bad = "bad" in items
-        exchange.reply(status=422 if bad else 200, body=b"bad" if bad else json.dumps(items).encode())
+        exchange.reply(status=code if bad else 200, body=b"bad" if bad else json.dumps(items).encode())
 
     gate = Gate(each())
     with endpoints(Turns(gate, spoilt)) as (app,):
-        sidecar = serve(app.port, keys=True, batch={"atomic": True})
+        sidecar = serve(app.port, keys={"namespace": f"split-{code}"})
         requests = [keyed(1, "split-1"), keyed("bad", "split-2"), post(3), keyed(4, "split-4")]
         with behind(sidecar, app, requests) as (_, clients):
             gate.open()
             responses = [client.response() for client in clients]
-            assert [(a.status, a.body) for a in responses] == [(200, b"1"), (422, b"bad"), (200, b"3"),
+            assert [(a.status, a.body) for a in responses] == [(200, b"1"), (code, b"bad"), (200, b"3"),
                                                                (200, b"4")]
         assert calls(app) == [[0], [1, "bad", 3, 4], [1, "bad"], [1], ["bad"], [3, 4]]
         assert ask_post(sidecar, "bad",
                         fields=[("Idempotency-Key", '"split-2"')]).one("idempotent-replayed") == b"true"
 
 
-def test_without_atomic_every_client_gets_the_status_and_no_key_stores_the_body(serve):
-    gate = Gate(each())
-    with endpoints(Turns(gate, says(410, b"private"))) as (app,):
-        sidecar = serve(app.port, keys=True)
-        with behind(sidecar, app, [keyed(1, "whole-1"), keyed(2, "whole-2")]) as (_, clients):
+@pytest.mark.parametrize("route", [{"batch": {"atomic": False}}, {"upstream_deduplicates": True}])
+def test_a_key_goes_alone_unless_its_call_could_be_halved_and_its_upstream_needs_no_key(serve, route):
+    with endpoints(says(403)) as (app,):
+        sidecar = serve(app.port, keys=True, **route)
+        assert ask_post(sidecar, 1, fields=[("Idempotency-Key", "alone")]).status == 403
+        (request,) = app.requests
+        assert (request.target, request.body, request.one("idempotency-key")) == (b"/orders", b"1", b"alone")
+
+
+@pytest.mark.parametrize("format, body", [("json-array", b"[7]"), ("ndjson", b"7")])
+def test_a_safe_call_that_cannot_be_split_is_halved(serve, format, body):
+    with endpoints(Turns(gate := Gate(says(200, b"")), says(200, body))) as (app,):
+        sidecar = serve(app.port, format=format, safe=True)
+        with behind(sidecar, app, [post(1), post(2)]) as (lone, clients):
             gate.open()
-            assert [client.response().status for client in clients] == [410, 410]
-        again = ask_post(sidecar, 1, fields=[("Idempotency-Key", '"whole-1"')])
-        assert again.status == 410 and b"private" not in again.body
-        assert len(app.requests) == 2
+            assert lone.response().status == 502
+            assert [client.response().body for client in clients] == [b"7", b"7"]
+        assert len(app.requests) == 4
+
+
+def test_each_element_gets_the_status_of_the_call_and_only_a_lone_request_gets_cookies(serve):
+    def creates(exchange):
+        exchange.reply(201, exchange.read_body(), [(b"Set-Cookie", b"a=1"), (b"Set-Cookie", b"b=2")])
+
+    with endpoints(Turns(gate := Gate(says(201, b"[0]")), creates)) as (app,):
+        sidecar = serve(app.port)
+        with behind(sidecar, app, [post(1), post(2)]) as (_, clients):
+            gate.open()
+            responses = [client.response() for client in clients] + [ask_post(sidecar, 3)]
+        assert [(one.status, one.all("set-cookie")) for one in responses] == [
+            (201, []), (201, []), (201, [b"a=1", b"b=2"])]
 
 
 @pytest.mark.slow
@@ -619,17 +642,16 @@ def test_a_retry_of_a_safe_call_whose_parts_all_have_keys(serve, subject):
         assert calls(app) == [[0], [1, 2], [1, 2]]
 
 
-@pytest.mark.parametrize("deduplicates", [False, True])
-@pytest.mark.parametrize("code", [408, 409, 503])
-def test_keys_alone_do_not_repeat_a_call_that_may_have_taken_effect(serve, code, deduplicates):
+@pytest.mark.parametrize("code", [302, 408, 500, 503])
+def test_a_shared_error_is_neither_retried_nor_stored(serve, code):
     gate = Gate(each())
     with endpoints(Turns(gate, says(code), each())) as (app,):
-        sidecar = serve(app.port, keys=True, upstream_deduplicates=deduplicates,
-                        retry={"attempts": 3, **GENEROUS_RETRY})
-        key = f"once-{code}-{deduplicates}"
+        sidecar = serve(app.port, keys=True, retry={"attempts": 3, **GENEROUS_RETRY})
+        key = f"once-{code}"
         with behind(sidecar, app, [keyed(1, f"{key}-1"), keyed(2, f"{key}-2")]) as (_, clients):
             gate.open()
             assert [client.response().status for client in clients] == [code, code]
+        assert b"idempotency:unknown" in ask_post(sidecar, 1, fields=[("Idempotency-Key", f"{key}-1")]).body
         assert calls(app) == [[0], [1, 2]]
 
 

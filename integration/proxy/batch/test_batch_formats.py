@@ -488,16 +488,22 @@ def test_atomic_sends_nothing_again_after_a_status_that_blames_no_item(serve, st
 
 
 @pytest.mark.parametrize("status", [400, 413, 422])
-def test_elsewhere_a_refused_call_gives_502_and_leaves_keys_unknown(serve, subject, status):
-    keyed = post(b"a", fields=[("Idempotency-Key", f'"partly-{status}"')])
-    responses, calls = share(serve, LINES, says(status, b"private"), [keyed, post(b"b")],
-                             idempotency={"store": "keys"}, upstream_deduplicates=True)
+def test_elsewhere_a_refused_call_gives_502(serve, status):
+    responses, calls = share(serve, LINES, says(status, b"private"), [post(b"a"), post(b"b")])
     assert len(calls) == 1
     for one in responses:
         assert (one.status, b"private" in one.body) == (502, False)
         assert f"responded {status} to a batch" in json.loads(one.body)["detail"]
-    key = subject.sidecar.json(f"/idempotency/keys/partly-{status}?route=all&host=test")
-    assert key["state"] == "unknown"
+
+
+@pytest.mark.parametrize("rest, is_batched", [({"scores": [0.5]}, False), ({"a": [1, {"b": ["x"]}]}, False),
+                                              ({"classes": ["cat", "dog"]}, True)])
+def test_a_second_array_of_results_keeps_a_target_from_being_batched(serve, subject, rest, is_batched):
+    body = json.dumps({"around": [{"predictions": [["inside"]]}], **rest}).encode()
+    with endpoints(says(200, body)) as (app,):
+        sidecar = serve(app, {**FIELD, "results": "/around/0/predictions"})
+        assert [ask(sidecar, instances(1)).body for _ in range(2)] == [body, body]
+        assert subject.counted("outrider_batch_requests_total", outcome="unsplittable") == (not is_batched)
 
 
 @pytest.mark.parametrize("name", ["lines", "influx"])
@@ -513,7 +519,7 @@ def test_atomic_is_advised_with_its_condition(serve, subject, name):
                                         (["header:X-Tenant", "json:/id"], "X-Tenant")])
 def test_a_key_field_that_the_application_may_need_goes_alone(serve, key, field):
     with endpoints(Turns(gate := Gate(says(204, b"")), says(204, b""))) as (app,):
-        sidecar = serve(app, LINES, idempotency={"store": "keys", "key": key})
+        sidecar = serve(app, {**LINES, "atomic": True}, idempotency={"store": "keys", "key": key})
         first, second = (post(b'{"id":"%s-%s"}' % (field.encode(), name.encode()),
                               fields=[("Content-Type", "application/json"), (field, name)]) for name in "ab")
         with behind(sidecar, app, [], first) as (held, _):
@@ -525,7 +531,7 @@ def test_a_key_field_that_the_application_may_need_goes_alone(serve, key, field)
 
 def test_a_key_stores_the_response_to_a_call_of_one(serve):
     with endpoints(says(201, b"made")) as (app,):
-        sidecar = serve(app, LINES, idempotency={"store": "keys"})
+        sidecar = serve(app, {**LINES, "atomic": True}, idempotency={"store": "keys"})
         responses = [ask(sidecar, post(b"a", fields=[("Idempotency-Key", '"lone"')])) for _ in range(2)]
         assert [(one.status, one.body, one.one("idempotent-replayed")) for one in responses] == [
             (201, b"made", None), (201, b"made", b"true")]

@@ -298,7 +298,8 @@ def test_a_slow_request_keeps_the_command_from_running(keep, app, send):
 
 
 def test_at_the_timeout_held_requests_get_503_and_their_keys_are_released(keep, app, send):
-    batched = keyed_route("batched", match={"path": "/item"}, batch={"format": "json-array", "path": "/bulk"})
+    batched = keyed_route("batched", match={"path": "/item"},
+                          batch={"format": "json-array", "path": "/bulk", "atomic": True})
     sidecar = keep(Sidecar(batched + keyed(app.port)))
     pause = paused(keep, sidecar, "--timeout", "3s")
     held = [keep(posted(sidecar, "k")), keep(posted(sidecar, "a", "/item", b"1")), send(sidecar, "/plain")]

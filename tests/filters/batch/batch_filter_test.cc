@@ -64,6 +64,7 @@ TEST_F(BatchFilter, AKeyThatTheRouteDoesNotStoreIsForTheApplication) {
     one_.route.idempotency->key = {{config::Selector::Kind::kHeader, "X-Once"}};
     EXPECT_FALSE(gathers(post("X-Once: 1\r\n")));
     one_.keyed = true;
+    one_.route.batch->atomic = true;
     EXPECT_TRUE(gathers(post("X-Once: 1\r\n")));
     // The application would take one client's key for the key of the whole call.
     EXPECT_FALSE(gathers(post("X-Once: 1\r\nIdempotency-Key: \"1\"\r\n")));
@@ -74,6 +75,7 @@ TEST_F(BatchFilter, AFieldThatIsOnlyAPartOfTheKeyReachesTheApplication) {
     one_.route.idempotency->key = {{config::Selector::Kind::kHeader, "X-Tenant"},
                                    {config::Selector::Kind::kJson, "/id"}};
     one_.keyed = true;
+    one_.route.batch->atomic = true;
     EXPECT_FALSE(gathers(post("X-Tenant: 1\r\n")));
 }
 
@@ -172,6 +174,7 @@ TEST_F(BatchFilter, TrustedForwardingFieldsSeparateBatches) {
 TEST_F(BatchFilter, IdempotencyKeysDoNotSeparateBatches) {
     one_.route.idempotency = config::IdempotencySettings{};
     one_.keyed = true;
+    one_.route.batch->atomic = true;
     check(one_, *filter_,
           {{"keys", post("Idempotency-Key: \"1\"\r\n"), post("Idempotency-Key: \"2\"\r\n"), kTogether}});
 }

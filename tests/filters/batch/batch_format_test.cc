@@ -40,14 +40,15 @@ struct Call {
         shape.envelope = envelope;
         return splitter.emplace(shape).split(pointers, response);
     }
-    // "status body" of each part, or "error: …".
+    // "status body" of each part of a call that got 200, or "error: …".
     std::vector<std::string> parts(std::string_view response, bool envelope = false) {
         const auto result = split(response, envelope);
         if (!result) return {"whole: " + result.error().message};
         std::vector<std::string> out;
         for (const auto& part : result->parts) {
-            out.push_back(part.error.empty() ? std::to_string(part.status) + " " + part.joined()
-                                             : "error: " + part.error);
+            out.push_back(part.error.empty()
+                              ? std::to_string(part.status != 0 ? part.status : 200) + " " + part.joined()
+                              : "error: " + part.error);
         }
         return out;
     }
@@ -323,7 +324,7 @@ TEST(BatchLines, ALineBreakIsAddedOnlyBetweenBodiesThatLackOne) {
 
 TEST(BatchLines, OnlyAResponseWithoutABodyIsShared) {
     Call call(BatchFormat::kInflux, {"m v=1 1", "m v=1 2"});
-    EXPECT_THAT(call.parts(""), ElementsAre("0 ", "0 "));
+    EXPECT_THAT(call.parts(""), ElementsAre("200 ", "200 "));
     EXPECT_THAT(call.parts("ok"), ElementsAre(HasSubstr("whole: the server accepted")));
 }
 
@@ -374,8 +375,8 @@ TEST(BatchJsonField, ItemsAndResultsPassByteForByte) {
     EXPECT_THAT(
         call.parts(
             R"({"usage": {"n": 3}, "model": "NaN", "out": [NaN, [-Infinity, 1e400], 0.10], "x": Infinity})"),
-        ElementsAre(R"(0 {"model":"NaN","out":[NaN],"x":Infinity,"usage":{"n":0}})",
-                    R"(0 {"model":"NaN","out":[[-Infinity, 1e400],0.10],"x":Infinity,"usage":{"n":3}})"));
+        ElementsAre(R"(200 {"model":"NaN","out":[NaN],"x":Infinity,"usage":{"n":0}})",
+                    R"(200 {"model":"NaN","out":[[-Infinity, 1e400],0.10],"x":Infinity,"usage":{"n":3}})"));
     EXPECT_EQ(Call(field_shape(), {" {\"in\": [ 1 ]}\n"}).body(), " {\"in\": [ 1 ]}\n");
 }
 
@@ -383,8 +384,8 @@ TEST(BatchJsonField, UsageIsDividedByTheSizeOfTheItemsAndAddsUp) {
     Call call(field_shape(), {R"({"in":"a"})", R"({"in":["bbbbbbb"]})"});
     EXPECT_EQ(call.body(), R"({"in":["a","bbbbbbb"]})");
     EXPECT_THAT(call.parts(R"({"usage":{"n":10,"d":{"cost":0.5,"x":null},"each":[3,7]},"out":[1,2]})"),
-                ElementsAre(R"(0 {"out":[1],"usage":{"n":3,"d":{"cost":0.125,"x":null},"each":[]}})",
-                            R"(0 {"out":[2],"usage":{"n":7,"d":{"cost":0.375,"x":null},"each":[]}})"));
+                ElementsAre(R"(200 {"out":[1],"usage":{"n":3,"d":{"cost":0.125,"x":null},"each":[]}})",
+                            R"(200 {"out":[2],"usage":{"n":7,"d":{"cost":0.375,"x":null},"each":[]}})"));
 }
 
 TEST(BatchJsonField, PointersReachIntoNestedObjects) {
@@ -393,8 +394,8 @@ TEST(BatchJsonField, PointersReachIntoNestedObjects) {
               {R"({"frame":{"data":[[1]],"columns":["x"]}})", R"({"frame":{"data":[[2]],"columns":["x"]}})"});
     EXPECT_EQ(call.body(), R"({"frame":{"data":[[1],[2]],"columns":["x"]}})");
     EXPECT_THAT(call.parts(R"({"a":[{"b/c":[7,8],"usage":1}],"usage":2})"),
-                ElementsAre(R"(0 {"a":[{"b/c":[7],"usage":1}],"usage":1})",
-                            R"(0 {"a":[{"b/c":[8],"usage":1}],"usage":1})"));
+                ElementsAre(R"(200 {"a":[{"b/c":[7],"usage":1}],"usage":1})",
+                            R"(200 {"a":[{"b/c":[8],"usage":1}],"usage":1})"));
     BatchAdmission admission(shape);
     EXPECT_NE(admission.decide(R"({"frame":{"data":[[1]],"columns":["x"]}})").rest,
               admission.decide(R"({"frame":{"data":[[1]],"columns":["y"]}})").rest);
@@ -412,8 +413,8 @@ TEST(BatchJsonField, AResponseThatDoesNotFitFailsTheCall) {
 TEST(BatchJsonField, RenumberMatchesResultsInAnyOrder) {
     Call call(field_shape("i"), {R"({"in":["a"]})", R"({"in":["b","c"]})"});
     EXPECT_THAT(call.parts(R"({"out":[{"v":"c","i":2},{"i":0,"v":"a"},{"v":{"i":9},"i": 1 }]})"),
-                ElementsAre(R"(0 {"out":[{"i":0,"v":"a"}]})",
-                            R"(0 {"out":[{"v":{"i":9},"i": 0 },{"v":"c","i":1}]})"));
+                ElementsAre(R"(200 {"out":[{"i":0,"v":"a"}]})",
+                            R"(200 {"out":[{"v":{"i":9},"i": 0 },{"v":"c","i":1}]})"));
     for (const std::string last : {R"({"i":1})", R"({"i":3})", R"({"i":-1})", R"({"i":"2"})", R"({"i":2.5})",
                                    "{}", "2", R"({"i":2,"i":2})", R"({"i":NaN})"}) {
         EXPECT_THAT(call.parts(R"({"out":[{"i":0},{"i":1},)" + last + "]}"),

@@ -15,6 +15,7 @@ TEST(AfterRefusal, ItemsAreResentOnlyIfThatIsHarmless) {
         {400, kUnknown, kSendHalves, kSendHalves},       {413, kUnknown, kSendHalves, kSendHalves},
         {422, kUnknown, kSendHalves, kSendHalves},       {404, kShareStatus, kSendHalves, kSendHalves},
         {409, kShareStatus, kSendHalves, kSendHalves},   {500, kShareStatus, kShareStatus, kSendHalves},
+        {402, kShareStatus, kSendHalves, kSendHalves},   {451, kShareStatus, kSendHalves, kSendHalves},
         {307, kShareStatus, kShareStatus, kShareStatus}, {401, kShareStatus, kShareStatus, kShareStatus},
         {408, kShareStatus, kShareStatus, kShareStatus}, {429, kShareStatus, kShareStatus, kShareStatus},
         {503, kShareStatus, kShareStatus, kShareStatus}, {504, kShareStatus, kShareStatus, kShareStatus},

@@ -26,20 +26,21 @@ struct Case {
 
     bool is(State state) const { return fate && fate->state == state; }
     std::string text() const {
-        return fmt::format("event {}, policy {}, status {}, gRPC {}, flags {:06b}", static_cast<int>(event),
+        return fmt::format("event {}, policy {}, status {}, gRPC {}, flags {:07b}", static_cast<int>(event),
                            static_cast<int>(policy), response.status, response.grpc_status.value_or(0),
                            flags);
     }
 };
 
 void add_cases(std::vector<Case>& cases, int status, std::optional<int> grpc_status) {
-    for (unsigned flags = 0; flags < 64; ++flags) {
+    for (unsigned flags = 0; flags < 128; ++flags) {
         const auto has = [flags](int bit) { return (flags >> bit & 1) != 0; };
         const OwnerResponse response{.status = status,
                                      .grpc_status = grpc_status,
                                      .not_executed = has(0),
                                      .in_flight_upstream = has(1),
                                      .other_attempt_sent = has(2),
+                                     .shared_error = has(6) && status >= 300,
                                      .is_stream = has(3),
                                      .too_large = has(4),
                                      .changes_cookie = has(5)};
@@ -82,6 +83,14 @@ TEST(KeyFate, AKeyIsDoneOnlyByTheApplicationsOwnWord) {
         if (one.fate->replay != KeyFate::Replay::kResponse) continue;
         ASSERT_TRUE(whole && !response.too_large && one.policy != kWebhook) << one.text();
     }
+}
+
+TEST(KeyFate, NoClientsKeyStoresTheErrorOfAWholeBatch) {
+    for (const Case& one : all_cases())
+        ASSERT_FALSE(one.response.shared_error && one.policy != kContent && one.is(State::kDone))
+            << one.text();
+    EXPECT_EQ(fate_of(kHead, {.status = 429, .not_executed = true, .shared_error = true}, kAtMostOnce)->state,
+              State::kFreed);
 }
 
 TEST(KeyFate, EachEndDecidesAndOnlyStreamsAreClosed) {

@@ -17,6 +17,7 @@
 #include "base/random.h"
 #include "proxy/layers/batch_layer.h"
 #include "proxy/layers/idempotency_layer.h"
+#include "proxy/layers/owner_claim.h"
 #include "proxy/server/worker.h"
 #include "tests/base/draw.h"
 
@@ -40,28 +41,30 @@ class Upstream::Response final : public ResponseSource {
         : ResponseSource(from->loop(), to), request(from), upstream_(upstream) {}
     void start() override {
         ++upstream_.started;
+        if (upstream_.started % 8 == 0) waits_until = loop().now() + OwnerClaim::kUnsentHoldMax;
         upstream_.running.push_back(this);
-        request->sent = true;
     }
+    void resume_sending() override { awaits_claim = false; }
     void read_disable() override { read_disabled = true; }
     void read_enable() override { read_disabled = false; }
     void expire() override {
         if (late_) return;
         // A call lacks the budget for some late attempts.
-        late_ = request->owns_key() && ++upstream_.timeouts % 4 != 0;
+        late_ = request->sent && request->owns_key() && ++upstream_.timeouts % 4 != 0;
         if (late_)
             return sink().on_overdue({.failure = Failure::kRouteTimeout,
                                       .detail = {},
                                       .retry_after = {},
                                       .may_have_executed = true});
         over();
-        sink().on_failed(
-            {.failure = Failure::kRouteTimeout, .detail = {}, .retry_after = {}, .may_have_executed = true});
+        sink().on_failed({.failure = Failure::kRouteTimeout, .may_have_executed = request->sent});
     }
     void over() { std::erase(upstream_.running, this); }
 
     const Ref<Request> request;
     bool read_disabled = false;
+    bool awaits_claim = false;
+    Instant waits_until{};
     bool begun = false;
     std::string sent_body;
 
@@ -91,6 +94,7 @@ class Store final : public idempotency::StoreClient {
     void close() override {}
 
     void clear() { done_.clear(); }
+    bool is_claimed(const idempotency::Digest& key) const { return claimed_.contains(key.hex()); }
     bool idle() const { return open_.empty(); }
     void complete_one(Random& random, Instant now) {
         const std::size_t at = random.below(open_.size());
@@ -297,6 +301,22 @@ class Layers : public testing::Test, private Timer {
         }
     }
 
+    // Returns true once the request is sent. Some requests first wait until their claims are released.
+    bool send(Upstream::Response& response) {
+        if (response.awaits_claim || worker_.loop().now() < response.waits_until) return false;
+        if (random_.below(4) == 0) {
+            response.sink().prepare_to_send(random_.below(2) == 0 ? SendTime::kSoon : SendTime::kLater);
+            return false;
+        }
+        response.request->sent = response.sink().prepare_to_send(SendTime::kNow);
+        response.awaits_claim = !response.request->sent;
+        if (response.awaits_claim) ++waits_for_claims_;
+        if (const auto* const key = response.request->context.key; key != nullptr && response.request->sent) {
+            EXPECT_TRUE(store_.is_claimed(key->digest));
+        }
+        return response.request->sent;
+    }
+
     void respond(Upstream::Response& response) {
         // Few of the timeouts in step() meet a request that is upstream.
         if (left_ > 0 && random_.below(8) == 0) {
@@ -304,6 +324,7 @@ class Layers : public testing::Test, private Timer {
                 if (client->awaits(*response.request)) return client->expire();
             }
         }
+        if (!response.request->sent && !send(response)) return;
         if (!response.begun) {
             if (random_.below(6) == 0) {
                 response.over();
@@ -377,6 +398,7 @@ class Layers : public testing::Test, private Timer {
     Gauge waiting_;
     Counter outcomes_;
     Counter late_responses_;
+    std::size_t waits_for_claims_ = 0;
     BatchMetrics batch_metrics_;
     Ref<Upstream> upstream_{new Upstream};
 
@@ -404,6 +426,7 @@ TEST_F(Layers, KeysAroundBatches) {
     run(new_stack, "{\"a\":1}");
     EXPECT_EQ(waiting_.value(), 0);
     EXPECT_GT(late_responses_.value(), 0u);
+    EXPECT_GT(waits_for_claims_, 0u);
 }
 
 // Refused calls are halved, and the response to a call of one passes through to a client that may pause.

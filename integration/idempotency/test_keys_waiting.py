@@ -1,0 +1,159 @@
+"""A request that waits unsent holds no claim, so neither a crash nor a drain strands its key."""
+import contextlib
+import signal
+import socket
+
+import pytest
+
+from harness import clock, free_port
+from harness.exposition import scrape
+from harness.keyed import (SHARED, StoreKind, assert_replay, fresh_key, keyed_route, post, posted, problem_of,
+                           sidecar_with, state_of, waiting)
+from harness.resilience import Gate, Turns, echo, endpoints, status
+from harness.sidecar import cluster, wait_until
+
+JSON = [("Content-Type", "application/json")]
+ONE_CONNECTION = {"max_connections": 1}
+BATCH = {"batch": {"format": "json-array", "atomic": True}}
+on_redis = pytest.mark.parametrize("store", ["redis"], indirect=True)
+in_each_queue = pytest.mark.parametrize("feature", [{}, BATCH, {"concurrency": {}}],
+                                        ids=["plain", "batch", "concurrency"])
+
+
+@pytest.fixture(scope="module", params=["log", *SHARED])
+def store(request):
+    with StoreKind(request.param) as made:
+        yield made
+
+
+@pytest.fixture
+def stack():
+    with contextlib.ExitStack() as made:
+        yield made
+
+
+class Queue:
+    """A sidecar in which the payments of `send` wait."""
+
+    def __init__(self, stack, store, port, limits=ONE_CONNECTION, **route):
+        self.stack, self.clients = stack, []
+        self.sidecar = stack.enter_context(sidecar_with(
+            store, keyed_route(**route) + cluster("app", port, limits={"hold": "50s", **limits}),
+            drain={"timeout": "200ms"}))
+
+    def store_operations(self):
+        return scrape(self.sidecar).sum("outrider_idempotency_store_seconds_count")
+
+    def send(self, key, then="absent"):
+        """Returns when the store has granted the claim, and the key has reached the state `then`."""
+        before = self.store_operations()
+        body = f'"{key}"'.encode()
+        self.clients.append(self.stack.enter_context(posted(self.sidecar, key, body=body, fields=JSON)))
+        wait_until(lambda: self.store_operations() >= before + (2 if then == "absent" else 1))
+        wait_until(lambda: state_of(self.sidecar, key) == then)
+        return key
+
+    def responses(self):
+        return [client.response() for client in self.clients]
+
+
+def behind_a_gate(stack, store, script=echo, **route):
+    """Returns a Queue whose first payment occupies the application until `gate` opens."""
+    gate = Gate()
+    (app,) = stack.enter_context(endpoints(Turns(gate, script)))
+    stack.callback(gate.open)
+    queue = Queue(stack, store, app.port, **route)
+    queue.app, queue.gate, queue.first = app, gate, queue.send(fresh_key(), then="in_flight")
+    wait_until(lambda: gate.waiting)
+    return queue
+
+
+@in_each_queue
+def test_waiting_payments_keep_their_order_and_are_sent_only_with_their_claims(stack, store, feature):
+    queue = behind_a_gate(stack, store, second := Gate(), **feature)
+    keys = [queue.send(fresh_key()) for _ in range(3)]
+    queue.gate.open()
+    wait_until(lambda: second.waiting)
+    clock.sleep(0.1)
+    assert state_of(queue.sidecar, keys[0]) == "in_flight"
+    second.open()
+    assert [one.body.decode().strip('"') for one in queue.responses()[1:]] == keys
+    assert b"".join(one.body for one in queue.app.requests[1:]).decode().split('"')[1::2] == keys
+    assert {state_of(queue.sidecar, key) for key in keys} == {"done"}
+
+
+@pytest.mark.parametrize("application", ["down", "does not accept", "asks for a later retry"])
+def test_a_kill_strands_no_waiting_payment(stack, store, application):
+    port, route = free_port(), {}
+    if application == "does not accept":
+        stack.enter_context(socket.create_server(("127.0.0.1", port)))
+    elif application != "down":
+        port = stack.enter_context(endpoints(status(429, fields=[(b"Retry-After", b"20")])))[0].port
+        route = {"retry": {"on": ["429"], "backoff": {"base": "20s", "max": "30s"}}}
+    queue = Queue(stack, store, port, limits={}, **route)
+    keys = [queue.send(fresh_key()) for _ in range(2)]
+    assert queue.sidecar.json("/server_info")["in_flight"] == 2
+    queue.sidecar.kill()
+    queue.sidecar.start()
+    assert {state_of(queue.sidecar, key) for key in keys} == {"absent"}
+
+
+@pytest.mark.parametrize("route", [{}, BATCH], ids=["plain", "batch"])
+def test_duplicates_that_wait_together_are_executed_once(stack, store, route):
+    queue = behind_a_gate(stack, store, second := Gate(), **route)
+    key = fresh_key()
+    for _ in range(3):
+        queue.send(key)
+    queue.gate.open()
+    wait_until(lambda: waiting(queue.sidecar) == 2)
+    second.open()
+    original, *replays = sorted(queue.responses()[1:], key=lambda one: one.all("idempotent-replayed"))
+    for replay in replays:
+        assert_replay(replay, original)
+    assert b"".join(one.body for one in queue.app.requests).count(key.encode()) == 1
+
+
+@on_redis
+def test_a_displaced_duplicate_is_sent_whole_if_the_other_one_is_refused(stack, store):
+    queue = behind_a_gate(stack, store, Turns(refusal := Gate(status(429)), echo), **BATCH)
+    key = queue.send(queue.send(fresh_key()))
+    queue.gate.open()
+    wait_until(lambda: waiting(queue.sidecar) == 1)
+    refusal.open()
+    assert [(one.status, key.encode() in one.body) for one in queue.responses()[1:]] == [(429, False),
+                                                                                         (200, True)]
+
+
+@in_each_queue
+def test_a_failed_second_claim_sends_nothing(stack, feature):
+    store = stack.enter_context(StoreKind("redis", operation_timeout="300ms"))
+    queue = behind_a_gate(stack, store, **feature)
+    queue.send(fresh_key())
+    store.redis.kill()
+    queue.gate.open()
+    problem_of(queue.responses()[1], 503, "store")
+    assert len(queue.app.heads) == 1
+
+
+@on_redis
+def test_a_request_that_does_not_wait_costs_no_further_write_and_a_replay_needs_no_application(stack, store):
+    with endpoints(echo) as (app,):
+        queue, key = Queue(stack, store, app.port), fresh_key()
+        before = queue.store_operations()
+        with clock.stopped(settled=False):
+            first = post(queue.sidecar, key)
+        assert queue.store_operations() == before + 2
+    assert_replay(post(queue.sidecar, key), first)
+
+
+@pytest.mark.parametrize("route", [{}, BATCH], ids=["plain", "batch"])
+def test_a_route_that_forwards_on_errors_keeps_its_claims_until_a_drain_times_out(stack, store, route):
+    queue = behind_a_gate(stack, store, idempotency={"on_store_error": "forward"}, **route)
+    keys = [queue.send(fresh_key(), then="in_flight") for _ in range(3)]
+    clock.sleep(0.1)
+    assert {state_of(queue.sidecar, key) for key in keys} == {"in_flight"}
+    queue.sidecar.signal(signal.SIGTERM)
+    assert queue.sidecar.wait() == 0
+    queue.sidecar.start()
+    assert {state_of(queue.sidecar, key) for key in keys} == {"absent"}
+    assert state_of(queue.sidecar, queue.first) in ("in_flight", "unknown") and len(queue.app.heads) == 1
