@@ -292,7 +292,8 @@ def test_a_late_batch_is_stored_and_does_not_hold_up_its_queue(serve):
         assert post(sidecar, key, body=b"1", fields=JSON).body == b"2"
 
 
-@pytest.mark.parametrize("script, state", [(doubles, "done"), (status(422), "unknown")])
+@pytest.mark.parametrize("script, state", [(doubles, "done"), (status(422), "absent"),
+                                           (status(500), "unknown")])
 def test_a_silent_batch_goes_on_for_its_parts_with_keys(serve, script, state):
     """A rejection may be another part's fault, so no key stores it."""
     with endpoints(gate := Gate(script)) as (app,):

@@ -89,7 +89,7 @@ def test_a_kill_strands_no_waiting_payment(stack, store, application):
         stack.enter_context(socket.create_server(("127.0.0.1", port)))
     elif application != "down":
         port = stack.enter_context(endpoints(status(429, fields=[(b"Retry-After", b"20")])))[0].port
-        route = {"retry": {"on": ["429"], "backoff": {"base": "20s", "max": "30s"}}}
+        route = {"safe": True, "retry": {"on": ["429"], "backoff": {"base": "20s", "max": "30s"}}}
     queue = Queue(stack, store, port, limits={}, **route)
     keys = [queue.send(fresh_key()) for _ in range(2)]
     assert queue.sidecar.json("/server_info")["in_flight"] == 2

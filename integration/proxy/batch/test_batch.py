@@ -226,7 +226,7 @@ def test_clients_get_the_fields_of_the_call_unless_an_envelope_replaces_them(ser
     with endpoints(says(200, body, fields)) as (app,):
         response = ask_post(serve(app.port, batch={"envelope": True}), 1)
     assert [response.one(name.decode().lower()) for name, _ in fields] == [
-        b"*", b"part", None, None, b"application/json"]
+        b"*", b"part", b"a=b", None, b"application/json"]
 
 
 def test_an_envelope_gives_each_its_own_status(serve):
