@@ -60,14 +60,16 @@ class Outage(Fault):
 class Cut(Fault):
     """A kill, a drain's timeout or the end of a leader's lease, at the replica `where`.
 
-    `unseen_max` bounds the payments that were written but not read, or were next in line.
+    `unseen_max` bounds the payments that were written but not read, or were next in line. An application
+    that outlives the cut may go on reading such payments for `backlog_seconds`.
     """
     where: str
     unseen_max: int = 0
+    backlog_seconds: float = 0
 
     def interrupts(self, payment, execution):
-        """An application may read a request after its sidecar has gone, so the execution may begin later."""
         return (execution.where == self.where and payment.began <= self.ended
+                and execution.began <= self.ended + self.backlog_seconds
                 and execution.ended >= self.began - REPORT_SECONDS)
 
 
@@ -107,7 +109,8 @@ def take_excuse(payment, executions, unseen_left):
         return True
     if any(cut.interrupts(payment, one) for cut in unseen_left for one in executions):
         return True
-    if any(one.status // 100 == 2 for one in executions):
+    # Only a payment whose batch was refused returns from a handler to a queue.
+    if any(one.status // 100 != 4 for one in executions):
         return False
     for cut, left in unseen_left.items():
         # A cut cannot be the cause if the key was unknown before.

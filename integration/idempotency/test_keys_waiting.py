@@ -124,6 +124,19 @@ def test_a_displaced_duplicate_is_sent_whole_if_the_other_one_is_refused(stack, 
                                                                                          (200, True)]
 
 
+@on_redis
+@pytest.mark.parametrize("leave", ["close", "reset"])
+def test_abandoned_retries_of_one_payment_do_not_fill_the_queue(stack, store, leave):
+    queue, key = behind_a_gate(stack, store, limits={**ONE_CONNECTION, "max_pending": 4}), fresh_key()
+    for _ in range(6):
+        queue.send(key)
+        getattr(queue.clients.pop(), leave)()
+    other = queue.send(fresh_key())
+    queue.gate.open()
+    assert queue.responses()[1].status == 200
+    assert [one.body.decode().strip('"') for one in queue.app.requests[1:]] == [key, other]
+
+
 @in_each_queue
 def test_a_failed_second_claim_sends_nothing(stack, feature):
     store = stack.enter_context(StoreKind("redis", operation_timeout="300ms"))

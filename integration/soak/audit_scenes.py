@@ -31,6 +31,7 @@ from harness.sidecar import Sidecar, cluster, route, wait_until
 
 OUTAGE_SECONDS = 45
 LOCK_SECONDS = 10
+DRAIN_SECONDS = 5
 LEASE_SECONDS = 5  # the default
 WORKERS = 2
 NEXT_IN_LINE = 2 * WORKERS
@@ -125,7 +126,7 @@ class World(contextlib.ExitStack):
     def start_replica(self, number):
         shop = self.run(self.make_shop())
         sidecar = Sidecar(self.sidecar_body(shop), workers=WORKERS,
-                          drain={"timeout": "5s" if self.scene.fault == "sigterm" else "30s"})
+                          drain={"timeout": f"{DRAIN_SECONDS}s" if self.scene.fault == "sigterm" else "30s"})
         if self.quorum:
             sidecar.body += (
                 toml_table("[node]", {"name": f"shop-{number}", "state": str(sidecar.directory / "state")})
@@ -168,11 +169,12 @@ class World(contextlib.ExitStack):
         began = clock.now()
         for process in processes:
             os.killpg(process.child.pid, signal.SIGSTOP)
-        unread = self.unread(shop)
+        # A sidecar that lives frees the keys of all its unsent requests.
+        unseen = self.unread(shop) + (0 if processes == (shop,) else NEXT_IN_LINE)
         for process in processes:
             process.kill()
         name = "a kill of " + " and ".join(process.name for process in processes)
-        self.faults.append(Cut(name, began, clock.now(), shop.where, unread + NEXT_IN_LINE))
+        self.faults.append(Cut(name, began, clock.now(), shop.where, unseen))
 
 
 # ---- faults ------------------------------------------------------------------------------------------------
@@ -205,10 +207,12 @@ def sigterm(world):
                 sidecar.signal(signal.SIGTERM)
                 if times_out:
                     sidecar.wait()
-                    world.faults.append(
-                        Cut("a drain's timeout", began, clock.now(), shop.where, world.unread(shop)))
+                    ended, unread = clock.now(), world.unread(shop)
             assert sidecar.wait() == 0, sidecar.log()
             terminate(shop)
+            if times_out:
+                world.faults.append(Cut("a drain's timeout", began + DRAIN_SECONDS, ended, shop.where, unread,
+                                        backlog_seconds=clock.now() - ended))
             shop.start()
             sidecar.start()
         clock.sleep(3)
@@ -265,7 +269,9 @@ def quorum_away(world):
     leader = world.victim()
     take_away(world, "the quorum", world.quorum.members[0])
     killed = world.faults[0].ended
-    world.faults.append(Cut("the lease runs out", killed, killed + LEASE_SECONDS, leader.shop.where))
+    # A leader renews its lease before half of it has passed.
+    world.faults.append(
+        Cut("the lease runs out", killed + LEASE_SECONDS / 2, killed + LEASE_SECONDS, leader.shop.where))
 
 
 FAULTS = {fault.__name__: fault for fault in

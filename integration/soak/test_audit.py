@@ -5,7 +5,7 @@ from harness.audit import Cut, Execution, Fault, Outage, Payment, Try, audit
 from soak.audit_scenes import Scene, chosen_scenes, pairs_of, play, valid_scenes
 
 RECEIPT = {"id": 1}
-KILL = Cut("a kill", 10, 10.1, "a")
+KILL = Cut("a kill", 10, 10.1, "a", unseen_max=2)
 
 
 def told(status, ended=11, body=b'{"id": 1}', key="k", declined=False):
@@ -40,13 +40,14 @@ def test_an_unknown_payment_needs_an_excuse_and_must_be_listed():
     assert "not listed" in verdict(unknown, executions=running, faults=[KILL], listed=())
     assert verdict(unknown, executions=running, faults=[KILL], exactly_once=True) == "never got its result"
     for execution, fault in ((running[0], Outage("a lock", 4, 14)), (Execution("b", 6), KILL),
-                             (Execution("a", 6, 7, 201), KILL), (running[0], Cut("earlier", 1, 2, "a", 9))):
+                             (Execution("a", 6, 7, 201), KILL), (Execution("a", 12, 13, 201), KILL),
+                             (running[0], Cut("earlier", 1, 2, "a", 9))):
         assert verdict(unknown, executions=[execution], faults=[fault]) == "is unknown without an excuse"
 
 
 def test_a_cut_excuses_only_so_many_payments_that_were_never_received():
     payments = [told(409, key=key) for key in "klmno"]
-    assert len(audit(payments, {}, {}, [Cut("a kill", 10, 10.1, "a", unseen_max=2)], "klmno")) == 3
+    assert len(audit(payments, {}, {}, [KILL], "klmno")) == 3
 
 
 def test_the_scenes_cover_each_valid_pair():

@@ -40,6 +40,13 @@ filters::FormatLimits limits_of(const config::BatchSettings& settings) {
     return {.member_bytes_max = settings.max_bytes, .response_bytes_max = Bytes{BatchLayer::kResponseMax}};
 }
 
+// A response may repeat an item within further levels. One deep item must not make all of it unreadable.
+filters::FormatLimits response_limits_of(const config::BatchSettings& settings) {
+    filters::FormatLimits limits = limits_of(settings);
+    limits.depth_max *= 2;
+    return limits;
+}
+
 }  // namespace
 
 BatchLayer::BatchLayer(WorkerContext& worker, const config::BatchSettings& settings,
@@ -49,7 +56,7 @@ BatchLayer::BatchLayer(WorkerContext& worker, const config::BatchSettings& setti
       metrics_(metrics),
       next_(std::move(next)),
       admission_(shape_of(settings), limits_of(settings)),
-      splitter_(shape_of(settings), limits_of(settings)) {}
+      splitter_(shape_of(settings), response_limits_of(settings)) {}
 
 BatchLayer::~BatchLayer() = default;
 

@@ -127,6 +127,8 @@ void IdempotentRequest::start() {
 }
 
 void IdempotentRequest::enter(Stage stage) {
+    if (stage_ == Stage::kOwner) layer_.owners_.erase(owners_entry_);
+    if (stage == Stage::kOwner) owners_entry_ = layer_.owners_.emplace(keyed_.key, this);
     stage_ = stage;
     if (stage != Stage::kBody) loop().cancel(grpc_silence_timer_);
     set_needs_application(stage < Stage::kReport);
@@ -248,6 +250,7 @@ void IdempotentRequest::act_on(const idempotency::ClaimResult& result) {
 }
 
 void IdempotentRequest::forward(const idempotency::Forward& allowed) {
+    drop_abandoned_copies();
     enter(Stage::kOwner);
     claim_.hold(allowed.owner);
     request_->context.key_outcome = KeyOutcome::kFirst;
@@ -264,6 +267,22 @@ bool IdempotentRequest::prepare_to_send(SendTime when) {
                              settings().on_store_error == config::OnStoreError::kForward || was_displaced_ ||
                              request_->late;
     return claim_.prepare_to_send(keeps_claim ? SendTime::kNow : when);
+}
+
+// A client that keeps timing out would otherwise fill the queue with copies of one request. The oldest copy
+// stays, because it has the best place.
+void IdempotentRequest::drop_abandoned_copies() {
+    const auto [oldest, end] = layer_.owners_.equal_range(keyed_.key);
+    if (oldest == end) return;
+    std::vector<IdempotentRequest*> copies;
+    for (auto entry = std::next(oldest); entry != end; ++entry)
+        copies.push_back(entry->second);
+    for (IdempotentRequest* const copy : copies) {
+        if (copy->stage_ != Stage::kOwner || !copy->client_left() || !copy->claim_.is_waiting()) continue;
+        copy->inner_.reset();
+        copy->request_->context.key_outcome = KeyOutcome::kConflict;
+        copy->on_failed({Failure::kKeyInFlight});
+    }
 }
 
 void IdempotentRequest::on_second_claim(const idempotency::ClaimResult& result) {

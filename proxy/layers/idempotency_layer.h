@@ -26,11 +26,14 @@
 // session of their own yet, and so may send equal cookies (filters/content_copies.h).
 #pragma once
 
+#include <map>
+
 #include "filters/idempotency/store.h"
 #include "proxy/request/response.h"
 
 namespace outrider::proxy {
 
+class IdempotentRequest;
 class WorkerContext;
 
 class IdempotencyLayer final : public Layer {
@@ -48,6 +51,11 @@ class IdempotencyLayer final : public Layer {
     WorkerContext& worker_;
     idempotency::StoreClient* const store_;
     const Ref<Layer> next_;
+
+    // Lists the forwarded requests until their reports, oldest first. A key can have several, because a
+    // request that waits releases its claim.
+    using Owners = std::multimap<idempotency::Digest, IdempotentRequest*>;
+    Owners owners_;
 };
 
 // Ends the requests that a stopping worker has detached from their clients. The unsent ones free their keys.

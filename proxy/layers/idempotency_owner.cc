@@ -414,7 +414,9 @@ void IdempotentRequest::on_attempt_deadline() {
 // The timeout fails an unsent request, which frees its key. A sent request would go on as a late one.
 void IdempotentRequest::give_up() {
     if (stage_ == Stage::kOwner && !request_->late) inner_->expire();
-    if (stage_ == Stage::kOwner) end_without_client();
+    if (stage_ != Stage::kOwner) return;
+    enter(Stage::kDone);
+    end_without_client();
 }
 
 void give_up_detached_requests(WorkerContext& worker) {

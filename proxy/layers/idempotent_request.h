@@ -76,6 +76,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     // These release the claim while the owner waits unsent (owner_claim.h).
     bool prepare_to_send(SendTime when) override;
     void on_second_claim(const idempotency::ClaimResult& result) override;
+    void drop_abandoned_copies();
 
     // These serve content mode (filters/content_copies.h).
     bool changes_cookie(const http::ResponseHead& head) const {
@@ -135,6 +136,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     Stage stage_ = Stage::kBody;
     idempotency::KeyedRequest keyed_;
     OwnerClaim claim_{loop(), store(), keyed_, request_->route->idempotency->policy, *this};
+    IdempotencyLayer::Owners::iterator owners_entry_;  // only in Stage::kOwner
     bool claim_abandoned_ = false;
 
     // True once a duplicate has cost this request its place in a queue. The request then keeps its next

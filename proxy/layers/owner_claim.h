@@ -48,6 +48,9 @@ class OwnerClaim final : private idempotency::Claimant {
     // Implements ResponseSink::prepare_to_send(). Without a call of this function, the claim stays held.
     bool prepare_to_send(SendTime when);
 
+    // True only if the request is unsent, and is not about to be written.
+    bool is_waiting() const { return when_ != SendTime::kNow; }
+
     // Reports the outcome; the listener's on_settled() follows in a later event. Only Released is valid for a
     // claim that is not held.
     void settle(idempotency::Report report);

@@ -229,6 +229,12 @@ def test_clients_get_the_fields_of_the_call_unless_an_envelope_replaces_them(ser
         b"*", b"part", b"a=b", None, b"application/json"]
 
 
+def test_a_response_may_wrap_the_deepest_item_in_further_levels(serve):
+    deep = json.loads("[" * 62 + "]" * 62)
+    with endpoints(each(lambda item: {"status": 201, "body": {"row": {"field": item}}})) as (app,):
+        assert ask_post(serve(app.port, batch={"envelope": True}), deep).status == 201
+
+
 def test_an_envelope_gives_each_its_own_status(serve):
     parts = [{"status": 201, "headers": {"Location": "/7", "Content-Length": "999"}, "body": {"id": 7}},
              {"status": 409, "body": "no"}, {"status": 204}, "no envelope"]
