@@ -3,6 +3,7 @@ import contextlib
 
 import pytest
 
+from harness import clock
 from harness.clock import DEADLINE
 from harness.key_schema import LEASE, WINDOW, Key, count_unknown, keep_up, listed
 from harness.keyed import listed as listed_by_command
@@ -131,12 +132,15 @@ def test_the_sweep_starts_again_after_a_partial_copy_of_the_database(session, lo
 
 
 def test_a_row_that_the_deletion_has_passed_is_deleted_later(server, session):
-    for expires in "now()", "now() - interval '1 hour'":
-        add_lost_claims(session, 1, expires)
-        keep_up(session)
-    server.advance_clock(5 * 3600)
-    keep_up(session)
-    assert rows_in(session, "keys") == 0
+    """The row goes once it has been expired for more than six hours."""
+    with clock.stopped():
+        for expires in "now()", "now() - interval '1 hour'":
+            add_lost_claims(session, 1, expires)
+            keep_up(session)
+        for ahead, rows in (5 * 3600, 1), (5 * 3600 + 0.001, 0):
+            server.advance_clock(ahead)
+            keep_up(session)
+            assert rows_in(session, "keys") == rows
 
 
 def test_the_deletion_follows_a_clock_that_was_set_back(server, session):
