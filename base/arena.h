@@ -9,11 +9,39 @@
 #include <string_view>
 #include <vector>
 
+#include "base/budget.h"
+
 namespace outrider {
 
 class Arena {
   public:
     static constexpr std::size_t kBlock = 768;
+
+    Arena() = default;
+
+    // Charges the pieces outside the first block to `budget`, which must outlive the arena.
+    explicit Arena(Budget& budget) : budget_(&budget) {}
+
+    // Pieces that are taken while this object lives are valid only until its end.
+    class Scratch {
+      public:
+        explicit Scratch(Arena& arena)
+            : arena_(arena), pieces_(arena.overflow_.size()), bytes_(arena.memory()) {}
+        Scratch(const Scratch&) = delete;
+        Scratch& operator=(const Scratch&) = delete;
+        ~Scratch() {
+            arena_.overflow_.resize(pieces_);
+            arena_.count_memory(bytes_);
+        }
+
+      private:
+        Arena& arena_;
+        const std::size_t pieces_;
+        const std::size_t bytes_;
+    };
+
+    // Returns what the arena counts in its budget.
+    std::size_t memory() const { return charge_.bytes(); }
 
     // Returns `size` bytes that are neither initialized nor aligned. They are valid until reset().
     char* take(std::size_t size) {
@@ -42,6 +70,7 @@ class Arena {
     // Invalidates every pointer and view that the arena has returned.
     void reset() {
         if (!overflow_.empty()) overflow_.clear();
+        charge_.clear();
         next_ = first_block_.get();
         free_bytes_ = first_block_ ? kBlock : 0;
     }
@@ -55,9 +84,16 @@ class Arena {
             if (size <= free_bytes_) return take(size);
         }
         overflow_.push_back(std::make_unique_for_overwrite<char[]>(size));
+        count_memory(memory() + size);
         return overflow_.back().get();
     }
 
+    void count_memory(std::size_t bytes) {
+        if (budget_ != nullptr) charge_.set(*budget_, bytes);
+    }
+
+    Budget* budget_ = nullptr;
+    Charge charge_;
     std::unique_ptr<char[]> first_block_;
 
     // Each piece that does not fit into the first block has its own allocation.

@@ -26,8 +26,8 @@ class Budget {
   public:
     // Each value is a threshold of memory, in eighths of the limit. Its comment says what happens above it.
     enum class Level : std::uint8_t {
-        // HTTP/2 windows stop growing, and become narrow where many streams are paused.
-        kNarrowWindows = 2,
+        // Large bodies and the items of batches get no more than their shares.
+        kHalfFull = 4,
         // The costliest requests that wait for their clients are ended.
         kEviction = 6,
         // A connection gets no second request, and no body is kept for a resend.
@@ -50,6 +50,7 @@ class Budget {
 
         // These are the sums that the workers have published. `sockets` counts only upstream sockets.
         std::atomic<std::int64_t> bytes{0};
+        std::atomic<std::int64_t> fixed_bytes{0};
         std::atomic<std::int64_t> retry_bytes{0};
         std::atomic<std::int64_t> sockets{0};
 
@@ -81,6 +82,22 @@ class Budget {
     bool above(Level level, std::size_t more_bytes = 0) const {
         const std::int64_t total = bytes_.total(shared_->bytes) + static_cast<std::int64_t>(more_bytes);
         return 8 * total > bytes_max() * static_cast<std::int64_t>(level);
+    }
+
+    // Counts bytes that an open connection or stream needs even while it is idle.
+    void add_fixed_bytes(std::int64_t change) {
+        add_bytes(change);
+        if (fixed_bytes_.add(change)) [[unlikely]]
+            fixed_bytes_.publish(shared_->fixed_bytes, step_for(bytes_max()));
+    }
+
+    // Returns true if buffers, with `more_bytes`, exceed a third of the room that the fixed bytes leave below
+    // kEviction. HTTP/2 windows then stop growing, and become narrow where many streams are paused.
+    bool narrows_windows(std::size_t more_bytes = 0) const {
+        const std::int64_t fixed = fixed_bytes_.total(shared_->fixed_bytes);
+        const std::int64_t buffered = bytes_.total(shared_->bytes) - fixed;
+        const std::int64_t room = bytes_max() * static_cast<std::int64_t>(Level::kEviction) / 8 - fixed;
+        return 3 * (buffered + static_cast<std::int64_t>(more_bytes)) > room;
     }
 
     // Returns true if upstream sockets have taken three quarters of the descriptors that clients leave.
@@ -172,28 +189,30 @@ class Budget {
     Shared unshared_{std::uint64_t{512} << 20, 1};
     Shared* shared_ = &unshared_;
     Meter bytes_;
+    Meter fixed_bytes_;
     Meter retry_bytes_;
     Meter sockets_;
 };
 
 // Counts the bytes of one object in a Budget, and releases them in its destructor. All calls must pass the
 // same budget, which must outlive the charge.
-class Charge {
+template <void (Budget::*Add)(std::int64_t)>
+class BasicCharge {
   public:
-    Charge() = default;
-    Charge(const Charge&) = delete;
-    Charge& operator=(const Charge&) = delete;
-    ~Charge() { clear(); }
+    BasicCharge() = default;
+    BasicCharge(const BasicCharge&) = delete;
+    BasicCharge& operator=(const BasicCharge&) = delete;
+    ~BasicCharge() { clear(); }
 
     // Changes the amount to `bytes`, even above the limit.
     void set(Budget& budget, std::size_t bytes) {
-        budget.add_bytes(static_cast<std::int64_t>(bytes) - static_cast<std::int64_t>(bytes_));
+        (budget.*Add)(static_cast<std::int64_t>(bytes) - static_cast<std::int64_t>(bytes_));
         budget_ = &budget;
         bytes_ = bytes;
     }
 
     void clear() {
-        if (bytes_ != 0) budget_->add_bytes(-static_cast<std::int64_t>(std::exchange(bytes_, 0)));
+        if (bytes_ != 0) (budget_->*Add)(-static_cast<std::int64_t>(std::exchange(bytes_, 0)));
     }
     std::size_t bytes() const { return bytes_; }
 
@@ -201,5 +220,8 @@ class Charge {
     Budget* budget_ = nullptr;
     std::size_t bytes_ = 0;
 };
+
+using Charge = BasicCharge<&Budget::add_bytes>;
+using FixedCharge = BasicCharge<&Budget::add_fixed_bytes>;
 
 }  // namespace outrider

@@ -43,6 +43,7 @@ std::optional<std::string> person_of(const Context& context, const config::Idemp
     std::string person = named_cookies(context, keys.cookies);
     if (person.empty() && !keys.cookies.empty()) return std::nullopt;
 
+    const Arena::Scratch scratch(*context.arena);
     for (const config::Selector& entry : keys.scope) {
         if (!config::can_name_person(entry)) continue;
         const std::string_view value = select_scope(entry, context).value_or("");
@@ -103,6 +104,7 @@ idempotency::Digest content_digest(const Context& context, std::string_view body
     std::string head(context.caller);
     // A redirect to https must not be replayed to the request that follows it.
     head.append("\n").append(client_scheme(context)).append("\n").append(sorted_lines(std::move(lines)));
+    const Arena::Scratch scratch(*context.arena);
     // The credentials add the cookies, and a connection that NTLM has authenticated.
     head.append("\n\n").append(select_verbatim({config::Selector::Kind::kCredentials}, context).value_or(""));
 

@@ -27,6 +27,7 @@ std::optional<std::string> person_on_any_path(const Context& context,
     }
     if (!keys.cookies.empty()) return std::nullopt;
 
+    const Arena::Scratch scratch(*context.arena);
     std::string values;
     for (const config::Selector& entry : keys.scope) {
         if (config::is_personal(entry)) values += select_scope(entry, context).value_or("");

@@ -25,6 +25,10 @@ namespace {
 // Returns the digests of a key that a client has chosen.
 IdempotencyKey key_of(const Context& context, const config::IdempotencySettings& settings,
                       std::string_view key) {
+    const std::string_view text = context.arena->copy(key);
+
+    // Credentials can be as large as the head, and only their digest is needed later.
+    const Arena::Scratch scratch(*context.arena);
     std::vector<idempotency::ScopeValue> sender_scope;
     std::vector<idempotency::ScopeValue> shared;
     for (const config::Selector& entry : settings.scope) {
@@ -40,7 +44,7 @@ IdempotencyKey key_of(const Context& context, const config::IdempotencySettings&
     return {.digest = idempotency::sender_key_digest({identity.host, identity.caller, sender_scope},
                                                      settings.key_namespace, key),
             .shared = idempotency::key_digest(shared, settings.key_namespace, key),
-            .text = context.arena->copy(key)};
+            .text = text};
 }
 
 // Returns the digests for the delivery of a webhook, or for a request in content mode. They cover everything
@@ -48,6 +52,8 @@ IdempotencyKey key_of(const Context& context, const config::IdempotencySettings&
 // request could use up the key at a handler that responds with 200 to everything.
 IdempotencyKey delivery_key_of(const Context& context, const config::IdempotencySettings& settings,
                                std::string_view key) {
+    const std::string_view text = context.arena->copy(key);
+    const Arena::Scratch scratch(*context.arena);
     const RequestIdentity identity = identity_of(context);
     std::vector<idempotency::ScopeValue> scope{{"method", context.request->method_text()},
                                                {"target", context.request->path_and_query()},
@@ -60,7 +66,7 @@ IdempotencyKey delivery_key_of(const Context& context, const config::Idempotency
 
     const idempotency::Digest digest =
         idempotency::sender_key_digest({identity.host, {}, scope}, settings.key_namespace, key);
-    return {.digest = digest, .shared = digest, .text = context.arena->copy(key)};
+    return {.digest = digest, .shared = digest, .text = text};
 }
 
 // Returns the value of each line of a key's field. A client chooses its own key, so unlike a field of the

@@ -20,14 +20,19 @@ using Value = std::optional<std::string_view>;
 enum class Lines : std::uint8_t { kFirst, kJoined };
 
 Value received_field(const Context& context, std::string_view name, Lines lines) {
-    Value value;
+    Value first;
+    std::string further;
     for (const http::FieldRef& field : context.edits.received_fields()) {
         if (field.dropped || !iequals(context.request->name(field), name)) continue;
         const std::string_view line = context.request->value(field);
         if (lines == Lines::kFirst) return line;
-        value = value ? context.arena->join({*value, ", ", line}) : line;
+        if (first) {
+            further.append(", ").append(line);
+        } else {
+            first = line;
+        }
     }
-    return value;
+    return first && !further.empty() ? context.arena->join({*first, further}) : first;
 }
 
 // Returns whether selectors must ignore the received field of this name. Context::from_member makes no

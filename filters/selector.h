@@ -8,7 +8,7 @@
 //   * Without trust_forwarded, a selector of a field that only a proxy may set gives the value that the
 //     listener verified, or nothing. So a client cannot choose its bucket or shard by forging a field.
 //
-// Each returned view is valid as long as the request is.
+// Each returned view is valid as long as the request is, or until an enclosing Arena::Scratch ends.
 #pragma once
 
 #include <optional>

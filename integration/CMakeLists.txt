@@ -1,7 +1,8 @@
 # Tests with real processes on loopback. pytest selects and schedules them (pytest.ini); ctest gets the first tier.
+add_subdirectory(heap_probe)
 add_subdirectory(virtual_clock)
 add_custom_target(integration_programs)
-add_dependencies(integration_programs outrider faulty_clock faulty_disk timekeeper virtual_clock)
+add_dependencies(integration_programs outrider faulty_clock faulty_disk heap_probe timekeeper virtual_clock)
 add_dependencies(second_tests integration_programs)
 add_dependencies(threaded integration_programs)
 

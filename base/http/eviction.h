@@ -15,7 +15,7 @@ namespace outrider::http {
 class AcceptedConnection;
 
 // Describes a connection or an HTTP/2 stream that waits for its client to send or to read. A request that
-// waits for the application or a store is no candidate.
+// waits for the application or a store is no candidate, unless its client has pipelined input behind it.
 struct EvictionCandidate {
     AcceptedConnection* connection = nullptr;
     std::int32_t stream = 0;  // 0: the whole connection

@@ -25,10 +25,10 @@ namespace outrider::http {
 // proxy one request.
 inline constexpr std::size_t kStreamBytes = 8 * 1024;
 
-// Returns the charge for a stream whose head and trailers have `field_bytes`.
-inline std::size_t stream_bytes(std::size_t field_bytes) {
+// Returns what a stream costs above kStreamBytes, if its head and trailers have `field_bytes`.
+inline std::size_t large_head_bytes(std::size_t field_bytes) {
     constexpr std::size_t kUsualHeadMax = 4096;
-    return kStreamBytes + (field_bytes > kUsualHeadMax ? field_bytes - kUsualHeadMax : 0);
+    return field_bytes > kUsualHeadMax ? field_bytes - kUsualHeadMax : 0;
 }
 
 // This is the reason of the 503 for a request that is evicted before its response.
@@ -95,7 +95,7 @@ class RequestHandler {
 
     // Describes the handler's part of a request, for the choice of requests to evict.
     struct Holding {
-        std::size_t bytes = 0;          // of buffered bodies
+        std::size_t bytes = 0;          // of bodies and copied fields
         bool waits_for_memory = false;  // and has paused the body
         std::string_view route{};
     };

@@ -36,6 +36,7 @@ void ServerConnection::renew_limits() {
 
 Result<void> ServerConnection::start(int fd) {
     if (auto adopted = adopt(fd); !adopted) return adopted;
+    fix_receive_buffer_if_near();
     secure(limits_->tls);
     fixed_charge_.set(loop().budget(),
                       kConnectionBytes + (limits_->tls.mode != tls::Mode::kOff ? kTlsBytes : 0));
@@ -252,6 +253,7 @@ void ServerConnection::begin_stream() {
     body_read_disabled_ = false;
     window_ = RateWindow::kNone;
     stream.handler_ = &handler_.new_handler(*this, stream);
+    stream.fixed_charge_.set(loop().budget(), kStreamBytes);
     stream.count_memory();
     if (may_start(stream)) {
         stream.started_ = true;

@@ -130,7 +130,8 @@ class Http1ServerStream final : public ServerStream, private BodyWriter {
     // The room that reserve() last returned begins at this offset of held_.
     std::size_t held_reserve_offset_ = 0;
 
-    // Counts the stream's memory in the loop's budget.
+    // These two count the stream's memory in the loop's budget.
+    FixedCharge fixed_charge_;
     Charge charge_;
 
     bool is_front_ = false;  // writes to the socket
@@ -368,7 +369,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     Http1ServerStream* back_ = nullptr;
     std::unique_ptr<std::string> pending_;  // input not yet parsed
     std::string peer_ip_;
-    Charge fixed_charge_;
+    FixedCharge fixed_charge_;
     Charge input_charge_;
 
     // The current head, or the current idle period, began at this time.

@@ -1,14 +1,14 @@
 // Offers an HTTP/1.1 connection for eviction (base/http/eviction.h), and ends it.
-#include <algorithm>
-
 #include "base/http1/server_connection.h"
 
 namespace outrider::http {
 
-// Returns nullopt unless only the client's next bytes, or memory for them, can advance the connection.
+// Returns for how long the connection has waited for input, or has held pipelined input. Returns nullopt if
+// its only request waits for the application.
 std::optional<Duration> ServerConnection::input_wait() {
     if (front_ == nullptr) return loop().now() - phase_began_;
-    if (front_ != back_ || !delivers_body()) return std::nullopt;
+    if (front_ != back_ || has_next_request()) return loop().now() - back_->began();
+    if (!delivers_body()) return std::nullopt;
     if (front_->holding().waits_for_memory || expects_body()) return loop().now() - front_->began();
     if (body_read_disabled_ || awaits_continue_) return std::nullopt;
     return kSilentStreamWait;
@@ -24,7 +24,7 @@ void ServerConnection::add_eviction_candidates(std::vector<EvictionCandidate>& c
 
     std::size_t buffered = input_charge_.bytes() + input_memory() + (output_waits ? output_memory() : 0);
     for (const Http1ServerStream* stream = front_; stream != nullptr; stream = stream->next_)
-        buffered += std::max(stream->charge_.bytes(), kStreamBytes) - kStreamBytes + stream->holding().bytes;
+        buffered += stream->charge_.bytes() + stream->holding().bytes;
     candidates.push_back({.connection = this,
                           .fixed_bytes = fixed_charge_.bytes() + stream_count_ * kStreamBytes,
                           .buffered_bytes = buffered,
@@ -37,7 +37,12 @@ std::optional<std::string> ServerConnection::evict(std::int32_t) {
     const bool has_request = front_ != nullptr || input_ == Input::kHead || has_output;
     const std::string route(front_ != nullptr ? front_->holding().route : "");
 
-    if (input_ == Input::kBody && !back_->response_started_ && !has_output) {
+    // If the newest request can still be refused, the requests before it keep their responses.
+    // The input behind an upgrade may be no request.
+    const bool has_unparsed_request = back_ != nullptr && !back_->request_.upgrade && has_next_request();
+    const bool can_refuse =
+        input_ == Input::kBody ? !back_->response_started_ : waits_to_start_ || has_unparsed_request;
+    if (can_refuse && !has_output) {
         reject(503, kEvictedReason);
         advance_queue();
     } else {
@@ -50,6 +55,9 @@ std::optional<std::string> ServerConnection::evict(std::int32_t) {
     parser_.reset();
     pending_.reset();
     count_input();
+
+    // Reading discards the input that the kernel holds.
+    update_reading();
     return has_request ? std::optional(route) : std::nullopt;
 }
 

@@ -28,6 +28,7 @@ void Http1ServerStream::recycle() {
     storage_.clear_if_larger_than(kPooledHeadMax);
     if (held_.capacity() > kPooledOutputMax) std::string().swap(held_);
     held_.clear();
+    fixed_charge_.clear();
     charge_.clear();
     next_ = nullptr;
     response_bytes_ = 0;
@@ -47,7 +48,8 @@ void Http1ServerStream::recycle() {
 }
 
 void Http1ServerStream::count_memory() {
-    charge_.set(connection_->loop().budget(), stream_bytes(request_.bytes_size) + held_.size());
+    const std::size_t bytes = large_head_bytes(request_.bytes_size) + held_.size();
+    if (bytes != charge_.bytes()) charge_.set(connection_->loop().budget(), bytes);
 }
 
 char* Http1ServerStream::reserve(std::size_t size) {
@@ -63,6 +65,7 @@ void Http1ServerStream::commit(std::size_t size) {
         return;
     }
     held_.resize(held_reserve_offset_ + size);
+    count_memory();
 }
 
 void Http1ServerStream::write(std::string_view data, bool stable) {

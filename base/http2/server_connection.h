@@ -120,7 +120,7 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
 
     ServerHandler& owner_;
     std::string peer_ip_;
-    Charge fixed_charge_;
+    FixedCharge fixed_charge_;
     Charge head_charge_;  // of an unfinished head
     FrameMonitor frames_;
     EarlyResets resets_;

@@ -73,6 +73,7 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
 
     // The head counts in the budget, because HPACK lets a client send a large head in a few bytes.
     if (!bad) state_.field_bytes = owner.scratch().request.bytes_size;
+    fixed_charge_.set(budget, http::kStreamBytes);
     count_memory(/*output_bytes=*/0);
     request_ = bad ? http::RequestHead() : owner.scratch().request;
     request_.http2 = true;
@@ -280,6 +281,7 @@ void ServerStream::on_stream_closed(ErrorCode) {
     }
 
     watched_.leave_list();
+    fixed_charge_.clear();
     charge_.clear();
     storage_.clear_if_larger_than(kPooledHeadMax);
     connection_->release(*this);
@@ -312,17 +314,16 @@ Instant ServerStream::check_held_end(Instant now) {
 }
 
 void ServerStream::count_memory(std::size_t output_bytes) {
-    charge_.set(connection_->loop().budget(), http::stream_bytes(state_.field_bytes) + output_bytes);
+    charge_.set(connection_->loop().budget(), http::large_head_bytes(state_.field_bytes) + output_bytes);
 }
 
 std::optional<http::EvictionCandidate> ServerStream::eviction_candidate(Instant now) {
     if (!wire().state.head_dispatched) return std::nullopt;
     const http::RequestHandler::Holding held = holding();
-    http::EvictionCandidate candidate{
-        .connection = connection_,
-        .stream = id(),
-        .fixed_bytes = http::kStreamBytes + wire().window_charge.bytes(),
-        .buffered_bytes = std::max(charge_.bytes(), http::kStreamBytes) - http::kStreamBytes + held.bytes};
+    http::EvictionCandidate candidate{.connection = connection_,
+                                      .stream = id(),
+                                      .fixed_bytes = http::kStreamBytes + wire().window_charge.bytes(),
+                                      .buffered_bytes = charge_.bytes() + held.bytes};
 
     const bool has_output = unsent_bytes() != 0 || response_finished_;
     if (has_output && (connection_->blocked() || !connection_->window_is_open(*this))) {
@@ -348,7 +349,10 @@ void ServerStream::evict() {
     }
     state_.evicted = true;
     reject(503, http::kEvictedReason);
-    charge_.clear();  // check_linger() ends the stream
+
+    // check_linger() ends the stream.
+    fixed_charge_.clear();
+    charge_.clear();
 }
 
 Instant ServerStream::check_body(Instant now) {

@@ -114,6 +114,7 @@ class ServerStream final : public http::ServerStream, public Stream {
     };
     ServerConnection* connection_ = nullptr;
     State state_;
+    FixedCharge fixed_charge_;
     Charge charge_;
     Watched watched_{*this};
     RateMonitor body_rate_;

@@ -178,9 +178,9 @@ void Session::grow_window(Stream& stream, std::uint32_t wanted) {
     // A step that does not double the window is not worth a frame.
     for (; wanted / 2 >= wire.state.window.size(); wanted /= 2) {
         // The smallest step stays possible, so that a large message can leave a narrow window.
-        const Budget::Level level =
-            wanted <= 2 * kStreamWindow ? Budget::Level::kEviction : Budget::Level::kNarrowWindows;
-        if (loop().budget().above(level, wanted - wire.state.window.size())) continue;
+        const std::size_t growth = wanted - wire.state.window.size();
+        if (loop().budget().above(Budget::Level::kEviction, growth)) continue;
+        if (wanted > 2 * kStreamWindow && loop().budget().narrows_windows(growth)) continue;
         wire.window_charge.set(loop().budget(), wanted - kStreamWindow);
         wire.state.window.grow_to(wanted);
         nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, wire.state.id,

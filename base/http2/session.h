@@ -70,7 +70,7 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     void on_window_released() { --held_streams_; }
 
     // Returns true while the budget cannot afford a full window for each stream.
-    bool memory_is_short() { return loop().budget().above(Budget::Level::kNarrowWindows); }
+    bool memory_is_short() { return loop().budget().narrows_windows(); }
 
     // Returns true if the peer's windows, for the connection and for the stream, allow the stream to send.
     bool window_is_open(Stream& stream) const;

@@ -16,7 +16,7 @@
 namespace outrider::uv {
 
 // Limits the unsent bytes that the kernel holds for each connection (TCP_NOTSENT_LOWAT).
-inline constexpr int kUnsentMax = 256 * 1024;
+inline constexpr int kUnsentMax = 32 * 1024;
 
 // Returns a listening socket that the caller owns. The socket is non-blocking, and is closed on exec. An
 // error names the address and the cause.

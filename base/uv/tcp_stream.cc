@@ -29,6 +29,14 @@ constexpr std::uint64_t kUnmeasuredOutputMax = 8 * 1024;
 constexpr Duration kMeasureSoon = std::chrono::milliseconds(50);
 constexpr Duration kMeasureRarely = std::chrono::seconds(1);
 
+// The kernel grows a receive buffer to megabytes, which fill whenever the stream pauses. Only a distant peer
+// needs so much. The kernel doubles these values of SO_RCVBUF, so neither is below its default of 128 KiB.
+constexpr Duration kNearRoundTrip = std::chrono::milliseconds(2);
+constexpr int kNearClientBuffer = 128 * 1024;
+
+// With 64 KiB, a response of 100 KiB costs 5 to 10 % more CPU.
+constexpr int kNearUpstreamBuffer = 96 * 1024;
+
 // Returns zeros if the kernel does not tell.
 std::array<std::uint32_t, SK_MEMINFO_VARS> socket_memory(int fd) {
     std::array<std::uint32_t, SK_MEMINFO_VARS> memory{};
@@ -72,6 +80,18 @@ Result<void> TcpStream::adopt(int fd) {
     // Small responses must not wait for the peer's delayed acknowledgement.
     uv_tcp_nodelay(&tcp_, 1);
     return {};
+}
+
+// A buffer that shrinks while it is in use makes the kernel drop packets. So the size is never changed later.
+void TcpStream::fix_receive_buffer_if_near() {
+    tcp_info info{};
+    socklen_t size = sizeof info;
+    ::getsockopt(fd(), IPPROTO_TCP, TCP_INFO, &info, &size);
+
+    // The time is 0 for a Unix socket, and may be 0 after a SYN cookie or a repeated SYN.
+    if (info.tcpi_rtt == 0 || std::chrono::microseconds(info.tcpi_rtt) >= kNearRoundTrip) return;
+    const int bytes = is_client_ ? kNearUpstreamBuffer : kNearClientBuffer;
+    ::setsockopt(fd(), SOL_SOCKET, SO_RCVBUF, &bytes, sizeof bytes);
 }
 
 // A libuv handle cannot move, and always closes its descriptor. So this stream gets a duplicate descriptor.
@@ -138,6 +158,7 @@ void TcpStream::on_dialled(int status) {
         return;
     }
     uv_tcp_nodelay(&tcp_, 1);
+    fix_receive_buffer_if_near();
 
     // While fallback_ is set, send_to_socket() would buffer the output again.
     const std::unique_ptr<Fallback> done = std::move(fallback_);

@@ -45,6 +45,10 @@ class TcpStream {
     // Takes over a connected, non-blocking socket. On failure the socket is closed.
     Result<void> adopt(int fd);
 
+    // Keeps the kernel from growing the receive buffer, if the TCP handshake shows that the peer is near.
+    // Call this at most once, right after adopt(). connect() does the same by itself.
+    void fix_receive_buffer_if_near();
+
     // Starts to connect, without a timeout. Returns 0 if on_connected() or on_error() will follow. Otherwise
     // it returns the error, no callback follows, and the caller must call close().
     int connect(const SocketAddress& to);

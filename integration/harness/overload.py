@@ -10,6 +10,8 @@ import socket
 import subprocess
 import threading
 
+import hpack
+
 from harness import Process, accepts, clock, frames as f, free_port, pki, toml_table
 from harness.resources import memory_limit
 from harness.sidecar import cluster, request_bytes, route
@@ -35,8 +37,9 @@ class Shop(Process):
 
 
 def limited_sidecar(shop, tls=False, limit=LIMIT_MIB):
-    """Returns a sidecar with default settings and keys on all paths. Its limit is shown, but not enforced."""
-    body = (route(cluster="app", idempotency={"store": "keys"})
+    """Returns a sidecar with default settings and keys, and a batch on /rows. Its limit is only shown."""
+    body = (route("rows", match={"path": "/rows"}, cluster="app", batch={"format": "lines"})
+            + route(cluster="app", idempotency={"store": "keys"})
             + cluster("app", shop.port, protocol="http2" if shop.http2 else "http1")
             + toml_table("[store.keys]", {"kind": "memory"}))
     sidecar = pki.TlsSidecar(body, tls="public" if tls else "off", workers=0)
@@ -96,17 +99,28 @@ class Clients:
         """Returns a context in which payments flow. Its Counter is filled at its end."""
         return self._node("customers", keyed=True)
 
-    def burst(self, **options):
-        with self._node("burst", **options) as outcomes:
+    def _run(self, role, **options):
+        with self._node(role, **options) as outcomes:
             pass
         return outcomes
 
-    def slow_uploads(self, count, seconds):
-        with self._node("uploads", count=count, seconds=seconds):
-            pass
+    def burst(self, **options):
+        return self._run("burst", **options)
 
-    def _hold(self, connections, pieces, seconds):
-        """Opens the connections, sends the pieces on each of them within `seconds`, and reads nothing."""
+    def downloads(self, count, rate):
+        return self._run("downloads", count=count, rate=rate)
+
+    def arrivals(self, **options):
+        return self._run("arrivals", replays=False, **options)
+
+    def slow_uploads(self, count, seconds):
+        self._run("uploads", count=count, seconds=seconds)
+
+    def _hold(self, connections, pieces, seconds, pause=0):
+        """Opens the connections, sends the pieces on each of them within `seconds`, and reads nothing.
+
+        A piece may be a function of the connection's number. `pause` seconds pass after every 50 connections.
+        """
         context = pki.client_context(alpn=["h2" if self.http2 else "http/1.1"])
 
         def connect(_):
@@ -125,9 +139,11 @@ class Clients:
             count = min(connections, TLS_CONNECTIONS_MAX) if self.tls else connections
             held = list(threads.map(connect, range(count)))
             for piece in pieces:
-                for one in held:
+                for number, one in enumerate(held):
                     with contextlib.suppress(OSError):
-                        one.sendall(piece)
+                        one.sendall(piece(number) if callable(piece) else piece)
+                    if pause and number % 50 == 0:
+                        clock.sleep(pause)
                 clock.sleep(seconds / len(pieces))
 
     def unread_pages(self, count, seconds, key=None):
@@ -146,6 +162,31 @@ class Clients:
         if self.http2:
             head = f.headers(1, f.block(f.head("/", "GET", [("cookie", "a" * 16_000)])), True)[:-1]
         self._hold(count, [head], seconds)
+
+    def input_behind_streams(self, count, seconds):
+        """Opens event streams over HTTP/1.1, and pipelines 200 KB of a further request behind each."""
+        behind = request_bytes("/pay", method="POST", body=bytes(1 << 20))[:200_000]
+        self._hold(count, [request_bytes("/events"), behind], seconds, pause=0.05)
+
+    def keyed_heads(self, count, seconds):
+        """Sends whole heads with a key and 31 KB of cookies, and no bodies."""
+        fields = [("idempotency-key", "k"), ("content-length", "100"), *[("cookie", "a=" + "x" * 3800)] * 8]
+        if not self.http2:
+            self._hold(count, [request_bytes("/pay", fields=fields, method="POST")], seconds, pause=0.02)
+            return
+        # HPACK sends the cookie once, and then only its index.
+        encoder = hpack.Encoder()
+        start = f.block(f.head("/pay", "POST", fields[:2]))
+        heads = (f.headers(stream, start + encoder.encode(fields[2:]), False) for stream in range(1, 200, 2))
+        self._hold(count // 100, [b"".join(heads)], seconds)
+
+    def stalled_writers(self, count, seconds):
+        """Writes one row over HTTP/1.1, and then 60 KB that stall the database. There are eight tables."""
+        def write(rows):
+            return lambda number: request_bytes(f"/rows?table={number % 8}", method="POST", body=rows)
+
+        self._hold(8, [write(b"row\n")], 0.5)
+        self._hold(count, [write((b"x" * 2999 + b"\n") * 20)], seconds, pause=0.05)
 
 
 def fill_store(sidecar, tls=False, limit=LIMIT_MIB):

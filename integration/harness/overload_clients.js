@@ -9,6 +9,7 @@ const HANG_MS = 60_000;
 const outcomes = {};
 
 const times = (count, make) => Array.from({length: count}, make);
+const record = outcome => outcomes[outcome] = (outcomes[outcome] ?? 0) + 1;
 
 // Returns a function that begins a POST. With HTTP/2, all its requests share one connection.
 function newCaller() {
@@ -25,6 +26,34 @@ function newCaller() {
     }
     return session.request({":method": "POST", ":path": path, ...headers});
   };
+}
+
+// Sends at most `rate` bytes a second. As on a slow link, time that is lost is not made up for.
+async function writeSlowly(request, body, rate) {
+  for (let sent = 0; sent < body.length && !request.destroyed; sent += rate / 4) {
+    await new Promise(resolve => request.write(body.subarray(sent, sent + rate / 4), resolve));
+    await sleep(250);
+  }
+  request.end();
+}
+
+// Resolves to the outcome of a download that is read with `rate` bytes a second, after a quick start.
+function download(rate) {
+  return new Promise(resolve => {
+    const request = newCaller()("/file", {"content-length": 0});
+    request.on("error", () => resolve("cut")).on("response", head => {
+      const response = options.http2 ? request : head;
+      let bytes = 0;
+      response.on("close", () => resolve(bytes == 12_000_000 ? "ok" : "cut")).on("data", data => {
+        bytes += data.length;
+        if (bytes < 2_000_000) return;
+        response.pause();
+        setTimeout(() => response.resume(), 1000 * data.length / rate);
+      });
+    });
+    request.end();
+    setTimeout(resolve, HANG_MS, "hangs");
+  });
 }
 
 // Resolves to the outcome and the response's body.
@@ -44,7 +73,8 @@ function send(caller, path, headers, body) {
         end(status == 200 ? "ok" : `${status} ${text.match(/"detail": ?"(.*?)"/)?.[1] ?? ""}`.trim(), text);
       });
     });
-    request.end(body);
+    if (options.rate) writeSlowly(request, body, options.rate);
+    else request.end(body);
   });
 }
 
@@ -58,7 +88,7 @@ async function pay(caller, path, body) {
     const [again, replayed] = await send(caller, path, headers, body);
     if (replayed != receipt) outcome = `retry: ${again == "ok" ? "booked twice" : again}`;
   }
-  outcomes[outcome] = (outcomes[outcome] ?? 0) + 1;
+  record(outcome);
 }
 
 const roles = {
@@ -80,6 +110,22 @@ const roles = {
       setTimeout(() => process.kill(stopped, "SIGCONT"), 2500);
     }
     await Promise.all(all.flatMap(caller => times(each, () => pay(caller, `/pay?work=${work}`, body))));
+  },
+
+  async downloads({count, rate}) {
+    await Promise.all(times(count, async (_, number) => {
+      await sleep(20 * number);
+      record(await download(rate));
+    }));
+  },
+
+  // Begins `per_second` uploads a second, each on its own connection.
+  async arrivals({count, per_second, size, path = "/pay"}) {
+    const body = Buffer.alloc(size);
+    await Promise.all(times(count, async (_, number) => {
+      await sleep(1000 * number / per_second);
+      await pay(newCaller(), path, body);
+    }));
   },
 
   // Sends most of each keyed body, and then drips above min_body_rate.

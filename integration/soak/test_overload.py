@@ -27,6 +27,10 @@ def draw_event(rng, sidecar):
         lambda: clients.unread_pages(count // 2, seconds),
         lambda: clients.unfinished_heads(2 * count, seconds),
         lambda: clients.slow_uploads(count // 7, seconds),
+        lambda: clients.keyed_heads(2 * count, seconds),
+        lambda: clients.downloads(count // 50, rate=4_000_000),
+        lambda: overload.Clients(sidecar.port).input_behind_streams(count // 2, seconds),
+        lambda: overload.Clients(sidecar.port).stalled_writers(count, seconds),
         lambda: clients.burst(callers=3, each=count // 20, size=300_000, work=200, keyed=True),
     ])
 

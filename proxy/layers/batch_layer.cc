@@ -81,6 +81,7 @@ Ref<BatchLayer::Group> BatchLayer::group_for(std::string key) {
                                                 .linger = settings_.linger,
                                                 .in_flight_max = settings_.max_in_flight,
                                                 .waiting_max = kWaitingMax}));
+    group->key_charge.set(worker_.budget(), group->key.capacity());
     groups_.emplace(group->key, group);
     return group;
 }
@@ -242,12 +243,12 @@ void BatchLayer::Part::on_whole_body() {
         return;
     }
 
-    if (plain || (settings.keeps_format() && item.text != body)) {
-        if (!request->reserve_bytes(item.text.size())) {
-            on_body_refused(/*too_large=*/false);
-            return;
-        }
-        item.received = body;
+    if (plain || (settings.keeps_format() && item.text != body)) item.received = body;
+
+    // A request that went on alone would hold its memory too, and add a connection to a stalled server.
+    if (!charge_item()) {
+        fail({Failure::kBatchFull});
+        return;
     }
 
     if (proof == BatchOutcome::kUnproven) {
@@ -256,6 +257,21 @@ void BatchLayer::Part::on_whole_body() {
     }
 
     queue(decision.rest);
+}
+
+// A part waits for the application, and so is never evicted. A stalled route must therefore leave room for
+// other routes. But each route has a share, so that slow clients elsewhere cannot keep its writers out.
+bool BatchLayer::Part::charge_item() {
+    Budget& budget = loop().budget();
+    const std::size_t item_bytes = item.text.capacity() + item.received.capacity();
+    const bool within_share = layer_->parts_bytes_ <= budget.worker_share() / 8;
+    if (budget.above(within_share ? Budget::Level::kFull : Budget::Level::kHalfFull, item_bytes))
+        return false;
+
+    request->item_charge.set(budget, item_bytes);
+    bytes_ = http::kStreamBytes + item_bytes;
+    layer_->parts_bytes_ += bytes_;
+    return true;
 }
 
 void BatchLayer::Part::skip_queue(BatchOutcome why) {
@@ -268,6 +284,7 @@ void BatchLayer::Part::send_alone(BatchOutcome why) {
     layer_->count(why);
     std::string().swap(item.text);
     std::string().swap(item.received);
+    request->item_charge.clear();
     unbatched_call_ = layer_->next_->handle(request, sink());
     unbatched_call_->start();
 }

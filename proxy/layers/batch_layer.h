@@ -92,6 +92,9 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     filters::SplitProofs proofs_;
     std::uint64_t next_id_ = 1;
 
+    // This is the memory of all parts that have an item.
+    std::size_t parts_bytes_ = 0;
+
     // on_turn_end() sends from these groups, and fails these parts.
     std::vector<Ref<Group>> changed_;
     List<Part> failing_;

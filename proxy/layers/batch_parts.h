@@ -25,6 +25,7 @@ struct BatchLayer::Group final : RefCounted {
     filters::BatchQueue::Endpoints endpoints() const;
 
     const std::string key;
+    Charge key_charge;
     filters::BatchQueue queue;
     std::unordered_map<filters::MemberId, Part*> waiting;
 
@@ -42,6 +43,7 @@ struct BatchLayer::Group final : RefCounted {
 class BatchLayer::Part final : public ResponseSource, public Linked, private WholeBody::Owner {
   public:
     Part(BatchLayer& layer, const Ref<Request>& from, ResponseSink& sink);
+    ~Part() override { layer_->parts_bytes_ -= bytes_; }
 
     void start() override { request_body_.start(); }
     void read_disable() override;
@@ -99,6 +101,9 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void on_queue_deadline() { fail({Failure::kRouteTimeout}); }
     std::string_view content_encoding() const { return request->head().value_of("Content-Encoding"); }
 
+    // Counts the item in the budget. Returns false, and counts nothing, if the item has no room.
+    bool charge_item();
+
     // Passes the request to the next layer as an ordinary one.
     void send_alone(filters::BatchOutcome why);
 
@@ -119,6 +124,7 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     const filters::MemberId id_;
     Ref<Group> group_;
     Batch* batch_ = nullptr;
+    std::size_t bytes_ = 0;  // in parts_bytes_
 
     // A part that does not fit a batch goes on as an ordinary request.
     ResponseHandle unbatched_call_;

@@ -86,7 +86,8 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
     }
 
     head_ = http::serialize_head(head);
-    response_.too_large = exceeds_max_response();
+    response_.too_large =
+        exceeds_max_response() || !request_->reserve_bytes(http::large_head_bytes(head_.size()));
 
     // A response without a body is only its head, so the head waits for the record as a last byte would.
     if (response_.grpc_status || has_no_body(*request_, head.status) || length_ == 0U) return;

@@ -68,7 +68,7 @@ bool WholeBody::make_room() {
             refuse(/*too_large=*/false);
             return false;
         }
-        if (!in_list()) queue.reserve_or_wait(*this, bytes);  // starts BodyQueue::kReadMax
+        if (!in_list()) queue.reserve_or_wait(*this, bytes);  // starts BodyQueue::kProgressTime
         queue.resize(reservation, bytes);
         return true;
     }
@@ -119,7 +119,9 @@ void WholeBody::refuse(bool too_large) {
 }
 
 void WholeBody::on_request_body(std::span<const std::string_view> slices) {
+    const std::size_t before = request_->body.size();
     request_->body.append(slices);
+    request_->body_queue().on_received(*this, request_->body.size() - before);
     if (request_->body.size() > max_) {
         refuse(/*too_large=*/true);
         return;

@@ -7,10 +7,6 @@ namespace {
 // deliver a reserved body until a waiting one moves, because both share its client's connection.
 constexpr Duration kStalledAfter = std::chrono::seconds(1);
 
-bool is_half_free(const Budget& budget, std::size_t more_bytes) {
-    return !budget.above(Budget::Level::kFull, static_cast<std::size_t>(budget.bytes_max()) / 2 + more_bytes);
-}
-
 }  // namespace
 
 bool BodyQueue::fits(const Reservation& reservation, std::size_t bytes) const {
@@ -38,8 +34,23 @@ void BodyQueue::resize(Reservation& reservation, std::size_t bytes) {
     if (!waiting_.empty()) loop_.timers().schedule(*this, std::min(deadline(), loop_.now()));
 }
 
+void BodyQueue::on_received(Reader& reader, std::size_t bytes) {
+    reader.bytes_since_progress_ += bytes;
+    if (reader.bytes_since_progress_ < kProgressBytes) return;
+    reader.progress_at_ = loop_.now();
+    reader.bytes_since_progress_ = 0;
+}
+
+BodyQueue::Reader* BodyQueue::find_too_slow(Instant now) {
+    for (Reader& reader : reading_) {
+        if (now - reader.progress_at_ >= kProgressTime) return &reader;
+    }
+    return nullptr;
+}
+
 void BodyQueue::grant(Reader& reader) {
     reader.since_ = loop_.now();
+    reader.progress_at_ = loop_.now();
     reading_.push_back(reader);
     resize(reader.reservation_, reader.wanted_);
 }
@@ -52,16 +63,16 @@ void BodyQueue::expire(Reader& reader) {
 
 void BodyQueue::on_timeout(Instant now) {
     while (Reader* const first = waiting_.front()) {
-        Reader* const slowest = reading_.front();
-        const bool stalls = slowest != nullptr && now - slowest->since_ >= kStalledAfter;
+        const Reader* const oldest = reading_.front();
+        const bool stalls = oldest != nullptr && now - oldest->since_ >= kStalledAfter;
         if (fits(first->reservation_, first->wanted_) ||
-            (stalls && is_half_free(loop_.budget(), first->wanted_))) {
+            (stalls && !loop_.budget().above(Budget::Level::kHalfFull, first->wanted_))) {
             grant(*first);
             first->on_reserved();
         } else if (now - first->since_ >= kWaitMax) {
             expire(*first);
-        } else if (slowest != nullptr && now - slowest->since_ >= kReadMax) {
-            expire(*slowest);
+        } else if (Reader* const slow = find_too_slow(now)) {
+            expire(*slow);
         } else {
             // Nothing reports that the budget has grown, or that the first reader has left.
             loop_.schedule(*this, std::chrono::milliseconds(250));

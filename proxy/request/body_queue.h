@@ -21,8 +21,9 @@ class BodyQueue final : private Timer {
 
     static constexpr Duration kWaitMax = std::chrono::seconds(30);
 
-    // While other bodies wait, a client has this long to use its reservation.
-    static constexpr Duration kReadMax = std::chrono::seconds(10);
+    // While other bodies wait, a client keeps its reservation only if it sends this much in this time.
+    static constexpr std::size_t kProgressBytes = 64 * 1024;
+    static constexpr Duration kProgressTime = std::chrono::seconds(10);
 
     // The request owns this, and must pass it to resize() with 0 before its end.
     struct Reservation {
@@ -34,7 +35,7 @@ class BodyQueue final : private Timer {
       public:
         virtual void on_reserved() = 0;
 
-        // kWaitMax or kReadMax has passed. The reader has left the queue, and has no reservation.
+        // kWaitMax or kProgressTime has passed. The reader has left the queue, and has no reservation.
         virtual void on_expired() = 0;
 
       protected:
@@ -46,6 +47,10 @@ class BodyQueue final : private Timer {
         Reservation& reservation_;
         std::size_t wanted_ = 0;
         Instant since_{};
+
+        // The grant, or the arrival of the last whole kProgressBytes, happened at this time.
+        Instant progress_at_{};
+        std::size_t bytes_since_progress_ = 0;
     };
 
     explicit BodyQueue(uv::Loop& loop) : loop_(loop) {}
@@ -58,11 +63,15 @@ class BodyQueue final : private Timer {
         return waiting_.empty() && fits(reservation, bytes);
     }
 
+    // Reports that `bytes` of the reader's body have arrived.
+    void on_received(Reader& reader, std::size_t bytes);
+
     // Changes a reservation, even if it then does not fit.
     void resize(Reservation& reservation, std::size_t bytes);
 
   private:
     bool fits(const Reservation& reservation, std::size_t bytes) const;
+    Reader* find_too_slow(Instant now);
     void grant(Reader& reader);
     void expire(Reader& reader);
     void on_timeout(Instant now) override;

@@ -408,7 +408,8 @@ Exchange::Holding Exchange::holding() const {
     // The BodyQueue bounds the size and the time of a reserved body. Its cost would include its time in that
     // queue, so each body would be evicted as soon as its turn came.
     const bool is_reserved = request_->body_reservation.bytes != 0;
-    return {.bytes = (is_reserved ? 0 : request_->body.memory()) + request_->reserved_bytes(),
+    return {.bytes = (is_reserved ? 0 : request_->body.memory()) + request_->reserved_bytes() +
+                     request_->arena.memory(),
             .waits_for_memory = request_->waits_for == WaitsFor::kMemory && !client_->request_complete(),
             .route = request_->route != nullptr ? request_->route->settings->name : std::string_view()};
 }
@@ -475,8 +476,10 @@ void Exchange::on_closed() {
     if (!must_deliver()) response_.reset();
     if (!response_ && !request_->outlives_client) {
         request_->count();
-    } else if (!request_->late) {
-        request_->stream_slot = client_->hold_stream_slot();
+    } else {
+        if (!request_->late) request_->stream_slot = client_->hold_stream_slot();
+        request_->head_charge.set(worker_.budget(),
+                                  http::kStreamBytes + http::large_head_bytes(client_->request().bytes_size));
     }
 
     // The stream is reused at once, but the request lives at least until the event ends.

@@ -1,5 +1,6 @@
 #include "proxy/request/request.h"
 
+#include "base/check.h"
 #include "base/contains.h"
 #include "base/grpc_code_names.h"
 #include "base/http/field_names.h"
@@ -32,7 +33,7 @@ std::string_view protocol_of_head(const http::RequestHead& head) {
 
 }  // namespace
 
-Request::Request(WorkerContext& worker) : body(worker.budget()), worker_(worker) {}
+Request::Request(WorkerContext& worker) : arena(worker.budget()), body(worker.budget()), worker_(worker) {}
 Request::~Request() = default;
 
 uv::Loop& Request::loop() const {
@@ -82,6 +83,7 @@ bool Request::reserve_bytes(std::size_t bytes) {
 }
 
 void Request::release_bytes(std::size_t bytes) {
+    require(bytes <= reserved_, "a request releases only bytes that it has reserved");
     worker_.budget().add_bytes(-static_cast<std::int64_t>(bytes));
     reserved_ -= bytes;
 }
@@ -116,6 +118,8 @@ void Request::on_unused() {
     }
 
     if (reserved_ != 0) release_bytes(reserved_);
+    head_charge.clear();
+    item_charge.clear();
     end_body_reservation();
     context.clear();
     body.clear();

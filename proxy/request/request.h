@@ -179,6 +179,12 @@ class Request final : public RefCounted, public Linked, public RequestState {
     BodyQueue::Reservation body_reservation;
     BodyHash body_hash;  // only while `observed`
 
+    // Counts the request and its head once the client's stream, which counted both, has closed.
+    Charge head_charge;
+
+    // Counts the request's item, which a batch may keep after the request has left it.
+    Charge item_charge;
+
     uv::Loop& loop() const;
 
     // Returns the head as the filters have edited it.

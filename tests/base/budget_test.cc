@@ -21,7 +21,7 @@ class TwoWorkersBudget : public testing::Test {
 };
 
 TEST_F(TwoWorkersBudget, WatermarksCountTheBytesOfAllWorkers) {
-    for (const auto& [level, mark] : {std::pair{Level::kNarrowWindows, 4'000U},
+    for (const auto& [level, mark] : {std::pair{Level::kHalfFull, 8'000U},
                                       {Level::kEviction, 12'000U},
                                       {Level::kNearlyFull, 14'000U},
                                       {Level::kFull, 16'000U}}) {
@@ -33,6 +33,19 @@ TEST_F(TwoWorkersBudget, WatermarksCountTheBytesOfAllWorkers) {
     }
     EXPECT_EQ(first.bytes(), 0);
     EXPECT_EQ(shared.peak_bytes, 16'000);
+}
+
+TEST_F(TwoWorkersBudget, BuffersNarrowWindowsAtAThirdOfTheRoomThatIdleConnectionsLeave) {
+    for (const auto& [fixed, buffered] : {std::pair{0U, 4'000U}, {6'000U, 2'000U}, {12'000U, 0U}}) {
+        FixedCharge idle;
+        Charge buffers;
+        idle.set(first, fixed);
+        buffers.set(first, buffered);
+        EXPECT_FALSE(second.narrows_windows());
+        EXPECT_TRUE(second.narrows_windows(1));
+        EXPECT_EQ(first.bytes(), fixed + buffered);
+    }
+    EXPECT_EQ(shared.fixed_bytes, 0);
 }
 
 TEST_F(TwoWorkersBudget, RetryBuffersHaveTheirShareUntilTheBudgetIsNearlyFull) {

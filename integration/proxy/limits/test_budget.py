@@ -116,6 +116,9 @@ def shop(exchange):
     if exchange.request.target == b"/socket":
         exchange.send(b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
         return
+    if exchange.request.target == b"/events":
+        exchange.send(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n")
+        return
     exchange.read_body()
     with contextlib.suppress(OSError):
         exchange.reply(body=PAGE if exchange.request.target == b"/page" else b"receipt")
@@ -134,7 +137,12 @@ def limited(stack, tmp_path):
 @pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("data", [
     b"GET / HTTP/1.1\r\nCookie: " + b"a" * 31_000, post_bytes("a", body=bytes(60_000))[:-1],
-    post_bytes("a", "/page"), request_bytes("/page")], ids=["head", "body", "replay", "download"])
+    post_bytes("a", "/page"), request_bytes("/page"),
+    post_bytes("a", fields=[("Cookie", "a" * 31_000)])[:-1],
+    request_bytes("/events") + post_bytes(body=bytes(60_000)),
+    request_bytes("/events") + b"GET / HTTP/1.1\r\nCookie: " + b"a" * 31_000,
+    request_bytes() + request_bytes("/events") + request_bytes("/page")],
+    ids=["head", "body", "replay", "download", "cookie", "next-body", "next-head", "next-page"])
 def test_slow_connections_end_and_those_that_buffer_nothing_stay(limited, stack, data):
     tunnel, idle, payer = (stack.enter_context(limited.client()) for _ in range(3))
     tunnel.send(request_bytes("/socket", fields=[("Connection", "Upgrade"), ("Upgrade", "websocket")]))
@@ -189,7 +197,7 @@ def test_large_bodies_take_turns_without_a_claim_and_small_ones_pass(limited, st
 
 
 @pytest.mark.needs("namespaces")
-def test_while_others_wait_a_body_has_ten_seconds_and_nobody_waits_more_than_thirty(limited, stack):
+def test_while_others_wait_a_silent_body_has_ten_seconds_and_nobody_waits_over_thirty(limited, stack):
     with clock.stopped():
         clients = begin_large_bodies(limited, stack, 12)
         clock.advance(9.5)
@@ -203,6 +211,78 @@ def test_while_others_wait_a_body_has_ten_seconds_and_nobody_waits_more_than_thi
         clock.advance(1)
         refusal = clients[-1].response()
         assert problem_of(refusal, 503, "busy") and refusal.one("retry-after")
+
+
+@pytest.mark.needs("namespaces")
+def test_while_others_wait_a_body_stays_if_64_kib_arrive_in_ten_seconds(limited, stack):
+    step = 64 * 1024
+    with clock.stopped():
+        steady, dripping, *_ = begin_large_bodies(limited, stack, 12)
+        clock.advance(2)
+        dripping.send(bytes(step - 1))
+        for _ in range(2):
+            steady.send(bytes(step))
+            clock.advance(9)
+        assert dripping.response().status == 503
+        steady.send(bytes(MIB - 2 * step))
+    assert steady.response().status == 200
+
+
+@pytest.mark.needs("namespaces")
+def test_a_request_keeps_its_response_when_the_input_behind_it_is_evicted(start, stack, tmp_path):
+    sidecar = start(prefix=memory_limit(tmp_path, 5))
+    with clock.stopped():
+        clients = [stack.enter_context(sidecar.client()) for _ in range(60)]
+        for client in clients:
+            client.send(request_bytes("/wait") + post_bytes(body=bytes(60_000)))
+            assert sidecar.get().status == 200
+        clock.advance(61)
+    assert {(client.response().status, client.response().status) for client in clients} == {
+        (200, 200), (200, 503)}
+
+
+@pytest.mark.needs("namespaces")
+def test_a_stalled_batch_refuses_further_writers_and_leaves_room_for_other_routes(stack, tmp_path):
+    gate, rows = threading.Event(), []
+
+    def database(exchange):
+        body = exchange.read_body()
+        if len(body) > 100:
+            gate.wait(DEADLINE)
+            rows.extend(int(row) for row in body.splitlines())
+        exchange.reply(body=b"")
+
+    routes = [route(name, match={"path": "/" + name}, cluster="app", timeout="10m", batch={"format": "lines"})
+              for name in ("stalled", "healthy")]
+    body = "".join(routes) + cluster("app", stack.enter_context(app(script=database)).port)
+    sidecar = stack.enter_context(Sidecar(body, prefix=memory_limit(tmp_path, 8)))
+    assert sidecar.get("/stalled", method="POST", body=b"row\n").status == 200
+    writers = [stack.enter_context(sidecar.client()) for _ in range(120)]
+    for number, writer in enumerate(writers):
+        writer.send(request_bytes("/stalled", method="POST", body=b"%-60000d\n" % number))
+        assert sidecar.get("/healthy", method="POST", body=b"row\n").status == 200
+    assert 2 * MIB < metric(sidecar, "budget_bytes") < 4 * MIB
+    gate.set()
+    statuses = [writer.response().status for writer in writers]
+    assert set(statuses) == {200, 503}
+    assert sorted(rows) == [number for number, status in enumerate(statuses) if status == 200]
+    assert_all_is_released(sidecar, writers)
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("target", ["/", "/events"])
+def test_idle_connections_and_silent_streams_let_the_windows_of_others_grow(limited, stack, target):
+    while metric(limited, "budget_bytes") < 1.6 * MIB:
+        for idle in [stack.enter_context(limited.client()) for _ in range(20)]:
+            idle.send(request_bytes(target))
+            assert idle.wire.response_head().status == 200
+    # A peer seems far when it acknowledges SETTINGS late.
+    client = stack.enter_context(FrameClient(limited.port, acknowledge=False))
+    clock.advance(1)
+    client.send(f.frame(f.SETTINGS, flags=f.ACK))
+    stream = client.request("/", "POST", end=False)
+    client.upload(stream, bytes(60_000), end=False)
+    wait_until(lambda: client.fence() or client.streams[stream].window > 3 * f.WINDOW, 5)
 
 
 @pytest.mark.needs("namespaces")

@@ -1,0 +1,115 @@
+"""Near peers get fixed receive buffers, so a sidecar holds as many transfers as limits.md says."""
+import contextlib
+import http.client
+import re
+import shutil
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from harness import clock, links, overload, pki
+from harness.built import SOURCE
+from harness.clock import DEADLINE
+from harness.exposition import scrape
+from harness.resources import MIB
+from harness.sidecar import Sidecar, cluster, listener, request_bytes, route
+from harness.upstream import ScriptedUpstream
+
+pytestmark = [pytest.mark.needs("ss"), pytest.mark.realtime]
+
+CLIENT_BUFFER, UPSTREAM_BUFFER = 256 * 1024, 192 * 1024  # twice SO_RCVBUF
+
+
+def buffers_after_transfer(place=lambda node: None, addresses=("127.0.0.1", "127.0.0.1")):
+    """Returns the sizes of the sidecar's receive buffers for a client and for an upstream.
+
+    `place` moves this thread to node 1, which has the sidecar, or to node 2, which has its peers.
+    """
+    body = bytes(4 * MIB)
+    with contextlib.ExitStack() as stack:
+        place(2)
+        upstream = stack.enter_context(
+            ScriptedUpstream(lambda exchange: exchange.reply(body=exchange.read_body()), host=addresses[1]))
+        place(1)
+        sidecar = stack.enter_context(Sidecar(
+            route(cluster="app", timeout="10m") + cluster("app", f"{addresses[1]}:{upstream.port}"),
+            listeners=lambda one: listener(one.port, host=addresses[0])))
+        place(2)
+        client = stack.enter_context(
+            contextlib.closing(http.client.HTTPConnection(addresses[0], sidecar.port, DEADLINE)))
+        client.request("POST", "/", body)
+        assert client.getresponse().read() == body
+        place(1)
+        return [int(re.search(rb"\brb(\d+)", subprocess.check_output(["ss", "-tmnH", which]))[1])
+                for which in (f"sport = {sidecar.port}", f"dport = {upstream.port}")]
+
+
+def test_the_buffers_of_near_peers_are_fixed():
+    assert buffers_after_transfer() == [CLIENT_BUFFER, UPSTREAM_BUFFER]
+
+
+@pytest.mark.needs("namespaces")
+def test_the_buffers_of_distant_peers_grow():
+    try:
+        links.check_available()
+    except links.Unavailable as reason:
+        pytest.skip(str(reason))
+    subprocess.run([sys.executable, __file__], check=True, timeout=2 * DEADLINE)
+
+
+def transfer_over_a_long_link():
+    links.enter()
+    with contextlib.closing(links.Network(2)) as network:
+        network.degrade(loss=0, delay=0.025)
+        client, upstream = buffers_after_transfer(
+            lambda node: links.libc_call("setns", network.ports[node].namespace, links.CLONE_NEWNET),
+            (links.address(1), links.address(2)))
+    assert client > CLIENT_BUFFER and upstream > UPSTREAM_BUFFER, (client, upstream)
+
+
+TRANSFERS = {
+    "downloads": request_bytes("/file"),
+    "uploads": request_bytes("/pay?rate=1", method="POST", fields=[("Content-Length", 1 << 30)]),
+    "WebSockets": request_bytes(fields=[("Connection", "Upgrade"), ("Upgrade", "websocket")]),
+    "event streams": request_bytes("/events"),
+}
+
+
+@pytest.mark.nightly
+@pytest.mark.unsanitized
+@pytest.mark.needs("node", "namespaces")
+@pytest.mark.parametrize("tls", [False, True])
+@pytest.mark.parametrize("kind", TRANSFERS)
+def test_256_mib_hold_what_the_page_says(kind, tls, report):
+    page = (SOURCE / "docs/explanations/limits.md").read_text()
+    count = int(re.search(rf"^\| {kind}.*", page, re.M)[0].split("|")[2 + tls].replace(",", ""))
+    context = pki.client_context(alpn=["http/1.1"])
+    with contextlib.ExitStack() as stack:
+        shop = overload.Shop()
+        stack.callback(shutil.rmtree, shop.directory)
+        stack.callback(shop.start().kill)
+        sidecar = stack.enter_context(overload.limited_sidecar(shop, tls))
+        for _ in range(count):
+            one = stack.enter_context(socket.create_connection(("127.0.0.1", sidecar.port), DEADLINE))
+            if tls:
+                one = stack.enter_context(context.wrap_socket(one, server_hostname="localhost"))
+            one.sendall(TRANSFERS[kind])
+            if kind == "uploads":
+                one.settimeout(0.02)
+                with pytest.raises(TimeoutError):
+                    one.sendall(bytes(64 * MIB))
+            else:
+                assert one.recv(12) in (b"HTTP/1.1 200", b"HTTP/1.1 101")
+        clock.sleep(2)
+        metrics, memory = scrape(sidecar), overload.memory_of(sidecar, shop)
+        counted = metrics.value("outrider_budget_bytes")
+        report.append(f"{count} {kind}, TLS {tls}: {memory // MIB} MiB, {counted / MIB:.0f} counted")
+        assert metrics.value("outrider_budget_sockets") == count
+        assert counted < metrics.value("outrider_budget_max_bytes") * 3 / 4
+        assert memory < overload.LIMIT_MIB * MIB
+
+
+if __name__ == "__main__":
+    transfer_over_a_long_link()
