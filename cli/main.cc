@@ -182,6 +182,9 @@ void CommandLine::add_run() {
            "Keep idempotency keys in this directory, or at this postgres://, redis:// or rediss:// URL")
         ->needs(to)
         ->check(check_not_empty);
+    run->add_flag("--fence", shorthand_.fence,
+                  "Execute each POST and PATCH exactly once; each needs a key, and a call of outrider.mark()")
+        ->needs(to);
     run->add_option("--service", shorthand_.service,
                     "The service's name, the same for all replicas; required if --keys is a URL")
         ->needs(to)
@@ -256,6 +259,11 @@ void CommandLine::add_inject() {
     inject
         ->add_flag("--no-keys", inject_options_.no_keys, "Use no idempotency keys: a retry is executed again")
         ->excludes(keys_secret);
+    inject
+        ->add_flag(
+            "--fence", inject_options_.fence,
+            "Execute each POST and PATCH exactly once; each needs a key, and a call of outrider.mark()")
+        ->excludes("--no-keys");
     inject
         ->add_option("--service", inject_options_.service,
                      "The Service to which the keys belong, if the input has none or several")

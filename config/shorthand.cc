@@ -187,6 +187,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     text += "\n[[route]]\nname     = \"app\"";
     text += "\nlistener = \"inbound\"\ncluster  = \"app\"\nobserve_duplicates = true\n";
     if (!options.keys.empty()) text += "\n[route.idempotency]\nstore = \"keys\"\n";
+    if (options.fence) text += "on_unknown = \"fence\"\n";
 
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
@@ -209,6 +210,9 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
         }
         text += "\n[store.keys]\n" + store->lines;
     }
+
+    if (options.fence && !is_for_postgres(expand_environment(options.keys, env).text))
+        return Error{"--fence: --keys must be the URL of the application's own PostgreSQL"};
 
     if (!options.service.empty()) {
         const Result<std::string> service = parse_node_name(options.service);

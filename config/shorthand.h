@@ -32,6 +32,7 @@ struct Shorthand {
     bool behind_proxy = false;
     // This command starts the application. With a command, `listen` defaults to $PORT on all addresses.
     std::vector<std::string> command{};
+    bool fence = false;  // on_unknown = "fence"
 };
 
 // Returns the text of the file, or an error that begins with the name of the wrong option. Relative paths are

@@ -36,6 +36,7 @@ struct InjectOptions {
     bool no_keys = false;
     // Holds the text of --config-file, as canonical_changes() returns it.
     std::optional<std::string> changes{};
+    bool fence = false;  // on_unknown = "fence"
 };
 
 struct Injected {

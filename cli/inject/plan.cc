@@ -75,6 +75,7 @@ InjectPlan earlier_options(const Workload& workload) {
     const Json& variable = named(at(workload.earlier_sidecar(), "env"), kKeysVariable);
     plan.keys_secret = text_of(at(variable, "valueFrom", "secretKeyRef", "name"));
     plan.keys_key = text_of(at(variable, "valueFrom", "secretKeyRef", "key"));
+    plan.fence = workload.annotation(kFenceAnnotation) == "true";
     for (const auto& choice : config::kStandbys) {
         if (workload.annotation(kStandbyAnnotation) == choice.word) plan.standby = choice.value;
     }
@@ -131,6 +132,18 @@ void choose_keys(const Workload& workload, const InjectOptions& options, InjectP
                     plan.keys_key, plan.keys_secret));
 }
 
+// The annotation comes first, because a folder may also have workloads whose handlers do not mark.
+void choose_fence(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
+    const Json& choice = at(workload.annotations(), kFenceAnnotation);
+    if (!choice.is_null() && choice != "true" && choice != "false")
+        throw InjectRefusal{fmt::format("{} must be \"true\" or \"false\", in quotes", kFenceAnnotation)};
+    if (choice.is_null()) plan.fence = options.fence;
+    if (!plan.fence || !plan.keys_secret.empty()) return;
+    if (!plan.no_keys)
+        throw InjectRefusal{"--fence needs --keys-secret, with the URL of the application's own PostgreSQL"};
+    plan.fence = false;
+}
+
 void require_choice_of_keys(const Workload& workload, const InjectPlan& plan) {
     if (!plan.inbound || !plan.keys_secret.empty()) return;
     const std::string earlier = workload.annotation(kFileAnnotation);
@@ -184,6 +197,7 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
         throw InjectRefusal{"--lease cannot change your own file; set `lease` in its [leadership] table"};
 
     choose_keys(workload, options, plan);
+    choose_fence(workload, options, plan);
     if (!options.config.empty()) {
         plan.own_file = true;
         plan.config_map = options.config;
@@ -198,7 +212,8 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
             throw InjectRefusal{"ConfigMap " + plan.config_map + " has no key sidecar.toml"};
     }
     return plan.standby != earlier.standby || plan.keys_secret.empty() != earlier.keys_secret.empty() ||
-           plan.config_map != earlier.config_map || plan.control != control_namespace(workload, {});
+           plan.fence != earlier.fence || plan.config_map != earlier.config_map ||
+           plan.control != control_namespace(workload, {});
 }
 
 std::string file_title(const InjectPlan& plan) {
@@ -287,8 +302,9 @@ Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
 bool fulfils_options(const InjectPlan& plan) {
     const config::Settings& settings = *plan.settings;
     if (!plan.keys_secret.empty()) {
-        const auto has_keys = [](const config::RouteSettings& route) {
-            return route.idempotency.has_value();
+        const auto has_keys = [&plan](const config::RouteSettings& route) {
+            return route.idempotency &&
+                   (!plan.fence || route.idempotency->on_unknown == config::OnUnknown::kFence);
         };
         // The dollar sign before the brace may be an escape sequence.
         if (plan.file.find(std::string("{") + kKeysVariable) == std::string::npos ||
@@ -309,7 +325,8 @@ void plan_with_own_file(const Workload& workload, InjectPlan& plan, bool options
     const bool is_unfit = known ? !fulfils_options(plan) : options_changed && !plan.file.empty();
     if (has_options && is_unfit) {
         throw InjectRefusal{fmt::format(
-            "{} {}, and inject does not change it. For --control, --leader, --exec or --keys-secret it "
+            "{} {}, and inject does not change it. For --control, --leader, --exec, --fence or --keys-secret "
+            "it "
             "needs these lines:\n{}",
             file_title(plan), known ? "lacks a setting" : known.error().message, lines_for_options(plan))};
     }
@@ -343,7 +360,10 @@ void refuse_tls(const Workload& workload, const InjectPlan& plan) {
 void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     plan.inbound = plan.upstream.has_value();
     // A sidecar is not ready while it has a store's URL that no route uses.
-    if (!plan.inbound && plan.changes.find(kKeysVariable) == std::string::npos) plan.keys_secret.clear();
+    if (!plan.inbound && plan.changes.find(kKeysVariable) == std::string::npos) {
+        plan.keys_secret.clear();
+        plan.fence = false;
+    }
     require_choice_of_keys(workload, plan);
     plan.file = write_sidecar_file(workload, plan);
     Result<config::Settings> loaded = load_sidecar_file(workload, plan);

@@ -21,6 +21,7 @@ namespace outrider::cli {
 inline constexpr const char* kFileAnnotation = "outrider/config";
 inline constexpr const char* kChangesAnnotation = "outrider/config-file";
 inline constexpr const char* kKeysAnnotation = "outrider/keys-secret";
+inline constexpr const char* kFenceAnnotation = "outrider/fence";
 inline constexpr const char* kUpstreamAnnotation = "outrider/upstream";
 inline constexpr const char* kServiceAnnotation = "outrider/service";
 inline constexpr const char* kStandbyAnnotation = "outrider/standby";
@@ -49,6 +50,8 @@ struct InjectPlan {
     std::string keys_key;
     // True if an option or the annotation has turned keys off.
     bool no_keys = false;
+    // True if the application's route has on_unknown = "fence". That requires a store.
+    bool fence = false;
 
     // The standby is hot with --leader, and cold with --exec.
     std::optional<config::Standby> standby;

@@ -130,6 +130,10 @@ std::string forwarding_line(const Workload& workload) {
     return "";
 }
 
+std::string idempotency_table(const InjectPlan& plan) {
+    return plan.fence ? R"({ store = "keys", on_unknown = "fence" })" : R"({ store = "keys" })";
+}
+
 std::string shared_store_table(bool rotates) {
     const std::string table = fmt::format("\n[store.keys]\nurl = \"${{{}}}\"\n", kKeysVariable);
     return rotates ? table + fmt::format("password_file = \"{}/url\"\n", kKeysFolder) : table;
@@ -194,7 +198,7 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     text += "\n[[route]]\nname         = \"app\"\nlistener     = \"inbound\"\ncluster      = \"app\"\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
     text += "observe_duplicates = true\n";
-    if (keys) text += "idempotency  = { store = \"keys\" }\n";
+    if (keys) text += "idempotency  = " + idempotency_table(plan) + "\n";
 
     text += "\n[[cluster]]\nname      = \"app\"\n";
     const std::string upstream = config::to_string(*plan.upstream);
@@ -246,7 +250,7 @@ std::string lines_for_options(const InjectPlan& plan) {
     if (!plan.keys_secret.empty()) text += shared_store_table(/*rotates=*/true);
     if (plan.standby || !plan.keys_secret.empty()) text += "\n# In the application's [[route]]:\n";
     if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
-    if (!plan.keys_secret.empty()) text += "idempotency = { store = \"keys\" }\n";
+    if (!plan.keys_secret.empty()) text += "idempotency = " + idempotency_table(plan) + "\n";
     if (plan.standby) text += "\n# In its [[cluster]]:\nhealth = { kind = \"tcp\" }\n";
     text.pop_back();
     return text;

@@ -180,7 +180,8 @@ class RouteWarnings {
                 "does not apply to requests with a key, which go alone to their own path. They share calls "
                 "only on a safe or atomic route without upstream_deduplicates");
         }
-        if (route_.upstream_deduplicates) {
+        // "reexecute" has a warning of its own, and needs this setting before a unique index.
+        if (route_.upstream_deduplicates && keys.on_unknown != OnUnknown::kReexecute) {
             warning(
                 "upstream_deduplicates",
                 "sends a key several times, and this route's store does not prevent that; remove it unless "

@@ -49,6 +49,10 @@ class Claimant {
     // The store sets this before on_claim_result() if the request was parked. The caller clears it.
     bool waited = false;
 
+    // The store sets this before on_settled() if the owner has reported an error, but the application has
+    // committed a mark with a response (OnUnknown::kFence).
+    std::optional<Replay> response_of_mark;
+
     // The StoreClient points this at its own state while a call is outstanding. The claimant must not change
     // the pointer.
     void* store_slot = nullptr;

@@ -10,7 +10,7 @@ import sys
 import psycopg2
 import pytest
 
-from harness import Process, accepts, free_port, node_environment, toml_table
+from harness import Process, accepts, clock, free_port, node_environment, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.exposition import scrape
@@ -18,6 +18,7 @@ from harness.grpc_peers import GrpcServer, call, fails
 from harness.key_schema import Key
 from harness.keyed import assert_replay, fresh_key, post, posted, problem_of
 from harness.postgres import MISSING, SCHEMA, Postgres, query
+from harness.postgres_store import sidecar_on
 from harness.resilience import Turns, closes, status
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
@@ -194,14 +195,15 @@ def test_an_early_mark_raises_an_alert_and_only_a_2xx_makes_its_key_done(postgre
     succeeded, failed = fresh_key(), fresh_key()
     with ScriptedUpstream(Turns(marks(status(201)), marks(status(503)))) as upstream:
         sidecar = serve(upstream.port)
-        first = post(sidecar, succeeded)
-        assert_replay(post(sidecar, succeeded), first)
-        assert (first.status, post(sidecar, failed).status) == (201, 503)
-        problem_of(post(sidecar, failed), 409, "unknown")
+        first = post(sidecar, succeeded, "/early")
+        assert_replay(post(sidecar, succeeded, "/early"), first)
+        assert (first.status, post(sidecar, failed, "/early").status) == (201, 503)
+        problem_of(post(sidecar, failed, "/early"), 409, "unknown")
         assert len(upstream.heads) == 2
     assert scrape(sidecar).sum("outrider_idempotency_early_marks_total") == 2
     sidecar.wait_for_log("called outrider.mark() too early")
-    for alert in b"Route all: 2 requests called outrider.mark() too early", b"and sent no 2xx":
+    for alert in (b"Route all: 2 requests called outrider.mark() too early", b"and sent no 2xx",
+                  b"The latest was POST /early"):
         wait_until(lambda: alert in sidecar.admin("/overview").body, DEADLINE, "the alert", interval=0.2)
 
 
@@ -277,6 +279,22 @@ def test_the_response_of_the_mark_stands_in_for_a_lost_one_and_for_an_error(post
     assert (retry.one("content-type"), retry.one("idempotent-replayed")) == (b"application/json", b"true")
 
 
+def slow_error(exchange):
+    exchange.read_body()
+    exchange.send(b"HTTP/1.1 500 Error\r\nTransfer-Encoding: chunked\r\n\r\n")
+    clock.sleep(0.2)
+    exchange.send(b"0\r\n\r\n")
+
+
+@pytest.mark.parametrize("own", [closes, status(500), slow_error, status(404), status(409)],
+                         ids=["cut", "500", "slow", "404", "409"])
+def test_the_first_client_gets_the_response_of_the_mark_instead_of_an_error(postgres, serve, own):
+    body = bytes(range(256))
+    with ScriptedUpstream(books(postgres, own, 201, body)) as app:
+        first = post(serve(app.port), fresh_key())
+    assert (first.status, first.body) == (201, body)
+
+
 @pytest.mark.parametrize("marked, own", [(201, 201), (201, 200), (201, 303), (402, 402)])
 def test_any_other_response_of_the_application_replaces_that_of_its_mark(postgres, serve, marked, own):
     retry = retry_after(serve, books(postgres, status(own, b"own"), marked, RECEIPT),
@@ -286,13 +304,14 @@ def test_any_other_response_of_the_application_replaces_that_of_its_mark(postgre
 
 def test_a_mark_has_header_fields_and_bad_ones_reach_no_client(postgres, serve):
     fields = {"Location": "/payments/7", "content-TYPE": "image/png", "X-Count": 7, "X-Line": "bad\n",
-              "X-Split": "a\r\nX-Bad: 1", "bad name": "a", "": "bad", ":status": "bad", "X-List": ["bad"],
+              "X-Split": "a\r\nX-Bad: 1", "bad name": "a", "": "bad", ":status": "bad", "X-List": [["bad"]],
               "X-Bad": None, "Content-Length": "1", "Transfer-Encoding": "bad", "Connection": "bad",
-              "Outrider-Service": "bad", "X-Long": "bad" * 3000}
+              "Outrider-Service": "bad", "X-Long": "bad" * 3000, "Set-Cookie": ["a=1", "bad\n", "b=2"]}
     retry = retry_after(serve, books(postgres, closes, 201, b"\0\xff", json.dumps(fields)),
                         fields=[("Origin", "https://shop.example"), ("X-Request-Id", "1")])
     assert (retry.status, retry.body, retry.all("content-type")) == (201, b"\0\xff", [b"image/png"])
     assert (retry.one("location"), retry.one("x-count")) == (b"/payments/7", b"7")
+    assert retry.all("set-cookie") == [b"a=1", b"b=2"]
     assert retry.one("access-control-allow-origin") == b"https://shop.example"
     assert not [name for name, value in retry.fields if b"bad" in (name + value).lower() and name != b"Via"]
 
@@ -320,3 +339,38 @@ def test_the_mark_of_a_grpc_call_stores_no_response(postgres, serve):
         sidecar, key = serve(server.port), fresh_key()
         assert [call(sidecar, idempotency_key=key).code for _ in range(2)] == [13, 9]
     assert postgres.sql("SELECT body FROM outrider.keys WHERE client_key = %s", key.encode()) == [(None,)]
+
+
+# ---- the end of the handler's transaction ------------------------------------------------------------------
+
+
+def fenced_sidecar(postgres, script):
+    return sidecar_on(postgres.url(), script, {"on_unknown": "fence"})
+
+
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
+def test_a_2xx_waits_for_its_open_mark_and_a_rollback_makes_it_unknown(postgres, end):
+    def responds_first(exchange):
+        with contextlib.closing(postgres.connect("app")) as db:
+            query(db, "BEGIN; INSERT INTO payments DEFAULT VALUES; SELECT outrider.mark(%s, 201, '')",
+                  *claims_of(exchange.request))
+            status(201)(exchange)
+            clock.sleep(0.1)
+            query(db, end)
+
+    with fenced_sidecar(postgres, responds_first) as sidecar:
+        key = fresh_key()
+        first, retry = post(sidecar, key), post(sidecar, key)
+        assert len(sidecar.app.heads) == 1
+    if end == "COMMIT":
+        assert_replay(retry, first)
+    else:
+        assert "rolled back" in problem_of(first, 409, "unknown")["detail"]
+        problem_of(retry, 409, "unknown")
+
+
+def test_the_lease_of_a_fenced_claim_is_five_seconds(postgres, serve):
+    with ScriptedUpstream(status(400)) as app:
+        post(serve(app.port), key := fresh_key())
+    assert postgres.sql("SELECT (lease_end - claimed)::text FROM outrider.keys WHERE client_key = %s",
+                        key.encode()) == [("00:00:05",)]

@@ -23,7 +23,7 @@ with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.4.tar.gz") as a
 def server():
     # A statement that waited for a lock would fail, instead of hanging its test.
     with Postgres(lock_timeout="10s") as postgres:
-        postgres.sql("CREATE TABLE payments (); GRANT INSERT ON payments TO app")
+        postgres.sql("CREATE TABLE payments (); GRANT SELECT, INSERT ON payments TO app")
         yield postgres
 
 
@@ -170,6 +170,28 @@ def test_a_reexecution_waits_for_attempt_end_and_never_hides_the_first_execution
     assert key.but(caller="bob").claim().result == "other_credentials"
 
 
+def test_only_a_deduplicated_retry_runs_before_attempt_end(sidecar):
+    key = Key(sidecar, "deduplicated")
+    first = key.claim()
+    assert key.claim().result == "in_flight"
+    key.settle(first, "aborted")
+    second = key.claim()
+    assert second.reexecution
+    assert key.settle(second, "released") == "released"
+    assert key.but(on_unknown="reexecute").claim().result == "in_flight"
+    assert key.resolve(False) == "too_early"
+
+
+@pytest.mark.parametrize("on_unknown", ["fence", "deduplicated"])
+def test_no_short_lease_ends_within_five_seconds_of_the_servers_start(server, on_unknown):
+    with contextlib.closing(server.connect(autocommit=False)) as session:
+        key = Key(session, on_unknown)
+        for seconds, result in (-60, "claimed"), (4.9, "in_flight"), (5, "claimed"):
+            query(session, "CREATE OR REPLACE FUNCTION outrider.clock() RETURNS timestamptz LANGUAGE sql "
+                           f"STABLE AS $$ SELECT pg_postmaster_start_time() + '{seconds} seconds' $$")
+            assert key.claim(lease=5).result == result
+
+
 def test_release_frees_a_cut_key_at_attempt_end_and_keeps_the_others(sidecar, later):
     cut, done, resolved = (Key(sidecar, "release") for _ in range(3))
     for key in (cut, resolved):
@@ -276,6 +298,28 @@ def test_after_an_early_mark_anything_but_a_2xx_makes_the_key_unknown(sidecar, a
     later(ATTEMPT)
     assert key.resolve(False) == "resolved"
     assert key.claim().result == "claimed"
+
+
+@pytest.mark.parametrize("table, status, result", [
+    ("payments", 200, "stored"), ("pg_class", 200, "early"), ("payments", 303, "early"),
+    ("payments", 409, "early")])
+def test_only_a_2xx_after_reading_a_table_excuses_an_early_mark(sidecar, app, table, status, result):
+    key = Key(sidecar, "fence")
+    claim = key.claim()
+    query(app, f"SELECT count(*) FROM {table}")
+    mark(app, claim, early=True)
+    assert key.complete(claim, status) == result
+    assert key.claim().result == ("replay" if status == 200 else "unknown")
+
+
+def test_a_409_frees_its_key_unless_it_is_marked(sidecar, app):
+    key = Key(sidecar, "fence")
+    claim = key.claim()
+    assert key.complete(claim, 409) == "released"
+    assert "revoked" in refused_mark(app, claim)
+    claim = key.claim()
+    mark(app, claim)
+    assert key.complete(claim, 409) == "stored"
 
 
 def test_a_mark_under_autocommit_is_early_and_raises_no_error(server, sidecar):
@@ -470,7 +514,7 @@ def test_many_replicas_apply_the_text_at_the_same_moment(server, before, request
                database=database)
     with contextlib.closing(server.connect(database=database)) as first, \
             concurrent.futures.ThreadPoolExecutor(6) as pool:
-        query(first, SCHEMA.read_text().removesuffix("COMMIT;\n"))
+        query(first, "BEGIN;" + SCHEMA.read_text())
         others = [pool.submit(server.sql, SCHEMA.read_text(), database=database) for _ in range(6)]
         wait_until(lambda: len(server.sql("SELECT 1 FROM pg_locks WHERE NOT granted")) == 6, DEADLINE,
                    "six waits")
@@ -491,8 +535,8 @@ def test_a_schema_of_0_4_keeps_its_keys_and_its_sidecars_get_the_new_functions(s
         assert key.claim().result == "replay"
         allowed = query(owner, "SELECT has_function_privilege('sidecar', oid, 'EXECUTE'), "
                                "has_function_privilege('app', oid, 'EXECUTE') "
-                               "FROM pg_proc WHERE proname IN ('identity', 'resolve_with')")
-        assert allowed == [(True, False)] * 2
+                               "FROM pg_proc WHERE proname IN ('identity', 'resolve_with', 'settle')")
+        assert allowed == [(True, False)] * 4
 
 
 def test_the_text_runs_no_code_of_another_role(server):
@@ -501,6 +545,28 @@ def test_the_text_runs_no_code_of_another_role(server):
                "AS 'BEGIN ALTER ROLE app SUPERUSER; RETURN 1; END'", user="app", database="trap")
     with pytest.raises(psycopg2.Error, match="belongs to the role app"):
         server.sql(SCHEMA.read_text(), database="trap")
+
+
+def test_the_text_refuses_a_schema_that_another_role_creates_while_it_waits(server):
+    server.sql("CREATE DATABASE ambush OWNER app")
+    with concurrent.futures.ThreadPoolExecutor(1) as pool, \
+            contextlib.closing(server.connect("app", database="ambush")) as rival:
+        query(rival, "BEGIN;" + SCHEMA.read_text())
+        text = "BEGIN ISOLATION LEVEL SERIALIZABLE;" + SCHEMA.read_text()
+        applied = pool.submit(server.sql, text, database="ambush")
+        wait_until(lambda: server.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), DEADLINE, "the wait")
+        query(rival, "COMMIT")
+        assert "belongs to the role app" in str(applied.exception())
+
+
+def test_the_text_leaves_the_transaction_and_the_settings_of_a_migration_alone(server):
+    server.sql("CREATE DATABASE migrated")
+    settings = "SELECT current_setting('search_path'), current_setting('client_min_messages')"
+    with contextlib.closing(server.connect(database="migrated", autocommit=False)) as migration:
+        before = query(migration, f"CREATE TABLE earlier (); SET LOCAL search_path = public; {settings}")
+        assert query(migration, SCHEMA.read_text() + settings) == before
+        migration.rollback()
+        assert query(migration, "SELECT to_regclass('earlier'), to_regnamespace('outrider')") == [(None,) * 2]
 
 
 def test_no_plan_reads_more_rows_as_the_table_grows(server):

@@ -3,6 +3,8 @@
 test_postgres_store_slow.py has the faults that take seconds.
 """
 import contextlib
+import pathlib
+import tarfile
 
 import pytest
 
@@ -10,10 +12,11 @@ from harness.clock import DEADLINE
 from harness.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
 from harness.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query
 from harness.postgres_store import SESSIONS, assert_refuses, assert_works, post_all, rows_of, sidecar_on
-from harness.resilience import resets
+from harness.resilience import echo, resets
 from harness.sidecar import wait_until
 
 SET_VERSION = "CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE sql AS 'SELECT %s'"
+NOTE_COMMIT_LEVEL = "INSERT INTO outrider.seen VALUES (TG_OP, current_setting('synchronous_commit'))"
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
 ONE_BATCH_AT_A_TIME = {"max_connections": 2}
@@ -37,7 +40,7 @@ def on_each_write(server, body, deferred=False):
     """Runs these PL/pgSQL statements for each row that the sidecar writes, or at its commit."""
     server.sql(f"""
         CREATE TABLE outrider.seen (state text, value text);
-        CREATE FUNCTION outrider.hook() RETURNS trigger LANGUAGE plpgsql
+        CREATE FUNCTION outrider.hook() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
             AS $$ BEGIN {body}; RETURN NEW; END $$;
         CREATE CONSTRAINT TRIGGER hook AFTER INSERT OR UPDATE ON outrider.keys
             {"INITIALLY DEFERRED" if deferred else ""} FOR EACH ROW EXECUTE FUNCTION outrider.hook()""")
@@ -123,13 +126,43 @@ def test_a_batch_is_one_transaction_of_bounded_size(server):
 
 @pytest.mark.parametrize("default, on_unknown, claim, response", [
     ("off", "reject", "on", "on"), ("remote_apply", "reject", "remote_apply", "remote_apply"),
-    ("on", "fence", "off", "on")])
+    ("on", "fence", "off", "on"), ("remote_apply", "fence", "off", "remote_apply")])
 def test_only_a_fenced_claim_is_not_flushed(server, default, on_unknown, claim, response):
-    on_each_write(server, "INSERT INTO outrider.seen VALUES (TG_OP, current_setting('synchronous_commit'))")
+    on_each_write(server, NOTE_COMMIT_LEVEL, deferred=True)
     with sidecar_on(f"{server.url()}?options=-csynchronous_commit%3D{default}",
                     idempotency={"on_unknown": on_unknown}) as sidecar:
         assert post(sidecar, fresh_key()).status == 200
     assert server.sql("SELECT state, value FROM outrider.seen") == [("INSERT", claim), ("UPDATE", response)]
+
+
+def marks(server):
+    """Returns a handler that commits as its key says: LEVEL.response.NAME, or LEVEL.bare.NAME."""
+    def script(exchange):
+        level, form, _ = exchange.request.one("idempotency-key").decode().split(".")
+        claim = exchange.request.one("outrider-claim").decode()
+        server.sql(f"BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = {level};"
+                   "SELECT pg_current_xact_id(); SELECT outrider.mark%s; COMMIT",
+                   (claim, 200, "") if form == "response" else (claim,))
+        echo(exchange)
+
+    return script
+
+
+def note_levels_of_reports(server):
+    on_each_write(server, f"IF NEW.state = 'done' THEN {NOTE_COMMIT_LEVEL}; END IF", deferred=True)
+
+
+@pytest.mark.parametrize("old_schema, mark, level", [
+    (False, "on.response", "off"), (False, "off.response", "on"), (False, "local.response", "on"),
+    (False, "on.bare", "on"), (True, "on.response", "on")])
+def test_a_report_is_flushed_unless_its_mark_has_flushed_a_response(server, old_schema, mark, level):
+    if old_schema:
+        with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.5.tar.gz") as archive:
+            server.sql("DROP SCHEMA outrider CASCADE;" + archive.extractfile("./postgres").read().decode())
+    note_levels_of_reports(server)
+    with sidecar_on(server.url(), marks(server), {"on_unknown": "fence"}) as sidecar:
+        assert post(sidecar, f"{mark}.a").status == 200
+    assert server.sql("SELECT value FROM outrider.seen") == [(level,)]
 
 
 def test_each_batch_shortens_the_servers_tcp_timers(server):

@@ -278,6 +278,29 @@ def test_reexecution_waits_for_attempt_end(subject):
 
 
 @every_store
+def test_before_a_unique_index_each_retry_runs_at_once_and_no_5xx_is_stored(subject):
+    with endpoints(Turns(closes, closes, status(500), status(429), BOOKS)) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"on_unknown": "reexecute"}, upstream_deduplicates=True)
+        key = fresh_key()
+        for code in 502, 500, 429:
+            assert post(sidecar, key).status == code
+            assert forget(sidecar, key).status == 409, "the first attempt may still run"
+        problem_of(post(sidecar, key, body=b"another"), 422, "reused")
+        first = post(sidecar, key)
+        assert_replay(post(sidecar, key), first)
+        assert (first.status, heads(app)) == (201, 5)
+
+
+@every_store
+def test_a_reexecution_waits_if_the_upstream_does_not_get_the_key(subject):
+    with endpoints(closes) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"on_unknown": "reexecute", "in_flight": "conflict"},
+                                upstream_deduplicates=True,
+                                headers={"request": {"remove": ["Idempotency-Key"]}})
+        problem_of(post(sidecar, cut(sidecar)), 409, "in-flight")
+
+
+@every_store
 def test_a_key_lasts_for_its_window_and_at_least_until_attempt_end(subject):
     with endpoints(BOOKS) as (app,):
         sidecar, key = subject.serve(app.port, idempotency={"window": f"{TIMEOUT + 10}s"}), fresh_key()

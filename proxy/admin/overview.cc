@@ -159,24 +159,30 @@ void Overview::sample_routes(Instant now) {
 
     std::map<std::string, OutcomeCounts> charted;
     std::vector<RouteMinute> active;
-    const auto sample = [&](const OutcomeTable::Key& key, TrafficCounts totals) {
+    const auto sample = [&](const OutcomeTable::Key& key, TrafficCounts totals,
+                            const RouteIdempotency* keys) {
         const bool unrouted = key.second == OutcomeTable::kNoRoute;
         if (!unrouted && charted.size() < kRoutesMax) charted[page_name(snapshot, key)] = totals.outcomes;
         TrafficMinute& minute = minutes_[key];
         minute.sample(TrafficHour::number(now), std::move(totals));
-        if (TrafficCounts counts = minute.counts(); counts != TrafficCounts{})
-            active.push_back({.listener = key.first,
-                              .name = page_name(snapshot, key),
-                              .unrouted = unrouted,
-                              .counts = std::move(counts)});
+        TrafficCounts counts = minute.counts();
+        if (counts == TrafficCounts{}) return;
+        active.push_back({.listener = key.first,
+                          .name = page_name(snapshot, key),
+                          .unrouted = unrouted,
+                          .counts = std::move(counts)});
+        if (keys == nullptr) return;
+        active.back().last_unmarked = keys->last_unmarked.recent_detail(server_.loop().wall());
+        active.back().last_early_mark = keys->last_early_mark.recent_detail(server_.loop().wall());
     };
 
     for (const ListenerEntry& listener : snapshot.listeners) {
         TrafficCounts unrouted = counts_of(listener);
         if (&listener == &snapshot.listeners.front()) unrouted.shed = uv::Acceptor::shed_total();
-        sample(unrouted_key(listener), std::move(unrouted));
+        sample(unrouted_key(listener), std::move(unrouted), nullptr);
         for (const RouteEntry& route : listener.routes)
-            sample({listener.settings->name, route.settings->name}, counts_of(route));
+            sample({listener.settings->name, route.settings->name}, counts_of(route),
+                   route.idempotency.get());
     }
     traffic_alerts_ = traffic_alerts(std::move(active));
     std::erase_if(minutes_, [&](const auto& minute) { return !table.contains(minute.first); });

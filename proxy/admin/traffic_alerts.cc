@@ -120,6 +120,11 @@ void check_batches(std::vector<Alert>& out, const RouteMinute& route) {
              "and influx need a 2xx without a body. Give other requests a route without batch."});
 }
 
+std::vector<std::string> latest_request_line(const std::optional<std::string>& request) {
+    if (!request) return {};
+    return {"The latest was " + *request};
+}
+
 void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
     const TrafficCounts& counts = route.counts;
     const std::string subject = subject_of(route);
@@ -146,7 +151,8 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
              .what = subject + ": " + count_of(counts.unmarked, "request") +
                      " succeeded without outrider.mark() in the last minute",
              .action = "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
-                       "Until then a retry may be booked twice (docs/recipes/exactly-once.md)."});
+                       "Until then a retry may be booked twice (docs/recipes/exactly-once.md).",
+             .details = latest_request_line(route.last_unmarked)});
     }
     if (counts.early_marks != 0) {
         out.push_back({.id = "early mark " + route.name,
@@ -155,7 +161,8 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
                                " called outrider.mark() too early in the last minute",
                        .action =
                            "Mark last, in the transaction that books, and never under autocommit. Until then "
-                           "each failure leaves its key unknown (docs/recipes/exactly-once.md)."});
+                           "each failure leaves its key unknown (docs/recipes/exactly-once.md).",
+                       .details = latest_request_line(route.last_early_mark)});
     }
 }
 

@@ -22,6 +22,10 @@ struct RouteMinute {
     std::string name;       // as the page shows it
     bool unrouted = false;  // stands for OutcomeTable::kNoRoute
     TrafficCounts counts{};
+
+    // These name the latest requests that counts.unmarked and counts.early_marks have counted.
+    std::optional<std::string> last_unmarked{};
+    std::optional<std::string> last_early_mark{};
 };
 
 // The last alert summarises all further ones, so that an outage of a thousand routes stays readable.

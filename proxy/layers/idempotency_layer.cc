@@ -28,8 +28,11 @@ constexpr Duration kGrpcSilenceMax = std::chrono::seconds(10);
 KeyPolicy key_policy_of(const Request& request) {
     if (request.context.key->from_content) return KeyPolicy::kContent;
     if (request.route->settings->idempotency->webhook()) return KeyPolicy::kWebhook;
-    const bool fenced = request.route->idempotency->policy.on_unknown == idempotency::OnUnknown::kFence;
-    return fenced ? KeyPolicy::kFence : KeyPolicy::kAtMostOnce;
+    const config::OnUnknown on_unknown = request.route->settings->idempotency->on_unknown;
+    if (on_unknown == config::OnUnknown::kFence) return KeyPolicy::kFence;
+    // The route's setting is not enough, because a filter may keep the key from the upstream.
+    if (on_unknown == config::OnUnknown::kReexecute && request.deduplicated) return KeyPolicy::kDeduplicated;
+    return KeyPolicy::kAtMostOnce;
 }
 
 // gRPC-Web counts too.
@@ -177,7 +180,8 @@ void IdempotentRequest::ask_store() {
 
     const RouteIdempotency& route = *request_->route->idempotency;
     if (policy_ != KeyPolicy::kContent) {
-        store().arrive(*this, keyed_, route.policy, now());
+        store().arrive(*this, keyed_,
+                       policy_ == KeyPolicy::kDeduplicated ? route.deduplicated_policy : route.policy, now());
         return;
     }
 
@@ -261,9 +265,10 @@ void IdempotentRequest::forward(const idempotency::Forward& allowed) {
 }
 
 // A route that forwards after a store's error keeps its claims, because all waiting duplicates of a released
-// key would be executed if the store failed. With kFence, a crash strands no key anyway.
+// key would be executed if the store failed. With kFence and kDeduplicated, a crash strands no key anyway.
 bool IdempotentRequest::prepare_to_send(SendTime when) {
     const bool keeps_claim = policy_ == KeyPolicy::kContent || policy_ == KeyPolicy::kFence ||
+                             policy_ == KeyPolicy::kDeduplicated ||
                              settings().on_store_error == config::OnStoreError::kForward || was_displaced_ ||
                              request_->late;
     return claim_.prepare_to_send(keeps_claim ? SendTime::kNow : when);
@@ -360,7 +365,9 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
         if (!client_left()) overtake_own_person();
     }
 
-    request_->context.key_outcome = waited ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
+    // An owner that gets the response of its mark still counts as executed.
+    if (!response_of_mark)
+        request_->context.key_outcome = waited ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
     request_->context.flags.set(filters::Flag::kReplayed);
     request_->context.response_fields.add("Idempotent-Replayed", "true");
 

@@ -1,11 +1,10 @@
 // Follows a request that owns its idempotency key: buffers or streams the response, reports the outcome to
 // the store, and goes on if the client leaves. idempotency_layer.h has the rules.
 #include <algorithm>
-#include <array>
+
+#include <fmt/format.h>
 
 #include "base/http/media_type.h"
-#include "base/log.h"
-#include "base/log_throttle.h"
 #include "filters/content_copies.h"
 #include "proxy/layers/idempotent_request.h"
 #include "proxy/layers/stored_response.h"
@@ -43,14 +42,12 @@ void count_wrong_mark(const Request& request, WorkerContext& worker, bool early)
     const RouteEntry& route = *request.route;
     const auto& counters = early ? route.idempotency->early_marks : route.idempotency->unmarked;
     counters[worker.index()]->add();
-    static std::array<LogThrottle, 2> throttles;
-    if (!throttles[early ? 1 : 0].allows(worker.loop().now())) return;
-    log_warning(
-        "route {}: request {} {} (docs/recipes/exactly-once.md)", route.settings->name,
-        request.context.request_id,
-        early ? "called outrider.mark() too early, before any write. Mark last, and never under autocommit"
-              : "succeeded without a committed outrider.mark(). A handler that omits the mark or ignores its "
-                "error may book twice");
+    RecentWarning& last = early ? route.idempotency->last_early_mark : route.idempotency->last_unmarked;
+    last.record(
+        route.settings->name,
+        fmt::format("{} {} (request {})", request.head().method_text(),
+                    request.head().path().substr(0, FailedRequest::kTextMax), request.context.request_id),
+        worker.loop().wall());
 }
 
 }  // namespace
@@ -68,8 +65,7 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
                  .changes_cookie = changes_cookie(head)};
     if (request_->context.grpc) {
         take_grpc_code(grpc::code_of(head));
-    } else if (grpc::is_web_type(type) &&
-               (policy_ == KeyPolicy::kAtMostOnce || policy_ == KeyPolicy::kFence)) {
+    } else if (grpc::is_web_type(type) && policy_ != KeyPolicy::kWebhook && policy_ != KeyPolicy::kContent) {
         grpc_web_type_ = request_->arena.copy(type);
         if (const auto* const code = head.find("grpc-status"))
             take_grpc_code(grpc::parse_code(head.value(*code)));
@@ -96,6 +92,8 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
         return;
     }
 
+    // The response of a mark can replace only an error that has not begun to stream.
+    if (policy_ == KeyPolicy::kFence && head.status >= 500 && !response_.is_stream) return;
     if (!length_ && has_sink()) loop().schedule(buffering_deadline_, kStreamAfter);
 }
 
@@ -261,8 +259,17 @@ void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
     request_->waits_for = WaitsFor::kResponseBody;
     if (!durable) request_->context.flags.set(filters::Flag::kStoreError);
     const bool early = settled == idempotency::Settled::kEarlyMark;
-    if (early || settled == idempotency::Settled::kUnmarked)
+    const bool rolled_back = settled == idempotency::Settled::kRolledBack;
+    if (early || rolled_back || settled == idempotency::Settled::kUnmarked)
         count_wrong_mark(*request_, layer_.worker_, early);
+    if (rolled_back) {
+        failed_ =
+            Failed{.failure = Failure::kKeyUnknownLost,
+                   .detail =
+                       "The outcome of this request is unknown: the application reported a success, but its "
+                       "transaction was rolled back. Look the operation up; do not use a new key.",
+                   .may_have_executed = true};
+    }
     if (!has_sink()) {
         end_without_client();
         return;
@@ -274,7 +281,10 @@ void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
 // Sends what was withheld from the client, once the response has ended and the store has the report.
 void IdempotentRequest::finish_if_ready() {
     if (!ended_ || stage_ != Stage::kDone || !has_sink()) return;
-    if (failed_) {
+    const bool mark_overrules = response_of_mark && (failed_ || response_of_mark->status != response_.status);
+    if (mark_overrules && !streaming_) {
+        replay_response(*response_of_mark);
+    } else if (failed_) {
         fail_sink(*failed_);
     } else if (streaming_) {
         send_last_byte();

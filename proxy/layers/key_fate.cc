@@ -45,6 +45,8 @@ KeyFate after_end(const OwnerResponse& response, KeyPolicy policy) {
     // The store would take the status 200 of a failed gRPC call for a success, so the mark alone decides.
     if (fenced && result != response.status && !rejected) return kUnknown;
 
+    if (policy == KeyPolicy::kDeduplicated && result >= 500) return kUnknown;
+
     KeyFate done{.state = KeyFate::State::kDone,
                  .replay = KeyFate::Replay::kResponse,
                  .status = response.status,

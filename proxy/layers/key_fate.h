@@ -12,6 +12,7 @@
 //   began a stream with 2xx, which outrider closed     done
 //
 // With kFence the store also asks the application's mark, which overrules each of these results.
+// With kDeduplicated a 5xx leaves the key unknown, so that the retry is executed.
 // With kContent no key is unknown: a head below 400 makes the key done, and anything else frees the key.
 //
 // Invariants:
@@ -28,10 +29,11 @@ namespace outrider::proxy {
 
 // Names the promise for one request's key. It follows from the route's settings, and from the key's source.
 enum class KeyPolicy : std::uint8_t {
-    kAtMostOnce,  // the default
-    kFence,       // on_unknown = "fence"
-    kWebhook,     // mode = "webhook"
-    kContent,     // the request is the key
+    kAtMostOnce,    // the default
+    kFence,         // on_unknown = "fence"
+    kDeduplicated,  // "reexecute", and Request::deduplicated
+    kWebhook,       // mode = "webhook"
+    kContent,       // the request is the key
 };
 
 // Holds what is known so far about the response to a key's owner.

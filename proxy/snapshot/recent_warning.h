@@ -82,4 +82,19 @@ inline constexpr RecentWarning::Kind kOtherCredentialsRefusal{
     .recent_seconds = 24 * 3600,
     .once_a_second = true};
 
+// The detail of these two names the request and its path. It outlasts the alerts, which cover a minute.
+inline constexpr RecentWarning::Kind kMarkedEarly{
+    .subject = "route",
+    .event = "a handler called outrider.mark() too early, before any write:",
+    .advice = "Mark last, and never under autocommit (docs/recipes/exactly-once.md).",
+    .recent_seconds = 120,
+    .once_a_second = true};
+inline constexpr RecentWarning::Kind kNotMarked{
+    .subject = "route",
+    .event = "a handler succeeded without a committed outrider.mark():",
+    .advice =
+        "A handler that omits the mark or ignores its error may book twice (docs/recipes/exactly-once.md).",
+    .recent_seconds = 120,
+    .once_a_second = true};
+
 }  // namespace outrider::proxy

@@ -53,7 +53,8 @@ struct ConcurrencyView {
 // Holds a route's [route.idempotency] state.
 struct RouteIdempotency {
     idempotency::IdempotencyPolicy policy;
-    idempotency::IdempotencyPolicy content_policy;  // see IdempotencyKey::from_content
+    idempotency::IdempotencyPolicy content_policy;       // see IdempotencyKey::from_content
+    idempotency::IdempotencyPolicy deduplicated_policy;  // see KeyPolicy::kDeduplicated
     std::shared_ptr<idempotency::Store> store;
     bool store_is_shared = false;  // Redis or PostgreSQL
     idempotency::ResponseCodec codec;
@@ -69,6 +70,8 @@ struct RouteIdempotency {
     // a setting must ignore the earlier requests.
     std::array<std::uint64_t, filters::kKeyOutcomes.size()> counted_before{};
 
+    mutable RecentWarning last_early_mark{kMarkedEarly};
+    mutable RecentWarning last_unmarked{kNotMarked};
     mutable RecentWarning keyless{kKeylessRequest};
     mutable RecentWarning unreadable{kUnreadableResponse};
     mutable RecentWarning other_credentials{kOtherCredentialsRefusal};

@@ -30,6 +30,15 @@ TEST(ConfigShorthand, HoldIsADurationOrZero) {
     EXPECT_TRUE(bare.error().message.starts_with("--hold: "));
 }
 
+TEST(ConfigShorthand, FenceNeedsPostgres) {
+    Shorthand options{.to = "3000", .keys = "postgres://db/shop", .service = "shop", .fence = true};
+    EXPECT_EQ(settings_for(options).routes.at(0).idempotency->on_unknown, OnUnknown::kFence);
+    for (const char* keys : {"", "./keys", "redis://cache"}) {
+        options.keys = keys;
+        EXPECT_THAT(file_for(options, "/srv", shorthand_environment).error().message, HasSubstr("--fence: "));
+    }
+}
+
 TEST(ConfigShorthand, TakesTheApplicationsAddressAsUsersTypeIt) {
     const std::pair<const char*, const char*> plain[] = {{"3000", "localhost:3000"},
                                                          {":3000", "localhost:3000"},

@@ -48,10 +48,26 @@ enum : std::uint8_t {
 };
 }  // namespace claim_column
 
+// These are the columns that outrider.settle() returns for a fenced claim.
+namespace settle_column {
+enum : std::uint8_t { kResult, kStatus, kHeaders, kBody };
+}  // namespace settle_column
+
 constexpr const char* kClaimSql =
     "SELECT * FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
 constexpr const char* kClaimContentSql =
     "SELECT * FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
+
+constexpr const char* kSettleSql =
+    "SELECT outrider.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
+
+// Only the result says whether a fenced report needs a flush. If so, the WHERE clause turns the flush of the
+// whole batch on, at the level that Flush::kYes would have. A NULL restores the database's own setting.
+constexpr const char* kSettleFencedSql =
+    "SELECT * FROM outrider.settle($1, $2, $3, $4::varchar, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, "
+    "$15) "
+    "AS settled (result) WHERE CASE WHEN result = 'flushed' THEN true ELSE set_config('synchronous_commit', "
+    "coalesce(nullif(set_config('synchronous_commit', NULL, true), 'off'), 'on'), true) IS NOT NULL END";
 
 std::string_view sql_name_of(OnUnknown policy) {
     switch (policy) {
@@ -59,6 +75,8 @@ std::string_view sql_name_of(OnUnknown policy) {
             return "reject";
         case OnUnknown::kReexecute:
             return "reexecute";
+        case OnUnknown::kDeduplicated:
+            return "deduplicated";
         case OnUnknown::kRelease:
             return "release";
         case OnUnknown::kFence:
@@ -73,7 +91,7 @@ std::string_view sql_name_of(const Report& report) {
 }
 
 UnknownReason reason_of(std::string_view cause) {
-    if (cause == "unmarked") return UnknownReason::kUnmarked;
+    if (cause == "unmarked" || cause == "rolled_back") return UnknownReason::kUnmarked;
     if (cause == "early") return UnknownReason::kEarlyMark;
     return cause == "aborted" ? UnknownReason::kAborted : UnknownReason::kLeasePassed;
 }
@@ -170,9 +188,8 @@ Statement call_settle(const Settlement& settlement) {
     const auto* const completed = std::get_if<Completed>(&settlement.report);
     const Completion completion = completed != nullptr ? completed->completion : Completion{};
 
-    Statement statement(
-        "SELECT outrider.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)",
-        Flush::kYes);
+    Statement statement = policy.on_unknown == OnUnknown::kFence ? Statement(kSettleFencedSql)
+                                                                 : Statement(kSettleSql, Flush::kYes);
     statement.bytes(request.key.raw())
         .bigint(settlement.claim.token.value)
         .bigint(settlement.generation.value);
@@ -195,12 +212,20 @@ Statement call_settle(const Settlement& settlement) {
 }
 
 std::optional<SettleReply> read_settle(const Rows& rows, bool released_before) {
-    const std::string_view result = rows[0].bytes(0);
-    if (result == "stored") return Settled::kRecorded;
+    const Row row = rows[0];
+    const std::string_view result = row.bytes(settle_column::kResult);
+    if (result == "marked") {
+        StoredResponse response{.headers = std::string(row.bytes(settle_column::kHeaders)),
+                                .body = std::string(row.bytes(settle_column::kBody))};
+        return Replay{static_cast<std::uint16_t>(row.number(settle_column::kStatus)),
+                      std::make_shared<const StoredResponse>(std::move(response))};
+    }
+    if (result == "stored" || result == "flushed") return Settled::kRecorded;
     if (result == "done") return Settled::kRecordedWithoutResponse;
     if (result == "released") return Settled::kReleased;
     if (result == "unknown") return Settled::kUnknown;
     if (result == "unmarked") return Settled::kUnmarked;
+    if (result == "rolled_back") return Settled::kRolledBack;
     if (result == "early") return Settled::kEarlyMark;
     if (result == "lost") return released_before ? Settled::kReleased : Settled::kTooLate;
     if (result == "busy") return Busy{};

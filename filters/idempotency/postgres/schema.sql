@@ -2,6 +2,7 @@
 --
 --     outrider schema postgres | psql -v ON_ERROR_STOP=1 "$DATABASE_URL"
 --
+-- The text is one statement, so it can also be a step of a migration, inside that migration's transaction.
 -- Applying it again changes nothing, even at the same moment. Every role may call outrider.mark(), and only
 -- the owner may do more. If the sidecars connect as another role than the owner:
 --
@@ -19,18 +20,28 @@
 --     commits within a key's window, whatever the leases say.
 --   * A row that is done stays done. A new claim of its key is a new row, with a higher generation.
 --   * No state outlives a transaction, so PgBouncer's transaction mode works.
+--   * Sidecars since 0.4 work with this text, so no function changes its arguments or gains a result.
 
-BEGIN ISOLATION LEVEL READ COMMITTED;
+DO $schema$ DECLARE
+    callers_messages constant pg_catalog.text := pg_catalog.current_setting('client_min_messages');
+    callers_path constant pg_catalog.text := pg_catalog.current_setting('search_path');
+BEGIN
 SET LOCAL client_min_messages = warning;
 SET LOCAL search_path = pg_catalog, pg_temp;
 
 -- Replicas that apply this text take turns. The numbers spell "outrider"; no key's lock has two numbers.
-DO $$ BEGIN PERFORM pg_advisory_xact_lock(1869968498, 1768187250); END $$;
+PERFORM pg_advisory_xact_lock(1869968498, 1768187250);
 
 -- A schema's owner can replace whatever is in it, and so could act as the role that creates the functions.
 DO $$ DECLARE
-    schema_owner constant name := pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = 'outrider';
+    schema_owner name := pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = 'outrider';
 BEGIN
+    -- Above READ COMMITTED, that query misses a schema that was created while this text waited for its turn.
+    IF schema_owner IS NULL THEN
+        SELECT rolname INTO schema_owner FROM pg_roles
+            WHERE has_schema_privilege(oid, to_regnamespace('outrider')::oid, 'CREATE WITH GRANT OPTION')
+              AND NOT pg_has_role(oid, current_user, 'MEMBER');
+    END IF;
     IF schema_owner <> current_user THEN
         RAISE 'the schema outrider belongs to the role %; apply this text as that role', schema_owner;
     END IF;
@@ -83,7 +94,9 @@ DO $$ BEGIN
         rejected    boolean NOT NULL DEFAULT false,
         -- This is the last report. outrider.state_of() also considers the time and the mark.
         state       text NOT NULL,         -- in_flight, unknown or done
-        cause       text,                  -- aborted, lease_passed, unmarked or early
+        -- An unknown key has aborted, lease_passed, unmarked, rolled_back or early. Before the report, a mark
+        -- may note `read` or `flushed` instead: adding a column would lock the table of running sidecars.
+        cause       text,
         id          bytea PRIMARY KEY,
         fingerprint bytea NOT NULL,
         operation   bytea NOT NULL,
@@ -135,7 +148,12 @@ CREATE TABLE IF NOT EXISTS outrider.store (
     id       integer PRIMARY KEY DEFAULT 1,  -- the only row
     identity uuid NOT NULL DEFAULT gen_random_uuid(),
     created  timestamptz NOT NULL DEFAULT now());
-INSERT INTO outrider.store DEFAULT VALUES ON CONFLICT DO NOTHING;
+BEGIN
+    INSERT INTO outrider.store DEFAULT VALUES ON CONFLICT DO NOTHING;
+EXCEPTION WHEN serialization_failure THEN
+    -- Another replica has inserted the row since this transaction's snapshot.
+    NULL;
+END;
 
 CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE plpgsql AS 'BEGIN RETURN 3; END';
 
@@ -170,11 +188,20 @@ BEGIN
     RETURN (SELECT max(r.lease_end) FROM outrider.renewals r WHERE r.generation = renewed_until.generation);
 END $$;
 
+-- Nobody can renew a lease while the server is down, and a retry takes over the key of a short lease. So such
+-- a lease lasts until its owner has had time to reconnect. Returns NULL for any other claim.
+CREATE OR REPLACE FUNCTION outrider.spared_until(claimed timestamptz, lease_end timestamptz)
+RETURNS timestamptz LANGUAGE sql STABLE AS $$
+    SELECT CASE WHEN claimed < pg_postmaster_start_time() AND lease_end - claimed <= interval '5 seconds'
+                THEN pg_postmaster_start_time() + interval '5 seconds' END
+$$;
+
 -- Returns absent, in_flight, unknown or done. The mark of a fenced claim that lost its owner tells whether
 -- the request took effect, unless the mark was early.
 CREATE OR REPLACE FUNCTION outrider.state_of(k outrider.keys) RETURNS text LANGUAGE sql STABLE AS $$
     SELECT CASE WHEN k.id IS NULL OR k.expires <= outrider.clock() THEN 'absent'
                 WHEN k.state = 'in_flight' AND (k.lease_end > outrider.clock()
+                     OR outrider.spared_until(k.claimed, k.lease_end) > outrider.clock()
                      OR outrider.renewed_until(k.generation) > outrider.clock()) THEN 'in_flight'
                 WHEN k.state = 'done' OR (k.marked AND NOT k.early) THEN 'done'
                 WHEN k.state = 'in_flight' AND k.fence IS NOT NULL AND NOT k.marked THEN 'absent'
@@ -192,7 +219,8 @@ LANGUAGE sql STABLE AS $$
            k.status, k.headers IS NOT NULL, k.generation,
            outrider.micros(k.claimed - 'epoch'), outrider.micros(k.attempt_end - 'epoch'),
            outrider.micros(k.expires - 'epoch'),
-           outrider.micros(greatest(k.lease_end, outrider.renewed_until(k.generation)) - 'epoch'),
+           outrider.micros(greatest(k.lease_end, outrider.renewed_until(k.generation),
+                                    outrider.spared_until(k.claimed, k.lease_end)) - 'epoch'),
            coalesce(length(k.headers)::bigint + length(k.body), 0)
 $$;
 
@@ -223,8 +251,8 @@ END $$;
 -- -----------------------------------------------------------------------------------------------------------
 -- A session keeps its plans. Without enable_seqscan = off, it would keep those made for an empty table.
 
--- Claims a key. `on_unknown` is reject, reexecute, release or fence. With `from_response`, the window counts
--- from the response, and a key without one expires at attempt_end. The result is one of:
+-- Claims a key. `on_unknown` is reject, reexecute, deduplicated, release or fence. With `from_response`, the
+-- window counts from the response, and a key without one expires at attempt_end. The result is one of:
 --   claimed    with generation, reexecution and, for fence, the value of Outrider-Claim
 --   in_flight  ask again; this is also the result while a lock is busy
 --   unknown    with cause, and the time until the key expires
@@ -281,8 +309,8 @@ BEGIN
                 result := CASE
                     WHEN old.fingerprint <> fingerprint OR old.operation <> operation THEN 'mismatch'
                     WHEN state = 'done' AND old.headers IS NOT NULL THEN 'replay'
-                    WHEN state <> 'unknown' OR on_unknown <> 'reexecute' THEN state
-                    WHEN now < old.attempt_end THEN 'in_flight' END;
+                    WHEN state <> 'unknown' OR on_unknown NOT IN ('reexecute', 'deduplicated') THEN state
+                    WHEN on_unknown = 'reexecute' AND now < old.attempt_end THEN 'in_flight' END;
                 IF result = 'unknown' THEN
                     cause := outrider.cause_of(old);
                     expires_in := outrider.micros(old.expires - now);
@@ -399,7 +427,8 @@ END $$;
 --   released  the next duplicate is executed
 --   unknown   the key is unknown
 --   unmarked  a fenced request succeeded without a mark; the key is unknown, unless the claim is gone
---   early     the mark was early; the key is done after a 2xx, and unknown otherwise
+--   early     the mark was early; the key is done after a 2xx, and unknown otherwise. A 2xx whose
+--             transaction has read a table gives stored or done: its handler had nothing to write
 --   lost      nothing changed: the claim is gone
 -- The arguments from `fingerprint` on repeat those of claim(). With them, a response is stored even if the
 -- database has lost its claim, for example in a failover.
@@ -425,6 +454,7 @@ BEGIN
     -- mark, and a 5xx is not stored, because its replay would hide a booking. A rejection frees the operation
     -- only if nothing can have taken effect. The owner's response replaces that of a mark, unless the owner's
     -- is missing, or is an error with another status.
+    -- A fenced 409 needs a mark too: without one, the handler has lost a race that its retry can win.
     IF report = 'completed' THEN
         UPDATE outrider.keys k
             SET state = 'done', status = status, headers = headers, body = body,
@@ -436,8 +466,9 @@ BEGIN
                   END
               AND (k.expires > now) IS TRUE  -- avoids keys_by_expiry
               AND (k.fence IS NULL OR (status < 500 AND (k.state = 'done' OR
-                                       CASE WHEN succeeded THEN k.marked ELSE NOT k.early END)))
-            RETURNING k.early INTO early;
+                                       CASE WHEN succeeded THEN k.marked
+                                            ELSE NOT k.early AND (k.marked OR status <> 409) END)))
+            RETURNING k.early AND k.cause IS DISTINCT FROM 'read' INTO early;
         IF FOUND THEN RETURN CASE WHEN early THEN 'early' ELSE recorded END; END IF;
     END IF;
 
@@ -482,12 +513,53 @@ BEGIN
         UPDATE outrider.keys k SET state = 'unknown', cause = 'aborted' WHERE k.id = id;
         RETURN 'unknown';
     ELSIF old.reexecution THEN
-        -- The outcome of the earlier execution stays unknown, and its attempt is over.
-        UPDATE outrider.keys k SET state = 'unknown', attempt_end = k.claimed WHERE k.id = id;
+        -- The outcome of the earlier execution stays unknown. Its attempt is over if this claim waited.
+        UPDATE outrider.keys k
+            SET state = 'unknown',
+                attempt_end = CASE WHEN on_unknown = 'deduplicated' THEN k.attempt_end ELSE k.claimed END
+            WHERE k.id = id;
     ELSE
         DELETE FROM outrider.keys k WHERE k.id = id;
     END IF;
     RETURN 'released';
+END $$;
+
+-- Like the function above, and also says what became of a fenced claim's mark. A sidecar chooses this form by
+-- passing `report` as varchar. With a schema before 0.6, the same statement calls the function above.
+-- There are three further results:
+--   marked       the key is done, and the mark's response stands in for the owner's error
+--   flushed      like stored; the mark has a response on the disk, so a crash may lose this report
+--   rolled_back  like unmarked, but a transaction has called mark()
+CREATE OR REPLACE FUNCTION outrider.settle(
+    id bytea, token bigint, generation bigint, report varchar, status integer, headers bytea, body bytea,
+    rejected boolean, fingerprint bytea, operation bytea, route bytea, client_key bytea, request_id bytea,
+    on_unknown text, key_window bigint,
+    OUT result text, OUT mark_status integer, OUT mark_headers bytea, OUT mark_body bytea)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+#variable_conflict use_variable
+DECLARE
+    old record;
+BEGIN
+    IF NOT outrider.try_lock(id) THEN result := 'busy'; RETURN; END IF;
+    -- The lock excludes open writers. So a visible row has an xmax only if its update was rolled back.
+    SELECT k.cause, k.status, k.marked AND NOT k.early AND k.headers IS NOT NULL AS has_response,
+           k.xmax <> 0 OR k.cause = 'rolled_back' AS rolled_back INTO old
+        FROM outrider.keys k WHERE k.id = id AND k.token = token;
+    result := outrider.settle(id, token, generation, report::text, status, headers, body, rejected,
+                              fingerprint, operation, route, client_key, request_id, on_unknown, key_window);
+
+    IF result = 'unmarked' AND old.rolled_back THEN
+        -- The key must not be freed: the handler may have committed its booking in another transaction.
+        UPDATE outrider.keys k SET cause = 'rolled_back' WHERE k.id = id;
+        result := 'rolled_back';
+    ELSIF result IN ('stored', 'done') AND old.has_response THEN
+        IF report <> 'completed' OR (status >= 400 AND status <> old.status) THEN
+            SELECT 'marked', k.status, k.headers, k.body INTO result, mark_status, mark_headers, mark_body
+                FROM outrider.keys k WHERE k.id = id;
+        ELSIF result = 'stored' AND old.cause = 'flushed' THEN
+            result := 'flushed';
+        END IF;
+    END IF;
 END $$;
 
 -- Upkeep
@@ -738,6 +810,15 @@ END $$;
 -- For the application
 -- -----------------------------------------------------------------------------------------------------------
 
+-- A transaction keeps its lock on each table that it has read.
+CREATE OR REPLACE FUNCTION outrider.has_read_a_table() RETURNS boolean LANGUAGE plpgsql SET jit = off AS $$
+BEGIN
+    RETURN EXISTS (
+        SELECT FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
+            WHERE l.pid = pg_backend_pid() AND c.relkind IN ('r', 'p', 'm', 'f')
+              AND c.relnamespace::regnamespace::text NOT IN ('outrider', 'pg_catalog', 'information_schema'));
+END $$;
+
 -- Ties the current transaction to the request whose Outrider-Claim field is `claim`. An error aborts the
 -- transaction, and must not be caught: OR001 if this attempt must not commit, OR002 if `claim` is no claim.
 --
@@ -747,6 +828,7 @@ CREATE OR REPLACE FUNCTION outrider.mark(claim text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
     wrote_nothing constant boolean := pg_current_xact_id_if_assigned() IS NULL;
+    note constant text := CASE WHEN wrote_nothing AND outrider.has_read_a_table() THEN 'read' END;
     key_id bytea;
     secret uuid;
 BEGIN
@@ -765,7 +847,7 @@ BEGIN
     IF FOUND THEN
         -- Until this transaction ends, sidecars see the key in flight.
         PERFORM pg_advisory_xact_lock(outrider.lock_of(key_id));
-        UPDATE outrider.keys k SET marked = true, early = wrote_nothing
+        UPDATE outrider.keys k SET marked = true, early = wrote_nothing, cause = coalesce(k.cause, note)
             WHERE k.id = key_id AND k.fence = secret AND NOT k.marked
               AND (k.state <> 'done') IS TRUE;  -- avoids keys_not_done
         IF FOUND THEN RETURN; END IF;
@@ -787,18 +869,24 @@ DECLARE
     default_type text := E'Content-Type: application/json\r\n';
     name text COLLATE "C";
     value text COLLATE "C";
+    type text;
 BEGIN
     IF jsonb_typeof(fields) <> 'object' THEN
         RAISE WARNING 'outrider.mark: the header fields are left out; pass them as a JSON object';
         fields := NULL;
     END IF;
-    FOR name, value IN SELECT * FROM jsonb_each_text(fields) LIMIT 100 LOOP
-        IF jsonb_typeof(fields -> name) IN ('string', 'number', 'boolean')
+    FOR name, value, type IN
+        SELECT field.key, item #>> '{}', jsonb_typeof(item)
+            FROM jsonb_each(fields) field, jsonb_path_query(field.value, 'lax $[*]') item LIMIT 100
+    LOOP
+        -- Most frameworks set this field, which must not cost each request a warning.
+        CONTINUE WHEN lower(name) = 'content-length';
+        IF type IN ('string', 'number', 'boolean')
            AND name ~ '^[-!#$%&''*+.^_`|~0-9A-Za-z]+$' AND value ~ '^[ -~]*$'
            AND length(head) + length(name) + length(value) <= 8192
            AND lower(name) !~ '^(outrider|proxy|grpc)-'
-           AND lower(name) NOT IN ('connection', 'content-length', 'idempotent-replayed', 'keep-alive', 'te',
-                                   'trailer', 'transfer-encoding', 'upgrade') THEN
+           AND lower(name) NOT IN ('connection', 'idempotent-replayed', 'keep-alive', 'te', 'trailer',
+                                   'transfer-encoding', 'upgrade') THEN
             head := head || name || ': ' || trim(value) || E'\r\n';
             IF lower(name) = 'content-type' THEN default_type := ''; END IF;
         ELSE
@@ -809,9 +897,9 @@ BEGIN
     RETURN convert_to(head || default_type, 'UTF8');
 END $$;
 
--- Like mark(claim), and commits the response with the booking. A retry gets that response if the
+-- Like mark(claim), and commits the response with the booking. A client gets that response if the
 -- application's own one is lost, or is an error with another status. `fields` is a JSON object such as
--- {"Location": "/payments/7"}. The response is not encrypted.
+-- {"Location": "/payments/7", "Vary": ["Accept", "Origin"]}. The response is not encrypted.
 --
 -- A response that cannot be stored never fails the booking. None is stored after an early mark, for gRPC,
 -- above 256 KiB, or with an invalid status.
@@ -819,6 +907,10 @@ CREATE OR REPLACE FUNCTION outrider.mark(claim text, status integer, body bytea,
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 #variable_conflict use_variable
+DECLARE
+    -- The other levels do not wait for the disk of this server, or for that of a synchronous standby.
+    note constant text :=
+        CASE WHEN current_setting('synchronous_commit') IN ('on', 'remote_apply') THEN 'flushed' END;
 BEGIN
     PERFORM outrider.mark(claim);
     IF body IS NULL OR status IN (204, 304) THEN body := ''; END IF;
@@ -827,7 +919,8 @@ BEGIN
                       'it needs a status from 200 to 599, and a body of at most 256 KiB';
         RETURN;
     END IF;
-    UPDATE outrider.keys k SET status = status, headers = outrider.head_of(fields), body = body
+    UPDATE outrider.keys k
+        SET status = status, headers = outrider.head_of(fields), body = body, cause = coalesce(k.cause, note)
         WHERE k.id = decode(left(claim, 64), 'hex') AND NOT k.early
           AND split_part(encode(k.request_id, 'escape'), ' ', 2) <> 'gRPC';
 END $$;
@@ -851,8 +944,13 @@ BEGIN
         SELECT acl.grantee FROM pg_proc p, aclexplode(p.proacl) acl
             WHERE p.pronamespace = 'outrider'::regnamespace AND p.proname = 'claim' AND acl.grantee <> 0
     LOOP
-        EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.identity, outrider.resolve_with TO %s', sidecar);
+        EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.identity, outrider.resolve_with, outrider.settle('
+                       'bytea, bigint, bigint, varchar, integer, bytea, bytea, boolean, bytea, bytea, bytea, '
+                       'bytea, bytea, text, bigint) TO %s', sidecar);
     END LOOP;
 END $$;
 
-COMMIT;
+-- A migration's next step must find its own tables.
+PERFORM set_config('client_min_messages', callers_messages, true),
+        set_config('search_path', callers_path, true);
+END $schema$;

@@ -98,8 +98,9 @@ bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPoli
 bool would_forward(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
     const KeyPhase phase = phase_at(key, arrival.now);
     if (phase == KeyPhase::kAbsent) return true;
-    return phase == KeyPhase::kUnknown && policy.on_unknown == OnUnknown::kReexecute &&
-           arrival.now >= key.attempt_end && same_request(key, arrival.request);
+    if (phase != KeyPhase::kUnknown || !same_request(key, arrival.request)) return false;
+    return policy.on_unknown == OnUnknown::kDeduplicated ||
+           (policy.on_unknown == OnUnknown::kReexecute && arrival.now >= key.attempt_end);
 }
 
 ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy, Generation next) {
@@ -118,6 +119,7 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
     key = KeyState{.phase = KeyPhase::kInFlight,
                    .why = reexecution ? why_unknown(key) : UnknownReason{},
                    .reexecution = reexecution,
+                   .overlaps = policy.on_unknown == OnUnknown::kDeduplicated,
                    .reported = false,
                    .rejected = false,
                    .of_person = arrival.request.person.has_value(),
@@ -175,10 +177,10 @@ OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, In
 OwnerStep released(KeyState& key, const Owner& owner, Instant now) {
     if (!may_settle(key, owner, now)) return {};
     if (key.reexecution) {
-        // The outcome of the earlier execution stays unknown, but that attempt ended before this claim.
+        // The outcome of the earlier execution stays unknown. Its attempt is over if this claim waited.
         key.phase = KeyPhase::kUnknown;
         key.reported = true;
-        key.attempt_end = key.claimed;
+        if (!key.overlaps) key.attempt_end = key.claimed;
         return {.write = Write::kState, .settled = Settled::kReleased, .wake = true};
     }
     key = KeyState{};

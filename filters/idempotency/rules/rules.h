@@ -9,6 +9,7 @@
 //   unknown --renewed by an owner that has not reported-------------> in flight
 //   unknown, from attempt_end on --arrives, kReexecute--------------> in flight (next generation)
 //                                --resolved as not executed---------> absent
+//   unknown --arrives, kDeduplicated--------------------------------> in flight (next generation)
 //   done --resolved as not executed, by force--> absent
 //   done, unknown --expires--> absent
 //
@@ -37,9 +38,10 @@
 //
 // Invariants
 //   * At most one owner can record: the one whose token and generation the key holds.
-//   * Only an absent or expired key yields Forward, or an unknown key with OnUnknown::kReexecute. A caller
-//     that makes each claim durable first forwards a key at most once in its window.
-//   * Before attempt_end, only its owner's release or an operator's force lets a key be executed again.
+//   * Only an absent or expired key yields Forward, or an unknown key with kReexecute or kDeduplicated.
+//     A caller that makes each claim durable first forwards a key at most once in its window.
+//   * Before attempt_end, only its owner's release, an operator's force or kDeduplicated lets a key be
+//     executed again.
 //   * A different fingerprint or operation is a mismatch in every state.
 //   * A result depends on `now` only through the claim's three times and wait_timeout. It does not matter
 //     whether lapse() was called in time.
@@ -72,6 +74,8 @@ enum class OnUnknown : std::uint8_t {
     // The next duplicate revokes the claim, unless the application has committed its mark. A mark is a call
     // of outrider.mark() in the application's own transaction, so only PostgreSQL supports this value.
     kFence,
+    // The next duplicate is executed at once, because the upstream itself executes each key only once.
+    kDeduplicated,
 };
 
 struct IdempotencyPolicy {
@@ -152,6 +156,9 @@ struct KeyState {
 
     // The key was unknown before this claim, so an earlier execution may have taken effect.
     bool reexecution = false;
+
+    // This re-execution has not waited for the end of the earlier attempt. The flag is not stored.
+    bool overlaps = false;
 
     // The owner has released or aborted its claim, and cannot renew the lease any more.
     bool reported = false;
@@ -337,6 +344,8 @@ enum class Settled : std::uint8_t {
     kUnknown,
     // With kFence, the application responded with 2xx, but committed no mark.
     kUnmarked,
+    // This is like kUnmarked, but the application's mark was rolled back. Send an error instead of the 2xx.
+    kRolledBack,
     // With kFence, the mark came before any write. The key is done after a 2xx, and unknown otherwise.
     kEarlyMark,
     // Another owner took over, or the key is gone. Nothing changed; send the response or error anyway.
@@ -362,7 +371,7 @@ struct Completion {
 
 // Extends the lease to `now + lease`, but not beyond attempt_end, and never shortens it. Returns false, and
 // changes nothing, if the claim is settled, resolved, taken over or past attempt_end. A lease that has merely
-// passed is renewed: no request can have taken over before attempt_end, and the owner has proved to be alive.
+// passed is renewed: no request has taken over, and the owner has proved to be alive.
 bool renewed(KeyState& key, const Owner& owner, Duration lease, Instant now);
 
 // The next three functions return kTooLate, and change nothing, if `owner` no longer owns the key.

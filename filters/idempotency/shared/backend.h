@@ -100,7 +100,9 @@ struct Renewed {};
 // The claim is settled, revoked or gone, or its attempt has ended. The client stops renewing it.
 struct NotRenewed {};
 using RenewReply = std::variant<CommandFailed, Busy, Renewed, NotRenewed>;
-using SettleReply = std::variant<CommandFailed, Busy, Settled>;
+
+// Replay means Settled::kRecorded, and carries Claimant::response_of_mark.
+using SettleReply = std::variant<CommandFailed, Busy, Settled, Replay>;
 
 // An owner's report, with all that a server needs to restore a claim that it has lost.
 struct Settlement {

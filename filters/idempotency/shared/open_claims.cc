@@ -230,7 +230,9 @@ void OpenClaims::on_settle_reply(Entry& entry, const SettleReply& reply) {
         return;
     }
 
-    const Settled settled = *std::get_if<Settled>(&reply);
+    const auto* const marked = std::get_if<Replay>(&reply);
+    if (marked != nullptr && entry.claimant != nullptr) entry.claimant->response_of_mark = *marked;
+    const Settled settled = marked != nullptr ? Settled::kRecorded : *std::get_if<Settled>(&reply);
     if (settled == Settled::kTooLate && entry.in_doubt()) {
         recheck(entry);
         return;

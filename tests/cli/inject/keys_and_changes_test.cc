@@ -48,6 +48,18 @@ TEST(InjectKeys, TheAnnotationDecidesAndNoOptionRemovesAStore) {
     EXPECT_EQ(secret_of(Output(Output(shop(), {.keys_secret = "all"}).text, {.keys_secret = "none"})), "all");
 }
 
+TEST(InjectKeys, FenceNeedsAStoreAndStaysUnlessTheAnnotationRefusesIt) {
+    const InjectOptions fence{.keys_secret = "db", .fence = true};
+    const auto is_fenced = [](const Output& out) {
+        return out.settings.routes.at(0).idempotency->on_unknown == config::OnUnknown::kFence;
+    };
+    EXPECT_TRUE(is_fenced(Output(shop(), fence)));
+    EXPECT_TRUE(is_fenced(Output(Output(shop(), fence).text)));
+    EXPECT_FALSE(is_fenced(Output(annotated(shop(), "outrider/fence: 'false'"), fence)));
+    EXPECT_PART(refusal(annotated(shop(), "outrider/fence: false"), fence), "outrider/fence must be");
+    EXPECT_PART(error_message(inject(shop(), {.fence = true})), "--fence needs --keys-secret");
+}
+
 TEST(InjectKeys, AnOldMemoryStoreIsNeverDroppedSilently) {
     EXPECT_PART(refusal_without_options(injected_by_0_4()), "no longer writes the memory store");
     EXPECT_PART(Output(injected_by_0_4()).notes, "its memory store is removed");

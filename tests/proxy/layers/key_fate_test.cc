@@ -15,7 +15,7 @@ using enum OwnerEvent;
 using enum KeyPolicy;
 using State = KeyFate::State;
 
-constexpr KeyPolicy kPolicies[] = {kAtMostOnce, kFence, kWebhook, kContent};
+constexpr KeyPolicy kPolicies[] = {kAtMostOnce, kFence, kDeduplicated, kWebhook, kContent};
 
 struct Case {
     OwnerEvent event;
@@ -106,6 +106,17 @@ TEST(KeyFate, ARedirectBindsOnlyItsOwnCredentialsIfAMarkCanOverruleThat) {
     EXPECT_TRUE(fate_of(kEnd, {.status = 302}, kFence)->rejected);
     EXPECT_EQ(fate_of(kEnd, {.status = 302}, kAtMostOnce),
               (KeyFate{.state = State::kDone, .replay = KeyFate::Replay::kResponse, .status = 302}));
+}
+
+TEST(KeyFate, NoServerErrorOfADeduplicatingUpstreamIsStored) {
+    for (const Case& one : all_cases()) {
+        if (one.policy != kDeduplicated) continue;
+        if (one.response.grpc_status.value_or(one.response.status) >= 500) {
+            ASSERT_FALSE(one.is(State::kDone)) << one.text();
+        } else {
+            ASSERT_EQ(one.fate, fate_of(one.event, one.response, kAtMostOnce)) << one.text();
+        }
+    }
 }
 
 TEST(ClaimStep, ARefusalIsFinalOnlyIfTheOwnerCannotReport) {

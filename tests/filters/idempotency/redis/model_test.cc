@@ -158,14 +158,15 @@ class Comparison {
         KeyedRequest request{digest_of(number), digest(body),
                              operation_digest(digest_of(number / 2), digest(body), partition)};
         request.label = {"route", client_key_of(number), std::to_string(random_.next())};
-        const IdempotencyPolicy policy{.window = std::chrono::seconds(40),
-                                       .attempt = std::chrono::seconds(random_.below(4) == 0 ? 60 : 20),
-                                       .lease = std::chrono::seconds(random_.below(4) == 0 ? 30 : 5),
-                                       .in_flight = InFlightPolicy::kWait,
-                                       .wait_timeout = std::chrono::hours(1),
-                                       .on_unknown = std::array{OnUnknown::kReject, OnUnknown::kReexecute,
-                                                                OnUnknown::kRelease}[random_.below(3)],
-                                       .window_from_response = random_.below(4) == 0};
+        const IdempotencyPolicy policy{
+            .window = std::chrono::seconds(40),
+            .attempt = std::chrono::seconds(random_.below(4) == 0 ? 60 : 20),
+            .lease = std::chrono::seconds(random_.below(4) == 0 ? 30 : 5),
+            .in_flight = InFlightPolicy::kWait,
+            .wait_timeout = std::chrono::hours(1),
+            .on_unknown = std::array{OnUnknown::kReject, OnUnknown::kReexecute, OnUnknown::kRelease,
+                                     OnUnknown::kDeduplicated}[random_.below(4)],
+            .window_from_response = random_.below(4) == 0};
         const OwnerToken token{random_.next()};
         const ArrivalEffects expected = table_.arrive({request, token, now_, now_}, policy);
         const ClaimReply got = redis_.claim({request, policy, token});

@@ -105,6 +105,7 @@ struct IdempotencyCase : testing::Test {
             case Settled::kEarlyMark:
                 return "early mark";
             case Settled::kUnmarked:
+            case Settled::kRolledBack:
                 return "unmarked";
             case Settled::kTooLate:
                 EXPECT_EQ(step.write, Write::kNothing);
@@ -327,6 +328,20 @@ TEST_F(IdempotencyCase, AReexecutionThatNeverLeftIsUnknownAgainAndDelaysNoOther)
     release(owner, 35s);
     policy.on_unknown = OnUnknown::kReject;
     EXPECT_EQ(arrive_at(36s), "409 unknown: cut");
+}
+
+TEST_F(IdempotencyCase, OnlyADeduplicatedRetryRunsBeforeTheEndOfTheAttempt) {
+    policy.on_unknown = OnUnknown::kDeduplicated;
+    arrive_at(0s);
+    EXPECT_EQ(arrive_at(1s), "wait 11000");
+    abort_at(owner, 1s);
+    EXPECT_EQ(arrive_at(2s), "reexecute 3");
+
+    // The first attempt may still run, although the second was never sent.
+    EXPECT_EQ(release(owner, 3s), "released");
+    EXPECT_EQ(resolve(key, Resolution::kNotExecuted, t0 + 4s), Resolved::kTooEarly);
+    policy.on_unknown = OnUnknown::kReexecute;
+    EXPECT_EQ(arrive_at(4s), "wait 14000");
 }
 
 TEST_F(IdempotencyCase, WithReleaseOnlyADoneKeyOutlivesItsAttempt) {
