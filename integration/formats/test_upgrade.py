@@ -23,17 +23,21 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime,
               pytest.mark.skipif(not PREVIOUS, reason=not_applicable("OUTRIDER_PREVIOUS_BIN is not set"))]
 
 
-@pytest.mark.parametrize("kind", SHARED)
-def test_no_payment_fails_and_none_doubles(kind):
+@pytest.mark.parametrize("kind, on_unknown", [*((kind, "reject") for kind in SHARED), ("postgres", "fence")])
+def test_no_payment_fails_and_none_doubles(kind, on_unknown):
     booked, paid, ended = [], [], threading.Event()
 
     def book(exchange):
         exchange.read_body()
         booked.append(exchange.request.body)
+        if claim := exchange.request.one("outrider-claim"):
+            store.postgres.sql("SELECT pg_current_xact_id(); SELECT outrider.mark(%s, 200, %s)",
+                               claim.decode(), exchange.request.body)
         exchange.reply(body=exchange.request.body)
 
     def start(program):
-        sidecar = Sidecar(keyed_body(shop.port) + store.table(), drain={"delay": "3s"})
+        sidecar = Sidecar(keyed_body(shop.port, {"on_unknown": on_unknown}) + store.table(),
+                          drain={"delay": "3s"})
         sidecar.program = program
         stack.callback(sidecar.kill)
         return sidecar.start()

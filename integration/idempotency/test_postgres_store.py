@@ -8,11 +8,12 @@ import tarfile
 
 import pytest
 
+from harness import clock
 from harness.clock import DEADLINE
 from harness.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
 from harness.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query
 from harness.postgres_store import SESSIONS, assert_refuses, assert_works, post_all, rows_of, sidecar_on
-from harness.resilience import echo, resets
+from harness.resilience import Gate, echo, resets
 from harness.sidecar import wait_until
 
 SET_VERSION = "CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE sql AS 'SELECT %s'"
@@ -135,7 +136,7 @@ def test_only_a_fenced_claim_is_not_flushed(server, default, on_unknown, claim, 
     assert server.sql("SELECT state, value FROM outrider.seen") == [("INSERT", claim), ("UPDATE", response)]
 
 
-def marks(server):
+def marks(server, then=echo):
     """Returns a handler that commits as its key says: LEVEL.response.NAME, or LEVEL.bare.NAME."""
     def script(exchange):
         level, form, _ = exchange.request.one("idempotency-key").decode().split(".")
@@ -143,7 +144,7 @@ def marks(server):
         server.sql(f"BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = {level};"
                    "SELECT pg_current_xact_id(); SELECT outrider.mark%s; COMMIT",
                    (claim, 200, "") if form == "response" else (claim,))
-        echo(exchange)
+        then(exchange)
 
     return script
 
@@ -163,6 +164,31 @@ def test_a_report_is_flushed_unless_its_mark_has_flushed_a_response(server, old_
     with sidecar_on(server.url(), marks(server), {"on_unknown": "fence"}) as sidecar:
         assert post(sidecar, f"{mark}.a").status == 200
     assert server.sql("SELECT value FROM outrider.seen") == [(level,)]
+
+
+def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
+    note_levels_of_reports(server)
+    gates = {key: Gate(echo) for key in ("on.response.a", "on.bare.b", "on.response.c")}
+
+    def script(exchange):
+        marks(server, gates[exchange.request.one("idempotency-key").decode()])(exchange)
+
+    with sidecar_on(server.url(), script, {"on_unknown": "fence"}, store=ONE_BATCH_AT_A_TIME) as sidecar, \
+            contextlib.ExitStack() as stack:
+        # No renewal may come between the reports.
+        stack.enter_context(clock.stopped())
+        clients = [stack.enter_context(posted(sidecar, key)) for key in gates]
+        wait_until(lambda: all(gate.waiting for gate in gates.values()), DEADLINE, "the marks")
+        with contextlib.closing(server.connect(autocommit=False)) as locker:
+            query(locker, "LOCK outrider.keys")
+            # This claim holds up the only connection, and has no report.
+            stack.enter_context(posted(sidecar, "on.response.a", body=b"another"))
+            clock.settle()
+            for gate in gates.values():
+                gate.open()
+                clock.settle()
+        assert [client.response().status for client in clients] == [200] * 3
+    assert server.sql("SELECT value FROM outrider.seen") == [("on",)] * 3
 
 
 def test_each_batch_shortens_the_servers_tcp_timers(server):
