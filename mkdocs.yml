@@ -11,5 +11,7 @@ theme:
 markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences
+  - pymdownx.snippets: { check_paths: true }
+  - pymdownx.tabbed: { alternate_style: true }
 hooks:
   - scripts/lib/mkdocs_hook.py
