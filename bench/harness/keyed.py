@@ -26,6 +26,7 @@ class Variant:
 
     name: str
     store: str = ""
+    on_unknown: str = "reject"
 
 
 VARIANTS = (
@@ -53,7 +54,7 @@ class KeyedPeer(Peer):
             store = (
                 f"\n[store.bench]\n{lines.replace('{REDIS}', str(place.redis.port if place.redis else 0))}\n")
         keyed = (f'\n[route.idempotency]\nstore = "bench"\nnamespace = "bench"\nwindow = "{window}"\n'
-                 if store else "")
+                 f'on_unknown = "{variant.on_unknown}"\n' if store else "")
         port = free_port(taken)
         path = os.path.join(place.run, f"{slug}-{window}.toml")
         with open(path, "w") as config:

@@ -27,6 +27,7 @@ NAME = "service"
 RATE = 30
 KEYS_PER_SECOND = 150  # of --seconds
 NODE_MODULES = "/usr/local/lib/outrider-tests/node_modules"
+SLOW_FLUSH_MICROS = 2000
 FIGURES = {"p50": "p50 ms", "p90": "p90 ms", "own_cpu": "CPU ms: application and sidecar",
            "store_cpu": "CPU ms: store's server"}
 
@@ -53,7 +54,8 @@ def send_keys(port, path, count, rate):
     return [one.result() for one in sent]
 
 
-def measure_one(session, database_url, server=None, path="/orders", middleware="", store=None):
+def measure_one(session, database_url, server=None, path="/orders", middleware="", store=None,
+                on_unknown="reject"):
     """`store` has the lines of a sidecar's store, and `server` is the process that keeps the keys."""
     port, keys = free_port(set()), max(10, int(session.arguments.seconds * KEYS_PER_SECOND))
     with contextlib.ExitStack() as stack:
@@ -62,7 +64,8 @@ def measure_one(session, database_url, server=None, path="/orders", middleware="
         stack.callback(own[0].stop)
         wait_for_port(port, own[0])
         if store is not None:
-            peer = KeyedPeer(Variant(NAME, store), dataclasses.replace(session.place, backend=port), "24h")
+            peer = KeyedPeer(Variant(NAME, store, on_unknown),
+                             dataclasses.replace(session.place, backend=port), "24h")
             own.append(peer.start(None)
                        or sys.exit(f"bench/idempotency: no sidecar; see {peer.log} (--keep)"))
             stack.callback(own[1].stop)
@@ -87,7 +90,8 @@ def measure(session):
     postgres.start()
     outrider = os.path.join(session.arguments.build, "cli", "outrider")
     postgres.sql(subprocess.check_output([outrider, "schema", "postgres"], text=True)
-                 + "CREATE TABLE resources (key text PRIMARY KEY, resource jsonb);")
+                 + "CREATE TABLE resources (key text PRIMARY KEY, resource jsonb);"
+                 + "CREATE TABLE orders (id serial PRIMARY KEY);")
     contestants = {
         "no keys": {},
         "INSERT and UPDATE by hand": {"server": postgres, "path": "/orders-with-own-keys"},
@@ -96,9 +100,21 @@ def measure(session):
         "outrider, redis": {"server": redis, "store": f'url = "redis://127.0.0.1:{redis.port}"'},
         "outrider, log": {"store": 'kind = "log"\npath = "{DIRECTORY}"'},
     }
-    for turn in range(session.arguments.rounds):
-        for name, options in in_turns(list(contestants.items()), turn):
-            session.record(NAME, "first use", name, measure_one(session, postgres.url, **options))
+    booking = {"server": postgres, "path": "/bookings"}
+    bookings = {
+        "booking, no keys": booking,
+        "booking, key in its transaction": {**booking, "path": "/bookings-with-own-keys"},
+        "booking, outrider with fence": {**contestants["outrider, postgres"], **booking,
+                                         "on_unknown": "fence"},
+    }
+    on_slow_disk = {f"{name}, flushes of 2 ms": options for name, options in bookings.items()}
+    for delay, group in (0, contestants | bookings), (SLOW_FLUSH_MICROS, on_slow_disk):
+        # PostgreSQL then sleeps before each commit's flush, and holds the lock of its log meanwhile.
+        postgres.sql(f"ALTER ROLE postgres SET commit_delay = {delay};"
+                     "ALTER ROLE postgres SET commit_siblings = 0")
+        for turn in range(session.arguments.rounds):
+            for name, options in in_turns(list(group.items()), turn):
+                session.record(NAME, "first use", name, measure_one(session, postgres.url, **options))
 
 
 def print_table(records):

@@ -42,4 +42,30 @@ app.post('/orders-with-own-keys', async (request, response) => {
   response.send(ORDER)
 })
 
+// These two book an order. The first one marks if it has a claim, and the second one keeps its own key.
+function inTransaction(work) {
+  return async (request, response) => {
+    const db = await pool.connect()
+    await db.query('BEGIN')
+    const body = await work(request, (name, text, ...values) => db.query({ name, text, values }))
+    await db.query('COMMIT')
+    db.release()
+    response.send(body)
+  }
+}
+app.post('/bookings', inTransaction(async (request, run) => {
+  await run('book', 'INSERT INTO orders DEFAULT VALUES')
+  const claim = request.get('outrider-claim')
+  if (claim) await run('mark', 'SELECT outrider.mark($1, 200, $2)', claim, ORDER)
+  return ORDER
+}))
+app.post('/bookings-with-own-keys', inTransaction(async (request, run) => {
+  const key = request.get('idempotency-key')
+  const claim = await run('claim', 'INSERT INTO resources VALUES ($1) ON CONFLICT DO NOTHING', key)
+  if (claim.rowCount == 0) return (await run('replay', 'SELECT * FROM resources WHERE key = $1', key)).rows[0].resource.body
+  await run('book', 'INSERT INTO orders DEFAULT VALUES')
+  await run('store', 'UPDATE resources SET resource = $2 WHERE key = $1', key, { body: ORDER })
+  return ORDER
+}))
+
 listen(app)
