@@ -170,11 +170,6 @@ void warn_about_guarantees(TableReader& table, const IdempotencySettings& settin
             "on_store_error",
             "with \"forward\" keys do not protect while the store fails: a retry may then be executed again");
     }
-    if (settings.on_unknown == OnUnknown::kReexecute) {
-        table.warning("on_unknown",
-                      "with \"reexecute\" a request may be executed twice: if the first outcome is lost, the "
-                      "next retry is executed again");
-    }
     const auto risky =
         std::find_if(settings.not_executed.begin(), settings.not_executed.end(), may_follow_an_effect);
     if (risky != settings.not_executed.end()) {

@@ -180,8 +180,14 @@ class RouteWarnings {
                 "does not apply to requests with a key, which go alone to their own path. They share calls "
                 "only on a safe or atomic route without upstream_deduplicates");
         }
-        // "reexecute" has a warning of its own, and needs this setting before a unique index.
-        if (route_.upstream_deduplicates && keys.on_unknown != OnUnknown::kReexecute) {
+        // Together, these two settings describe an application with a unique index.
+        const bool reexecutes = keys.on_unknown == OnUnknown::kReexecute;
+        if (reexecutes && !route_.upstream_deduplicates) {
+            warning("idempotency.on_unknown",
+                    "with \"reexecute\" a request may be executed twice: if the first outcome is lost, the "
+                    "next retry is executed again");
+        }
+        if (route_.upstream_deduplicates && !reexecutes) {
             warning(
                 "upstream_deduplicates",
                 "sends a key several times, and this route's store does not prevent that; remove it unless "
