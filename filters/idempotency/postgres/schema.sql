@@ -541,8 +541,15 @@ DECLARE
     old record;
 BEGIN
     IF NOT outrider.try_lock(id) THEN result := 'busy'; RETURN; END IF;
+    IF report = 'completed' AND status < 500 AND headers IS NOT NULL THEN
+        UPDATE outrider.keys k SET state = 'done', status = status, headers = headers, body = body
+            WHERE k.id = id AND k.token = token AND k.cause = 'flushed'
+              AND (status < 400 OR status = k.status);
+        IF FOUND THEN result := 'flushed'; RETURN; END IF;
+    END IF;
+
     -- The lock excludes open writers. So a visible row has an xmax only if its update was rolled back.
-    SELECT k.cause, k.status, k.marked AND NOT k.early AND k.headers IS NOT NULL AS has_response,
+    SELECT k.status, k.marked AND NOT k.early AND k.headers IS NOT NULL AS has_response,
            k.xmax <> 0 OR k.cause = 'rolled_back' AS rolled_back INTO old
         FROM outrider.keys k WHERE k.id = id AND k.token = token;
     result := outrider.settle(id, token, generation, report::text, status, headers, body, rejected,
@@ -552,13 +559,10 @@ BEGIN
         -- The key must not be freed: the handler may have committed its booking in another transaction.
         UPDATE outrider.keys k SET cause = 'rolled_back' WHERE k.id = id;
         result := 'rolled_back';
-    ELSIF result IN ('stored', 'done') AND old.has_response THEN
-        IF report <> 'completed' OR (status >= 400 AND status <> old.status) THEN
-            SELECT 'marked', k.status, k.headers, k.body INTO result, mark_status, mark_headers, mark_body
-                FROM outrider.keys k WHERE k.id = id;
-        ELSIF result = 'stored' AND old.cause = 'flushed' THEN
-            result := 'flushed';
-        END IF;
+    ELSIF result IN ('stored', 'done') AND old.has_response
+          AND (report <> 'completed' OR (status >= 400 AND status <> old.status)) THEN
+        SELECT 'marked', k.status, k.headers, k.body INTO result, mark_status, mark_headers, mark_body
+            FROM outrider.keys k WHERE k.id = id;
     END IF;
 END $$;
 
@@ -835,7 +839,9 @@ BEGIN
     IF coalesce(claim, '') = '' THEN
         RAISE 'outrider.mark: the request has no Outrider-Claim field' USING ERRCODE = 'OR002',
             HINT = 'Send the request through an outrider route with on_unknown = "fence".';
-    ELSIF claim !~ '^[0-9a-f]{64}\.[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN
+    -- A regular expression with these counts would be slow.
+    ELSIF translate(claim, '123456789abcdef', '000000000000000')
+          <> repeat('0', 64) || '.00000000-0000-0000-0000-000000000000' THEN
         RAISE 'outrider.mark: the argument is not an Outrider-Claim that outrider wrote'
             USING ERRCODE = 'OR002', HINT = 'Pass the value of the Outrider-Claim field unchanged.';
     END IF;
@@ -875,6 +881,7 @@ BEGIN
         RAISE WARNING 'outrider.mark: the header fields are left out; pass them as a JSON object';
         fields := NULL;
     END IF;
+    IF fields IS NULL THEN RETURN convert_to(head || default_type, 'UTF8'); END IF;
     FOR name, value, type IN
         SELECT field.key, item #>> '{}', jsonb_typeof(item)
             FROM jsonb_each(fields) field, jsonb_path_query(field.value, 'lax $[*]') item LIMIT 100
@@ -927,8 +934,8 @@ END $$;
 
 -- The client gets a body of text in UTF-8.
 CREATE OR REPLACE FUNCTION outrider.mark(claim text, status integer, body text, fields jsonb DEFAULT NULL)
-RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp
-    AS $$ SELECT outrider.mark(claim, status, convert_to(body, 'UTF8'), fields) $$;
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+    AS $$ BEGIN PERFORM outrider.mark(claim, status, convert_to(body, 'UTF8'), fields); END $$;
 
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA outrider FROM PUBLIC;
 GRANT USAGE ON SCHEMA outrider TO PUBLIC;
