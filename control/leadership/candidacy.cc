@@ -70,7 +70,7 @@ void Candidacy::outdated(Token token, Instant now) {
 // A leader begins a hand-over, and any other member stops its campaign.
 void Candidacy::step_down(HandOver kind) {
     if (lead_) {
-        if (hand_over_ != HandOver::kUrgent) hand_over_ = kind;
+        hand_over_ = std::max(hand_over_.value_or(kind), kind);
     } else {
         abort_round();
     }

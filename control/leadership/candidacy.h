@@ -107,7 +107,7 @@ class Candidacy {
 
     State state() const;
 
-    // Has a value exactly in kReleasing. A planned hand-over may become urgent, but never the reverse.
+    // Has a value exactly in kReleasing. A hand-over may become more urgent, but never less.
     std::optional<HandOver> hand_over() const { return hand_over_; }
 
     // True if this process is healthy and not draining. It may still be ineligible, or pause

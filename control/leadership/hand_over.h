@@ -9,14 +9,26 @@
 
 namespace outrider::leadership {
 
+// Says what the health checks have found of a group's application, from worst to best.
+enum class Health : std::uint8_t {
+    kDown,
+    kSlow,  // the checks only time out
+    kHealthy,
+};
+
 // A hand-over is the orderly end of a term: the leader admits no more requests, waits for those in flight,
-// and releases its lease. The kind decides how long the leader waits.
+// and releases its lease. The kind decides how long the leader waits, from longest to shortest.
 enum class HandOver : std::uint8_t {
     // The application works, so its requests may finish: a transfer, a drain, a partition's placement.
     kPlanned,
-    // The application is unhealthy, the leader is unreachable, or its token is outdated.
+    // The application is slow, so it may be overloaded or frozen. RequestWait tells the two apart.
+    kBusy,
+    // The application is down, the leader is unreachable, or its token is outdated.
     kUrgent,
 };
+
+// Says which successor a leader looks for.
+enum class Wanted : std::uint8_t { kNobody, kAnyMember, kMemberWithStore };
 
 // An urgent hand-over waits this long for requests in flight.
 inline constexpr Duration kUrgentWait = std::chrono::seconds(1);
@@ -73,7 +85,25 @@ class RequestWait {
     // A request that is still in flight this long after the abort cannot be aborted.
     static constexpr Duration kAbortGrace = std::chrono::seconds(1);
 
-    // Call it often while requests are in flight. `limit` is HandOverLimits::request_wait(), and counts from
+    // Describes the requests in flight.
+    struct Requests {
+        std::uint64_t responses = 0;  // grows with each response
+
+        // True if an abort would leave an idempotency key that no retry can end safely.
+        bool key_at_stake = false;
+    };
+
+    // Returns the `limit` for step(). A busy hand-over gives up after kUrgentWait without a response and
+    // without a key at stake.
+    Duration limit_for(HandOver kind, const HandOverLimits& limits, Requests requests, Instant now) {
+        if (!useful_at_ || kind != HandOver::kBusy || requests.key_at_stake ||
+            requests.responses != responses_)
+            useful_at_ = now;
+        responses_ = requests.responses;
+        return now >= *useful_at_ + kUrgentWait ? Duration(0) : limits.request_wait(kind);
+    }
+
+    // Call it often while requests are in flight. `limit` comes from limit_for(), and counts from
     // `now`. The earliest deadline of all calls applies, so a hand-over that becomes urgent waits less.
     Step step(Instant now, Duration limit) {
         if (aborted_at_) return now >= *aborted_at_ + kAbortGrace ? Step::kStuck : Step::kWait;
@@ -91,6 +121,8 @@ class RequestWait {
     Instant abort_at_ = Instant::max();
     Instant sweep_at_ = Instant::min();
     std::optional<Instant> aborted_at_;
+    std::optional<Instant> useful_at_;  // latest reason to wait
+    std::uint64_t responses_ = 0;
 };
 
 // Measures the time that counts against one request's `hold`. The clock stops while a leader has the request,

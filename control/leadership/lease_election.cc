@@ -15,6 +15,7 @@ constexpr int kLeaseBackoffDoublingsMax = 6;
 // Each request opens a TLS connection, which a busy machine does not finish in a third of a short lease.
 constexpr Duration kLeaseTimeoutMin = 1s;
 constexpr const char* kSuccessorWanted = "wanted";
+constexpr const char* kSuccessorWithStoreWanted = "wanted-with-store";
 
 }  // namespace
 
@@ -56,14 +57,15 @@ std::optional<Leader> LeaseElection::leader(Instant now) const {
     return other_leader_;
 }
 
-void LeaseElection::seek_successor(bool seeks, Instant now) {
-    if (seeks == seeks_) return;
-    seeks_ = seeks;
+void LeaseElection::seek_successor(Wanted wanted, Instant now) {
+    if (wanted == wanted_) return;
+    wanted_ = wanted;
     if (lead_) next_round_at_ = now;
 }
 
 bool LeaseElection::has_successor() const {
-    return seeks_ && lead_ && !node_of_holder(record_.successor).empty();
+    return wanted_ != Wanted::kNobody && asked_ == wanted_ && lead_ &&
+           !node_of_holder(record_.successor).empty();
 }
 
 // ---- requests ----
@@ -86,7 +88,9 @@ LeaseElection::Step LeaseElection::next_step() const {
     if (lead_) return Step::kRenew;
     if ((is_own() || is_free()) && may_lead() && eligible_) return Step::kTake;
     if (is_own() && !bug(Bug::kNeverReleases)) return Step::kRelease;
-    const bool asked = other_leader_ && !record_.holder.empty() && record_.successor == kSuccessorWanted;
+    const bool suits = record_.successor == kSuccessorWanted ||
+                       (record_.successor == kSuccessorWithStoreWanted && store_works_);
+    const bool asked = other_leader_ && !record_.holder.empty() && suits;
     return asked && willing() && eligible_ ? Step::kVolunteer : Step::kRead;
 }
 
@@ -120,7 +124,10 @@ LeaseRecord LeaseElection::record_for(Step step, WallTime wall) {
         out.port = settings_.port;
         const Token wall_token = bug(Bug::kTokenWithoutClock) ? 0 : token_at(wall);
         out.token = lead_ ? lead_->token : tokens_.next(wall_token);
-        if (lead_ && seeks_) out.successor = has_successor() ? record_.successor : kSuccessorWanted;
+        asking_ = lead_ ? wanted_ : Wanted::kNobody;
+        if (asking_ == Wanted::kAnyMember) out.successor = kSuccessorWanted;
+        if (asking_ == Wanted::kMemberWithStore) out.successor = kSuccessorWithStoreWanted;
+        if (has_successor()) out.successor = record_.successor;
         claimed_uid_ = record_.uid;
         claim_in_doubt_ = true;
     }
@@ -182,6 +189,7 @@ void LeaseElection::on_claimed(Step step) {
     }
     lead_->until = until;
     renewed_version_ = record_.version;
+    asked_ = asking_;
     renew_at_ = sent_at_ + settings_.lease / 3;
 }
 
@@ -254,7 +262,7 @@ void LeaseElection::observe(const LeaseRecord& record) {
 void LeaseElection::plan_next_step() {
     if (lead_) {
         // After a write by anything else, a renewal at once restores the fields that the others rely on.
-        const bool current = record_.version == renewed_version_ && seeks_ == !record_.successor.empty();
+        const bool current = record_.version == renewed_version_ && asked_ == wanted_;
         next_round_at_ = current && !must_read_ ? renew_at_ : now_;
     } else if (must_read_ || next_step() != Step::kRead) {
         schedule_round(0ms, is_own() ? 0ms : kCampaignJitter);

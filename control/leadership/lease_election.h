@@ -72,8 +72,11 @@ class LeaseElection final : public Candidacy {
     // Reads the Lease soon, because the watch has ended.
     void refresh(Instant now);
 
-    // While `seeks` is true, a leader asks for a successor.
-    void seek_successor(bool seeks, Instant now);
+    // Makes a leader ask for such a successor. A change discards an earlier volunteer.
+    void seek_successor(Wanted wanted, Instant now);
+
+    // Says whether this process may volunteer for Wanted::kMemberWithStore.
+    void set_store_works(bool works) { store_works_ = works; }
 
     // True if this leader seeks a successor, and another member has volunteered.
     bool has_successor() const;
@@ -134,7 +137,10 @@ class LeaseElection final : public Candidacy {
     std::optional<Leader> other_leader_;  // another process that leads
 
     // These describe this process's writes.
-    bool seeks_ = false;  // see seek_successor()
+    Wanted wanted_ = Wanted::kNobody;  // see seek_successor()
+    Wanted asking_ = Wanted::kNobody;  // in the latest write
+    Wanted asked_ = Wanted::kNobody;   // in the latest successful write
+    bool store_works_ = false;
     // Identifies the Lease in which this process last tried to name itself as the holder.
     std::string claimed_uid_;
 

@@ -86,6 +86,7 @@ StatusProto to_proto(const MemberStatus& in) {
     out.set_hot(in.cold == false);
     out.set_cold(in.cold == true);
     out.set_start_stalls(in.start_stalls);
+    out.set_store(static_cast<std::uint32_t>(in.store));
     if (in.transfer) write_transfer(*in.transfer, *out.mutable_transfer());
     if (in.reply) {
         write_transfer(in.reply->request, *out.mutable_reply()->mutable_request());
@@ -107,6 +108,8 @@ MemberStatus from_proto(const StatusProto& in) {
     out.confirms = in.confirms();
     if (in.hot() != in.cold()) out.cold = in.cold();
     out.start_stalls = in.start_stalls();
+    if (in.store() <= static_cast<std::uint32_t>(StoreState::kLost))
+        out.store = static_cast<StoreState>(in.store());
     if (in.has_transfer()) out.transfer = read_transfer(in.transfer());
     if (in.has_reply())
         out.reply = {read_transfer(in.reply().request()),
@@ -137,6 +140,13 @@ bool in_bounds(const StatusProto& in) {
 bool any_has_route(const MemberStatuses& members) {
     return std::any_of(members.begin(), members.end(),
                        [](const auto& one) { return one.second.reach.port != 0; });
+}
+
+std::string member_with_store(const MemberStatuses& members) {
+    for (const auto& [name, status] : members) {
+        if (status.may_lead && status.store == StoreState::kWorking) return name;
+    }
+    return {};
 }
 
 std::string standby_mismatch(const std::string& self, bool cold, const MemberStatuses& others) {

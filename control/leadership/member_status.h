@@ -13,6 +13,7 @@
 
 #include "control/leadership/position.h"
 #include "control/leadership/reach_status.h"
+#include "control/leadership/store_health.h"
 
 namespace outrider::leadership {
 
@@ -100,6 +101,8 @@ struct MemberStatus {
 
     bool start_stalls = false;  // see ColdStandby::start_stalls()
 
+    StoreState store = StoreState::kUnproven;
+
     friend bool operator==(const MemberStatus&, const MemberStatus&) = default;
 };
 
@@ -108,6 +111,10 @@ using MemberStatuses = std::map<std::string, MemberStatus, std::less<>>;
 
 // Returns true if one of the members serves a route that the group guards.
 bool any_has_route(const MemberStatuses& members);
+
+// Returns a member that may lead, and whose store is proven to work. Returns an empty string if there is
+// none.
+std::string member_with_store(const MemberStatuses& members);
 
 // Returns a message that names the hot members and the cold members, or an empty string if all agree. `self`
 // and `cold` describe this member.

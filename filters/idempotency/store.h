@@ -253,6 +253,10 @@ class Store {
     // Returns nullopt once the store has worked. The main thread calls this.
     virtual std::optional<StartProblem> start_problem() const { return std::nullopt; }
 
+    // Tests cheaply whether this process can use a shared store. The main thread calls this. `done` runs on
+    // that thread, perhaps at once.
+    virtual void probe(const std::function<void(bool passed)>& done) { done(/*passed=*/true); }
+
     // Counts the reports that no request waits for, and that the clients still try to store. A drain waits
     // for them. Any thread may call it.
     virtual std::uint64_t backlog() const { return 0; }

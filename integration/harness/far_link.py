@@ -58,3 +58,31 @@ class FarLink:
                 clock.sleep(max(0, due - clock.now()))
                 sink.sendall(piece)
             sink.shutdown(socket.SHUT_WR)
+
+
+class BreakableLink(FarLink):
+    """A relay without delay. It never responds to a new connection for which `swallows()` returns true."""
+
+    def __init__(self, to):
+        self.swallows, self.connections = lambda: False, set()
+        super().__init__(to, round_trip=0, rate=float("inf"))
+
+    def cut(self):
+        """Closes the open connections, and swallows all new ones."""
+        self.swallows = lambda: True
+        for connection in list(self.connections):
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+
+    def heal(self):
+        self.swallows = lambda: False
+
+    def _relay(self, near):
+        self.connections.add(near)
+        if self.swallows():
+            with contextlib.suppress(OSError), near:
+                while near.recv(1 << 16):
+                    pass
+        else:
+            super()._relay(near)
+        self.connections.remove(near)

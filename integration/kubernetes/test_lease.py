@@ -1,5 +1,6 @@
 """Groups that elect through a Lease of a real API server, with the smallest Role."""
 import contextlib
+import itertools
 import json
 import signal
 import sys
@@ -10,6 +11,8 @@ import pytest
 
 from harness import toml_table
 from harness.clock import DEADLINE
+from harness.far_link import BreakableLink
+from harness.keyed import Redis
 from harness.kubernetes import rule
 from harness.ledger_group import SECRET, Group, Ledger, Writers, post
 from harness.replicas import Replica
@@ -39,14 +42,16 @@ class Replicas:
         self.api.put(self.path, {"metadata": {"name": "ledger"},
                                  "spec": {"holderIdentity": "a person", "leaseDurationSeconds": 1}})
 
-    def add(self, healthy=True, host="127.0.0.1", delay="0s", kind=Ledger, **keys):
+    def add(self, healthy=True, host="127.0.0.1", delay="0s", kind=Ledger, store=None, **keys):
+        idempotency = {"idempotency": {"store": "keys"}} if store else {}
         ledger = kind()
         ledger.healthy, ledger.everywhere = healthy, self.written
         self.stack.callback(ledger.stop)
         name = f"ledger-{len(self.sidecars)}"
         sidecar = Member(toml_table("[node]", {"name": name})
                          + toml_table("[leadership.ledger]", {"backend": "kubernetes", **keys})
-                         + route(cluster="app", leader_guard="ledger")
+                         + (toml_table("[store.keys]", {"url": store}) if store else "")
+                         + route(cluster="app", leader_guard="ledger", **idempotency)
                          + cluster("app", ledger.port, health=HEALTH),
                          inbound={"host": host}, drain={"delay": delay, "timeout": "30s"},
                          environment=self.account)
@@ -320,3 +325,40 @@ def test_the_lead_lapses_without_the_api_server_and_returns_with_a_higher_token(
         replicas.api.await_ready()
     assert post(follower, b"after the restart").status == 200
     assert replicas.written[-1][0] > before
+
+
+def test_a_leader_keeps_its_lease_while_two_connections_of_three_stay_silent(replicas):
+    link = replicas.stack.enter_context(BreakableLink(replicas.api.port))
+    replicas.account = {**replicas.account, "KUBERNETES_SERVICE_PORT": str(link.port)}
+    replicas.shorten_first_wait()
+    leader = leads(replicas.add())
+    link.swallows = itertools.cycle([True, True, False]).__next__
+    renewals, before = set(), token(leader)
+
+    def renewed_thrice():
+        renewals.add(replicas.lease()["spec"]["renewTime"])
+        return len(renewals) > 3
+    wait_until(renewed_thrice, DEADLINE, "three renewals", 0.2)
+    assert token(leader) == before and "has lost the lead" not in leader.log(None)
+
+
+def test_a_leader_without_its_store_waits_for_a_member_that_has_one(replicas):
+    redis = replicas.stack.enter_context(Redis())
+    links = [replicas.stack.enter_context(BreakableLink(redis.port)) for _ in range(2)]
+    replicas.shorten_first_wait()
+    first = leads(replicas.add(store=f"redis://127.0.0.1:{links[0].port}"))
+    second = ready(replicas.add(store=f"redis://127.0.0.1:{links[1].port}"))
+    for link in links:
+        link.cut()
+    wait_until(lambda: replicas.annotation("successor") == "wanted-with-store", DEADLINE, "the question", 0.1)
+    renewed = replicas.lease()["spec"]["renewTime"]
+    wait_until(lambda: replicas.lease()["spec"]["renewTime"] != renewed, DEADLINE, "a renewal", 0.1)
+    assert replicas.annotation("successor") == "wanted-with-store"
+    with losing_no_write(replicas, first, second):
+        links[1].heal()
+        leads(second)
+
+    # A member without a store still takes over from a leader that stops.
+    second.signal(signal.SIGTERM)
+    assert second.wait() == 0
+    leads(first)

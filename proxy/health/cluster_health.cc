@@ -75,7 +75,7 @@ std::vector<std::shared_ptr<EndpointHealth>> ClusterHealth::set_members(const st
 }
 
 void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now,
-                                 WallTime wall, bool busy) {
+                                 WallTime wall, Symptoms symptoms) {
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_) return;
@@ -88,10 +88,12 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
         constexpr int kUnchecked = EndpointHealth::kNew | EndpointHealth::kCold;
         const bool was_new = (endpoint.bits_.load(std::memory_order_relaxed) & kUnchecked) != 0;
         endpoint.clear(EndpointHealth::kRefused | kUnchecked);
-        busy = busy && !healthy && !endpoint.misdirected();
+        const bool slow = symptoms.only_timeouts && !healthy && !endpoint.misdirected();
+        const bool was_slow = std::exchange(endpoint.only_timeouts_, slow);
+        const bool busy = slow && symptoms.responds;
         const bool was_healthy = !endpoint.unhealthy();
         const bool changed = was_new || was_healthy != healthy;
-        if (!changed && endpoint.busy() == busy) return;
+        if (!changed && endpoint.busy() == busy && was_slow == slow) return;
 
         if (healthy) {
             log_info("cluster {}: {} is healthy", name_, endpoint.id_);
@@ -236,6 +238,7 @@ void ClusterHealth::mark_refused(EndpointHealth& endpoint, Refusal refusal, std:
         if (refusal == Refusal::kTimeout && alive && !usable_without(&endpoint)) return;
 
         endpoint.unhealthy_reason_ = reason;
+        endpoint.only_timeouts_ = refusal == Refusal::kTimeout && checked_;
         endpoint.checked_since_ = wall;
         log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
         if (!busy) endpoint.clear(EndpointHealth::kBusy);
@@ -325,6 +328,7 @@ std::vector<EndpointStatus> ClusterHealth::statuses() const {
             status.state = "avoided";
             status.reason = "marked by an operator; see /members";
         } else if (member->unhealthy()) {
+            status.slow = member->only_timeouts_;
             status.state = "unhealthy";
             status.reason = member->unhealthy_reason_;
         } else if (!member->usable() && !member->ejected()) {

@@ -105,6 +105,7 @@ class EndpointHealth {
 
     // These members are guarded by ClusterHealth::mutex_.
     bool probe_requested_ = false;
+    bool only_timeouts_ = false;
     std::string id_;
     OutlierHandle outlier_{};
     std::string unhealthy_reason_;
@@ -129,10 +130,17 @@ struct EndpointStatus {
     std::uint64_t ejections = 0;
     bool usable = true;
     bool busy = false;
+    bool slow = false;  // unhealthy only by timeouts
     bool cold = false;
     bool unchecked = false;     // the state is "new"
     bool avoided = false;       // never set while cold
     std::string start_failure;  // see record_start_failure()
+};
+
+// Says how an unhealthy endpoint fails its checks.
+struct Symptoms {
+    bool only_timeouts = false;
+    bool responds = false;  // it still completes responses
 };
 
 class ClusterHealth {
@@ -151,9 +159,9 @@ class ClusterHealth {
     std::vector<std::shared_ptr<EndpointHealth>> set_members(const std::vector<std::string>& ids);
 
     // Records the state after a check. `healthy` is HealthDetector's decision. `reason` says why this check
-    // failed, and is empty if it passed. For `busy`, see EndpointHealth::busy().
+    // failed, and is empty if it passed.
     void record_check(EndpointHealth& endpoint, bool healthy, std::string reason, Instant now, WallTime wall,
-                      bool busy = false);
+                      Symptoms symptoms = {});
 
     // Forgets the health of a process that has ended. The endpoint is cold until record_check().
     void mark_cold(EndpointHealth& endpoint);

@@ -220,8 +220,9 @@ void HealthChecker::Check::on_result(ProbeResult result, const std::string& reas
     }
     // A busy endpoint must stay busy, and so keep its requests, while it collects healthy_after successes.
     const bool responds = health_->take_responded() || (reason.empty() && health_->busy());
-    const bool busy = cluster_.checked() && only_timeouts_ && responds;
-    cluster_.health()->record_check(*health_, detector_.healthy(), reason, now, checker_.loop_.wall(), busy);
+    cluster_.health()->record_check(
+        *health_, detector_.healthy(), reason, now, checker_.loop_.wall(),
+        {.only_timeouts = cluster_.checked() && only_timeouts_, .responds = responds});
     arm();
 }
 

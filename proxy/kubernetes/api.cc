@@ -22,6 +22,12 @@ constexpr std::chrono::seconds kWatchPeriod{180};
 // The server sends a bookmark once a minute, so a longer silence means a dead connection or a stuck server.
 constexpr Duration kWatchSilenceMax = std::chrono::seconds(90);
 
+// A silent call gets another attempt after each eighth of its timeout. If one server of three is dead, then
+// one call in 729 loses all its attempts.
+constexpr int kSilencesPerTimeout = 8;
+constexpr std::size_t kCallAttemptsMax = 6;
+constexpr Duration kCallSilenceMin = std::chrono::milliseconds(200);
+
 // Reads a file that must hold one word of printable ASCII, so that its content is safe in a request head.
 Result<std::string> read_word(const std::string& path) {
     Result<std::string> text = config::read_file(path);
@@ -99,17 +105,52 @@ http::Fetch Api::send(http::FetchRequest request, http::FetchSink sink) {
     return http::fetch(loop_, target_, std::move(request), std::move(sink));
 }
 
-http::Fetch Api::call(const Resource& resource, std::string method, const std::string& path, std::string body,
-                      Duration timeout, std::function<void(Reply&)> done) {
-    return send(
-        {.method = std::move(method),
-         .path = resource.collection() + path,
-         .body = std::move(body),
-         .timeout = timeout},
-        {.on_done = [resource, server = authority_, done = std::move(done)](http::FetchResult& result) {
+Api::Call::Call(Api& api, http::FetchRequest request, std::function<void(http::FetchResult&)> done)
+    : api_(api),
+      request_(std::move(request)),
+      deadline_(api.loop_.now() + *request_.timeout),
+      done_(std::move(done)) {
+    attempt();
+}
+
+void Api::Call::attempt() {
+    http::FetchRequest request = request_;
+    request.timeout = deadline_ - api_.loop_.now();
+    if (*request.timeout <= Duration(0)) return;
+
+    // A server that responds needs no further copy of the request, least of all an overloaded one.
+    const auto on_head = [this](const http::ResponseHead&) {
+        api_.loop_.cancel(attempt_timer_);
+        return http::FetchStep::kContinue;
+    };
+    attempts_.push_back(api_.send(
+        std::move(request), {.on_head = on_head, .on_done = std::bind_front(&Call::on_attempt_done, this)}));
+    if (attempts_.size() < kCallAttemptsMax)
+        api_.loop_.schedule(attempt_timer_,
+                            std::max(*request_.timeout / kSilencesPerTimeout, kCallSilenceMin));
+}
+
+void Api::Call::on_attempt_done(http::FetchResult& result) {
+    const bool server_failed = result.failure || result.head.status == 429 || result.head.status >= 500;
+    if (server_failed && std::ranges::any_of(attempts_, &http::Fetch::in_flight)) return;
+
+    api_.loop_.cancel(attempt_timer_);
+    attempts_.clear();
+    std::exchange(done_, nullptr)(result);
+}
+
+std::unique_ptr<Api::Call> Api::call(const Resource& resource, std::string method, const std::string& path,
+                                     std::string body, Duration timeout, std::function<void(Reply&)> done) {
+    http::FetchRequest request{.method = std::move(method),
+                               .path = resource.collection() + path,
+                               .body = std::move(body),
+                               .timeout = timeout};
+    return std::make_unique<Call>(
+        *this, std::move(request),
+        [resource, server = authority_, done = std::move(done)](http::FetchResult& result) {
             Reply reply = reply_of(resource, server, result);
             done(reply);
-        }});
+        });
 }
 
 http::Fetch Api::watch(const Resource& resource, const std::string& selector, const std::string& version,

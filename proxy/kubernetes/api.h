@@ -10,10 +10,12 @@
 #include <functional>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include <nlohmann/json.hpp>
 
 #include "base/http2/fetch.h"
+#include "base/member_timer.h"
 #include "base/result.h"
 #include "base/tls/context.h"
 #include "base/uv/loop.h"
@@ -29,11 +31,14 @@ class Api {
 
     const std::string& own_namespace() const { return namespace_; }
 
-    // Sends one request, and never retries. `path` is appended to resource.collection(), as in "/ledger" or
-    // "?limit=1". An empty `body` is not sent. `done` gets the response, or a Reply whose `failure` says what
-    // went wrong. Destroying the returned handle cancels the call.
-    http::Fetch call(const Resource& resource, std::string method, const std::string& path, std::string body,
-                     Duration timeout, std::function<void(Reply&)> done);
+    // Sends one request. The request must be a read or a compare-and-swap, because a Call may send it several
+    // times. `path` is appended to resource.collection(), as in "/ledger" or "?limit=1". An empty `body` is
+    // not sent. `done` gets the response, or a Reply whose `failure` says what went wrong. Destroying the
+    // result cancels the call.
+    class Call;
+    [[nodiscard]] std::unique_ptr<Call> call(const Resource& resource, std::string method,
+                                             const std::string& path, std::string body, Duration timeout,
+                                             std::function<void(Reply&)> done);
 
     // Watches the objects that `selector` names, such as "fieldSelector=metadata.name%3Dledger", for
     // changes after the resourceVersion `version`. `on_event` gets the type (ADDED, MODIFIED or DELETED)
@@ -65,6 +70,25 @@ class Api {
     std::string token_;
     // Holds `ca.crt` as last loaded, so that an unchanged file is not parsed again.
     std::string roots_text_;
+};
+
+// Repeats a silent request on further connections, because a Service keeps sending some connections to a dead
+// API server. The earlier attempts go on, so a server that is only slow still has the whole timeout.
+class Api::Call {
+  public:
+    // `request` must have a timeout. `done` runs once, and may destroy the call.
+    Call(Api& api, http::FetchRequest request, std::function<void(http::FetchResult&)> done);
+
+  private:
+    void attempt();
+    void on_attempt_done(http::FetchResult& result);
+
+    Api& api_;
+    const http::FetchRequest request_;
+    const Instant deadline_;
+    std::function<void(http::FetchResult&)> done_;
+    std::vector<http::Fetch> attempts_;
+    MemberTimer<&Call::attempt> attempt_timer_{*this};
 };
 
 }  // namespace outrider::kubernetes

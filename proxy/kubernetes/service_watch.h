@@ -52,7 +52,7 @@ class ServiceWatch final {
     EndpointSlices slices_;
     std::optional<EndpointSlices::Merged> merged_;
     std::shared_ptr<Api> api_;
-    http::Fetch list_;
+    std::unique_ptr<Api::Call> list_;
     http::Fetch watch_;
     MemberTimer<&ServiceWatch::list> list_timer_{*this};
     MemberTimer<&ServiceWatch::on_watch_stable> watch_stable_timer_{*this};

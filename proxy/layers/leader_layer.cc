@@ -26,6 +26,32 @@ namespace {
 // A follower read that has no response yet checks this often whether its application is still healthy.
 constexpr Duration kFollowerCheckInterval = std::chrono::milliseconds(250);
 
+// True if the client may have sent an idempotency key. A key in the body is read only later.
+bool may_bring_key(const Request& request) {
+    const auto& keys = request.context.idempotency_settings();
+    const auto may_be_present = [&](const config::Selector& part) {
+        if (part.kind == config::Selector::Kind::kHeader) return request.head().find(part.name) != nullptr;
+        return part.kind == config::Selector::Kind::kJson ||
+               http::query_value(request.head().query(), part.name).has_value();
+    };
+    return keys && std::all_of(keys->key.begin(), keys->key.end(), may_be_present) &&
+           contains(keys->methods, request.head().method_text());
+}
+
+// True if the leader may claim an idempotency key for this request, in the store that the group shares.
+bool has_key(const Request& request) {
+    const auto& keys = request.context.idempotency_settings();
+    return (keys && keys->content() && request.head().method_text() == "POST") || may_bring_key(request);
+}
+
+// True if an abort would leave the request's key to a person, or would let a retry take effect again.
+bool has_key_at_stake(const Request& request) {
+    if (!may_bring_key(request)) return false;
+    const config::OnUnknown on_unknown = request.context.idempotency_settings()->on_unknown;
+    if (on_unknown == config::OnUnknown::kReexecute) return !request.route->settings->upstream_deduplicates;
+    return on_unknown != config::OnUnknown::kFence;
+}
+
 // Lets calls reach the application while the lease lasts. A follower read has an empty guard,
 // which never expires.
 class LocalHooks final : public CallHooks {
@@ -33,10 +59,15 @@ class LocalHooks final : public CallHooks {
     LocalHooks(const Request& request, LeaderState& state, const LeaseGuard& guard)
         : state_(state),
           guard_(guard),
+          key_at_stake_(guard && has_key_at_stake(request)),
           began_(request.began),
           response_to_(request.is_read_only() ? Reads::ResponseTo::kRead : Reads::ResponseTo::kWrite) {
         if (request.route->partition_by != nullptr) partition_ = request.partition;
         if (guard) floor_ = state.reads.floor();
+        if (key_at_stake_) guard_.add_keys_at_stake(1);
+    }
+    ~LocalHooks() override {
+        if (key_at_stake_) guard_.add_keys_at_stake(-1);
     }
 
     std::optional<Failure> check_start(bool sent) const override { return fail_if(guard_.closed(), sent); }
@@ -72,6 +103,7 @@ class LocalHooks final : public CallHooks {
     // The application may report its applied position and the last fencing token that it has seen. A token
     // above the current one makes the sidecar acquire the leadership again.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint&) override {
+        if (guard_) guard_.on_response();
         if (const std::string_view applied = head.value_of(http::kAppliedField); !applied.empty()) {
             state_.reads.on_applied(applied, state_.group(), floor_, response_to_);
             if (guard_ && !guard_.reported() && leadership::parse_position(applied)) guard_.on_reported();
@@ -97,6 +129,7 @@ class LocalHooks final : public CallHooks {
 
     LeaderState& state_;
     const LeaseGuard guard_;
+    const bool key_at_stake_;
     const Instant began_;
     const Reads::ResponseTo response_to_;
     // Holds Reads::floor() from before the request was sent.
@@ -124,20 +157,6 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
     const http::FieldRef* const field = head.find(http::kSessionField);
     const std::string_view session = field != nullptr ? head.value(*field) : std::string_view();
     return reads.min_position(field != nullptr ? &session : nullptr);
-}
-
-// True if the leader may claim an idempotency key for this request, in the store that the group shares. Only
-// the leader reads a key from the body.
-bool has_key(const Request& request) {
-    const auto& keys = request.context.idempotency_settings();
-    if (keys && keys->content() && request.head().method_text() == "POST") return true;
-    const auto may_be_present = [&](const config::Selector& part) {
-        if (part.kind == config::Selector::Kind::kHeader) return request.head().find(part.name) != nullptr;
-        return part.kind == config::Selector::Kind::kJson ||
-               http::query_value(request.head().query(), part.name).has_value();
-    };
-    return keys && std::all_of(keys->key.begin(), keys->key.end(), may_be_present) &&
-           contains(keys->methods, request.head().method_text());
 }
 
 // Returns how many body bytes the leader may read before it refuses the request. The retry buffer must

@@ -92,9 +92,8 @@ class ElectionBackend {
         return none;
     }
 
-    // While the argument is true, the holder of a Kubernetes Lease asks whether another member
-    // could take over.
-    virtual void seek_successor(bool) {}
+    // Makes the holder of a Kubernetes Lease ask whether such a member could take over.
+    virtual void seek_successor(leadership::Wanted) {}
 
     // True once a member has responded to seek_successor(). The backends that do not ask always return true.
     virtual bool has_successor() const { return true; }

@@ -10,6 +10,9 @@
 
 namespace outrider::proxy {
 
+using leadership::HandOver;
+using leadership::Health;
+
 namespace {
 
 // A hand-over checks its progress this often.
@@ -131,9 +134,9 @@ void Leadership::Group::on_timeout(Instant) {
 
 // 1. Campaigning
 
-void Leadership::Group::set_healthy(bool healthy) {
-    healthy_ = healthy;
-    if (!healthy && gate_.admits())
+void Leadership::Group::set_health(Health health) {
+    health_ = health;
+    if (health != Health::kHealthy && gate_.admits())
         log_warning("{}: the application is not healthy, so this sidecar hands over the lead", name_);
     advance();
 }
@@ -148,14 +151,21 @@ void Leadership::Group::set_reach(const leadership::ReachStatus& reach) {
     advance();
 }
 
+Health Leadership::Group::health() const {
+    if (!standby_ || standby_->program().may_lead()) return health_;
+    // A program that has failed its checks is stopped in any case, but it may finish its requests first.
+    const bool runs = standby_->program().phase() == leadership::ColdStandby::Phase::kFailed;
+    return std::min({health_, program_health_, runs ? Health::kSlow : Health::kDown});
+}
+
 void Leadership::Group::report_health(Instant now) {
-    const bool fit = healthy_ && (!standby_ || standby_->program().may_lead());
+    const bool fit = health() == Health::kHealthy;
+    HandOver kind = health() == Health::kSlow ? HandOver::kBusy : HandOver::kUrgent;
     // An application that stops together with its sidecar fails its checks, but finishes its requests. So a
     // hand-over during a drain stays a planned one.
-    const bool planned = fit || (owner_.draining_ && !standby_);
+    if (fit || (owner_.draining_ && !standby_)) kind = HandOver::kPlanned;
     const bool leaving = (standby_ && standby_->program().leaving()) || only_votes();
-    candidacy().set_healthy(fit && !leaving, now,
-                            planned ? leadership::HandOver::kPlanned : leadership::HandOver::kUrgent);
+    candidacy().set_healthy(fit && !leaving, now, kind);
 }
 
 bool Leadership::Group::only_votes() const {
@@ -190,6 +200,8 @@ void Leadership::Group::read_statuses(Instant now) {
         log_warning("{}: {}; give all members the same value", name_, mismatch);
     standby_mismatch_ = mismatch;
 
+    // Partitions has its own rule for stores.
+    if (name_ == group_) transfers_.set_store(owner_.store_watches_.at(group_).state());
     advance_transfers(now);
     candidacy().set_eligible(compare_positions(now).stands && transfers_.stands(), now);
 }
@@ -199,7 +211,7 @@ const SuccessionRunner::Decision& Leadership::Group::compare_positions(Instant n
     // A member that has just started will vote soon, unless its settings differ from the others'.
     const bool joins = backend_->waits_for().empty() || backend_->problem().empty();
     const bool withdrawn = transfers_.failed() && !transfers_.stands();
-    const bool refusable = candidacy().hand_over() == leadership::HandOver::kPlanned && candidacy().willing();
+    const bool refusable = candidacy().hand_over() == HandOver::kPlanned && candidacy().willing();
 
     const SuccessionRunner::Decision& decision =
         succession_.step({.others = backend_->statuses(),
@@ -243,8 +255,10 @@ bool Leadership::Group::wants_checks() const {
     return standby_ && standby_->program().wants_checks();
 }
 
-void Leadership::Group::set_program_healthy(bool healthy, const std::string& start_failure) {
-    if (standby_) standby_->program().on_health(healthy, uv::read_boot_clock(), start_failure);
+void Leadership::Group::set_program_health(Health health, const std::string& start_failure) {
+    program_health_ = health;
+    if (standby_)
+        standby_->program().on_health(health == Health::kHealthy, uv::read_boot_clock(), start_failure);
     advance();
 }
 
@@ -267,12 +281,12 @@ void Leadership::Group::advance_drain(Instant now) {
         drain_by_.reset();
         candidacy().drain(now);
     }
-    backend_->seek_successor(drain_by_ || transfers_.seeks_successor());
+    backend_->seek_successor(drain_by_ ? leadership::Wanted::kAnyMember : transfers_.wanted());
 }
 
 void Leadership::Group::step_down_after_loss(Instant now) {
     const leadership::Token term = leader_state_->term()->token;
-    candidacy().transfer(now, leadership::HandOver::kUrgent);
+    candidacy().transfer(now, HandOver::kUrgent);
 
     // Each term reports its loss only once.
     if (term == loss_term_) return;
@@ -332,7 +346,7 @@ void Leadership::Group::refuse_transfer(const std::string& reason, Instant now) 
 
 void Leadership::Group::step_down_for(const std::string& successor) {
     const Instant now = uv::read_boot_clock();
-    const bool began = candidacy().transfer(now, leadership::HandOver::kUrgent);
+    const bool began = candidacy().transfer(now, HandOver::kUrgent);
     // A partition has no statuses, and the placement chooses its successor.
     if (began && backend_->has_statuses()) transfers_.name_successor(successor, candidacy().lead(now)->token);
     advance();
@@ -342,7 +356,7 @@ void Leadership::Group::step_down_for(const std::string& successor) {
 
 void Leadership::Group::advance_hand_over(Instant now) {
     if (leader_state_->in_flight() != 0) {
-        const bool stuck = gate_.wait_for_requests(limits_.request_wait(*candidacy().hand_over()), now);
+        const bool stuck = gate_.wait_for_requests(*candidacy().hand_over(), limits_, now);
         if (stuck && wind_down(now)) candidacy().on_stuck(now);
         return;
     }

@@ -6,7 +6,14 @@
 
 namespace outrider::proxy {
 
+using leadership::Health;
+
 namespace {
+Health best_health(const std::vector<EndpointStatus>& endpoints) {
+    if (std::ranges::any_of(endpoints, &EndpointStatus::usable)) return Health::kHealthy;
+    return std::ranges::any_of(endpoints, &EndpointStatus::slow) ? Health::kSlow : Health::kDown;
+}
+
 bool may_serve_group(const Snapshot& snapshot, const std::string& group, MemberCondition member) {
     const auto& routes = snapshot.settings.routes;
     const auto route = std::ranges::find(routes, group, &config::RouteSettings::leader_guard);
@@ -21,12 +28,12 @@ bool may_serve_group(const Snapshot& snapshot, const std::string& group, MemberC
 void report_leader_health(Leadership& leadership, const Snapshot& snapshot, const HealthChecker& health,
                           MemberCondition member) {
     for (const config::LeadershipSettings& group : snapshot.settings.leadership) {
-        bool usable = true;
+        Health application = Health::kHealthy;
         bool checked = true;
         std::string start_failure;
         for (const std::string& cluster : snapshot.guarded_clusters(group.name)) {
             const std::vector<EndpointStatus> statuses = health.health(cluster)->statuses();
-            usable &= std::ranges::any_of(statuses, &EndpointStatus::usable);
+            application = std::min(application, best_health(statuses));
             checked &= !std::ranges::all_of(statuses, &EndpointStatus::unchecked);
             for (const EndpointStatus& status : statuses) {
                 if (!status.start_failure.empty()) start_failure = status.start_failure;
@@ -35,13 +42,26 @@ void report_leader_health(Leadership& leadership, const Snapshot& snapshot, cons
 
         // A cold member may lead without a running application.
         const bool cold = group.standby == config::Standby::kCold;
-        leadership.set_healthy(group.name, may_serve_group(snapshot, group.name, member) && (cold || usable));
+        const Health own = cold ? Health::kHealthy : application;
+        leadership.set_health(group.name,
+                              may_serve_group(snapshot, group.name, member) ? own : Health::kDown);
 
         const bool routed =
             contains(snapshot.settings.routes, group.name, &config::RouteSettings::leader_guard);
         // A cluster or an endpoint that a reload has just added must not stop a running program.
-        if (cold && routed && checked) leadership.set_program_healthy(group.name, usable, start_failure);
+        if (cold && routed && checked) leadership.set_program_health(group.name, application, start_failure);
     }
+}
+
+StoreWatch::Stores needed_stores(const Snapshot& snapshot, const std::string& group) {
+    std::set<std::shared_ptr<idempotency::Store>> stores;
+    for (const ListenerEntry& listener : snapshot.listeners) {
+        for (const RouteEntry& route : listener.routes) {
+            if (route.settings->leader_guard == group && route.needs_store())
+                stores.insert(route.idempotency->store);
+        }
+    }
+    return {stores.begin(), stores.end()};
 }
 
 std::vector<http::Fetch> probe_application(const Snapshot& snapshot, const HealthChecker& health,

@@ -23,9 +23,12 @@ struct MemberCondition {
 
 // Tells each group whether this member is fit to lead. A hot member, whose application always runs, needs a
 // usable endpoint in each cluster of its application. A cold member runs its program only while it leads, so
-// that health goes to Leadership::set_program_healthy() instead. Call it after each change of health.
+// that health goes to Leadership::set_program_health() instead. Call it after each change of health.
 void report_leader_health(Leadership& leadership, const Snapshot& snapshot, const HealthChecker& health,
                           MemberCondition member);
+
+// Returns the stores without which a guarded route of the group rejects requests.
+StoreWatch::Stores needed_stores(const Snapshot& snapshot, const std::string& group);
 
 // Sends a health check to each endpoint of the group's application now. Each check calls `done` later.
 // Destroying a returned Fetch cancels its check.

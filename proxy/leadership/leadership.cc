@@ -39,6 +39,7 @@ Result<void> Leadership::start(const config::Settings& settings,
     }
 
     for (const config::LeadershipSettings& group : settings.leadership) {
+        const StoreWatch& stores = store_watches_.try_emplace(group.name, loop_).first->second;
         const auto listener = listeners.find(group.name);
         const bool routed = listener != listeners.end();
         const std::string keys = settings.control ? settings.control->prefix + "leadership/" : "";
@@ -81,7 +82,8 @@ Result<void> Leadership::start(const config::Settings& settings,
         std::string division =
             fmt::format("{} by {}", group.partitions, config::to_string(*group.partition_by));
         partitions_[group.name] = std::make_unique<Partitions>(
-            *quorum, Partitions::Settings{std::move(roster), std::move(division)}, std::move(candidates));
+            *quorum, stores, Partitions::Settings{std::move(roster), std::move(division)},
+            std::move(candidates));
     }
     return {};
 }
@@ -161,20 +163,24 @@ std::vector<std::shared_ptr<LeaderState>> Leadership::leader_states(const std::s
     return out;
 }
 
-void Leadership::set_healthy(const std::string& group, bool healthy) {
+void Leadership::watch_stores(const std::string& group, StoreWatch::Stores stores) {
+    store_watches_.at(group).watch(std::move(stores));
+}
+
+void Leadership::set_health(const std::string& group, leadership::Health health) {
     if (const auto it = partitions_.find(group); it != partitions_.end())
-        it->second->set_healthy(healthy && !draining_);
+        it->second->set_healthy(health == leadership::Health::kHealthy && !draining_);
     for (const auto& partition : groups_[group])
-        partition->set_healthy(healthy);
+        partition->set_health(health);
 }
 
 bool Leadership::wants_checks(const std::string& group) const {
     return groups_.at(group).front()->wants_checks();
 }
 
-void Leadership::set_program_healthy(const std::string& group, bool healthy,
-                                     const std::string& start_failure) {
-    groups_.at(group).front()->set_program_healthy(healthy, start_failure);
+void Leadership::set_program_health(const std::string& group, leadership::Health health,
+                                    const std::string& start_failure) {
+    groups_.at(group).front()->set_program_health(health, start_failure);
 }
 
 std::optional<leadership::WrapperOrder> Leadership::on_wrapper_report(
@@ -282,6 +288,8 @@ std::vector<Leadership::Group*> Leadership::all_groups() const {
 
 void Leadership::close() {
     reach_watches_.clear();
+    for (auto& [name, stores] : store_watches_)
+        stores.watch({});
     partitions_.clear();
     for (Group* const partition : all_groups())
         partition->close();

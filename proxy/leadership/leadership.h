@@ -23,6 +23,7 @@
 #include "control/leadership/handover/transfers.h"
 #include "proxy/leadership/partitions.h"
 #include "proxy/leadership/reach_watch.h"
+#include "proxy/leadership/store_watch.h"
 #include "proxy/leadership/succession_runner.h"
 #include "proxy/leadership/token_files.h"
 #include "proxy/snapshot/leader_state.h"
@@ -112,14 +113,19 @@ class Leadership {
 
     // Reports whether the application behind the group's routes is healthy. An unhealthy member does not
     // campaign, and hands over its lead.
-    void set_healthy(const std::string& group, bool healthy);
+    void set_health(const std::string& group, leadership::Health health);
+
+    // Names the stores of keys that the group's leader needs. A member that cannot use them gives way to one
+    // that can.
+    void watch_stores(const std::string& group, StoreWatch::Stores stores);
 
     // True while the program of a cold standby runs, and the caller must health-check that program.
     bool wants_checks(const std::string& group) const;
 
     // Takes the result of those health checks. `start_failure` says why a starting program fails them,
     // or is empty.
-    void set_program_healthy(const std::string& group, bool healthy, const std::string& start_failure);
+    void set_program_health(const std::string& group, leadership::Health health,
+                            const std::string& start_failure);
 
     // Returns the response to a report of `outrider exec`. Returns nullopt unless the group exists and has
     // standby = "cold".
@@ -199,6 +205,7 @@ class Leadership {
     uv::Loop& loop_;
     const Hooks hooks_;
     TokenFiles files_;
+    std::map<std::string, StoreWatch> store_watches_;                    // by group
     std::map<std::string, std::vector<std::unique_ptr<Group>>> groups_;  // one for each partition
     std::map<std::string, std::unique_ptr<Partitions>> partitions_;      // only for partitioned groups
     std::vector<std::unique_ptr<ReachWatch>> reach_watches_;             // for groups with a route

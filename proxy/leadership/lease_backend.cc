@@ -73,7 +73,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
 
     void close() override {
         loop_.cancel(*this);
-        call_.cancel();
+        call_.reset();
         watch_.cancel();
     }
 
@@ -114,7 +114,12 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         return election_.may_hold() && read_failure_.empty() && write_failure_.empty();
     }
 
-    void seek_successor(bool seeks) override { election_.seek_successor(seeks, uv::read_boot_clock()); }
+    void set_status(const leadership::MemberStatus& status) override {
+        election_.set_store_works(status.store == leadership::StoreState::kWorking);
+    }
+    void seek_successor(leadership::Wanted wanted) override {
+        election_.seek_successor(wanted, uv::read_boot_clock());
+    }
     bool has_successor() const override { return election_.has_successor(); }
 
     std::string waits_for() const override {
@@ -271,7 +276,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     const std::function<void()> changed_;
     std::shared_ptr<kubernetes::Api> api_;
     kubernetes::Resource leases_;
-    http::Fetch call_;
+    std::unique_ptr<kubernetes::Api::Call> call_;
     http::Fetch watch_;
     std::string watched_version_;
     bool watch_backs_off_ = false;

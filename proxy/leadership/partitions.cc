@@ -20,8 +20,10 @@ constexpr Duration kIdlePoll = 1s;        // otherwise
 
 }  // namespace
 
-Partitions::Partitions(client::Client& quorum, Settings settings, std::vector<Candidate*> candidates)
+Partitions::Partitions(client::Client& quorum, const StoreWatch& stores, Settings settings,
+                       std::vector<Candidate*> candidates)
     : quorum_(quorum),
+      stores_(stores),
       settings_(std::move(settings)),
       candidates_(std::move(candidates)),
       waits_for_("asking the quorum of control.endpoints for the number of partitions"),
@@ -53,7 +55,8 @@ leadership::MemberStatus Partitions::own_status() const {
     leadership::MemberStatus out;
     out.reach = reach_;
     const bool only_votes = reach_.port == 0 && leadership::any_has_route(statuses());
-    out.may_lead = healthy_ && !failed_ && !reach_.aside && !only_votes;
+    out.may_lead = healthy_ && !failed_ && !reach_.aside && !aside_for_store_ && !only_votes;
+    out.store = stores_.state();
     return out;
 }
 
@@ -156,7 +159,20 @@ bool Partitions::is_in_placement() const {
     return std::binary_search(members_.begin(), members_.end(), settings_.self);
 }
 
+// A member that has lost its store leaves the placement if another member's store works. It returns when its
+// own store works, or no other member may lead. So a later outage for all moves no partition.
+void Partitions::compare_stores() {
+    const leadership::StoreState store = stores_.state();
+    if (!leadership::fails(store) || members_.empty()) aside_for_store_ = false;
+    if (aside_for_store_ || store != leadership::StoreState::kLost) return;
+    aside_for_store_ = !leadership::member_with_store(statuses()).empty();
+    if (aside_for_store_)
+        log_warning("{}: this sidecar has lost its store of keys, so it hands over its partitions",
+                    settings_.group);
+}
+
 void Partitions::rebalance() {
+    compare_stores();
     roster_->set_status(own_status());
     const bool hand_over_pending = hand_over_next();
     quorum_.loop().schedule(rebalance_timer_, hand_over_pending ? kHandOverPoll : kIdlePoll);
@@ -165,7 +181,8 @@ void Partitions::rebalance() {
 // Begins to hand over one partition that is placed on another member, unless a hand-over is in progress.
 // Returns false if nothing is left to hand over.
 bool Partitions::hand_over_next() {
-    if (members_.empty() || (!is_in_placement() && !failed_ && !reach_.aside)) return false;
+    if (members_.empty() || (!is_in_placement() && !failed_ && !reach_.aside && !aside_for_store_))
+        return false;
     if (std::any_of(candidates_.begin(), candidates_.end(),
                     [](const Candidate* candidate) { return candidate->handing_over(); }))
         return true;

@@ -17,6 +17,7 @@
 
 #include "base/member_timer.h"
 #include "proxy/leadership/roster.h"
+#include "proxy/leadership/store_watch.h"
 
 namespace outrider::proxy {
 
@@ -49,7 +50,8 @@ class Partitions final {
 
     // `candidates` has one entry for each partition, in order, and they must outlive this object. Calls in
     // flight are not cancelled, so `quorum` must be destroyed after this object, before the loop runs again.
-    Partitions(client::Client& quorum, Settings settings, std::vector<Candidate*> candidates);
+    Partitions(client::Client& quorum, const StoreWatch& stores, Settings settings,
+               std::vector<Candidate*> candidates);
 
     // Only a healthy member may lead, and partitions are placed only on such members.
     void set_healthy(bool healthy);
@@ -73,6 +75,7 @@ class Partitions final {
 
   private:
     void rebalance();
+    void compare_stores();
     void compare_division();
     void on_compared(const client::Reply<client::v3::TxnResponse>& reply);
     void watch();
@@ -87,11 +90,13 @@ class Partitions final {
     bool hand_over_next();
 
     client::Client& quorum_;
+    const StoreWatch& stores_;
     const Settings settings_;
     const std::vector<Candidate*> candidates_;
     std::string waits_for_;
     bool healthy_ = false;
     bool failed_ = false;
+    bool aside_for_store_ = false;
     leadership::ReachStatus reach_;
     std::optional<Roster> roster_;      // set once the division matches
     std::vector<std::string> members_;  // sorted names that may lead

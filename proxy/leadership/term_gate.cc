@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/check.h"
 #include "base/log.h"
 
 namespace outrider::proxy {
@@ -46,11 +47,12 @@ void TermGate::step_down_if_outdated(leadership::Candidacy& candidacy, Instant n
     candidacy.outdated(state_.known_token(), now);
 }
 
-// For the requests that wait, a hand-over that began as planned stays planned even if it becomes urgent.
+// For the requests that wait, a hand-over counts as planned unless it began as an urgent one.
 void TermGate::publish_hand_over(std::optional<leadership::HandOver> hand_over, Duration time_max,
                                  Instant now) {
     if (!hand_over) planned_until_.reset();
-    if (hand_over == leadership::HandOver::kPlanned && !planned_until_) planned_until_ = now + time_max;
+    if (hand_over && hand_over != leadership::HandOver::kUrgent && !planned_until_)
+        planned_until_ = now + time_max;
     state_.set_hands_over(planned_until_ && now < *planned_until_);
 }
 
@@ -61,9 +63,13 @@ bool TermGate::reserve(const leadership::Candidacy& candidacy, Duration time, In
     return true;
 }
 
-bool TermGate::wait_for_requests(Duration limit, Instant now) {
+bool TermGate::wait_for_requests(leadership::HandOver kind, const leadership::HandOverLimits& limits,
+                                 Instant now) {
     using Step = leadership::RequestWait::Step;
-    const Step step = request_wait_.step(now, limit);
+    require(state_.term() != nullptr, "requests in flight belong to a term");
+    const leadership::RequestWait::Requests requests{.responses = state_.term()->responses_while_closed,
+                                                     .key_at_stake = state_.term()->keys_at_stake != 0};
+    const Step step = request_wait_.step(now, request_wait_.limit_for(kind, limits, requests, now));
     if (step == Step::kSweep) abort_requests_(AbortScope::kUnsent);
     if (step == Step::kAbort) abort_requests_(AbortScope::kAdmitted);
     return step == Step::kStuck;

@@ -40,9 +40,9 @@ class TermGate {
     bool reserve(const leadership::Candidacy& candidacy, Duration time, Instant now);
     Instant reserved_until() const { return reserved_until_; }
 
-    // Call it often while a hand-over has requests in flight. It aborts the requests after `limit`.
+    // Call it often while a hand-over has requests in flight. It aborts the requests when their time is over.
     // Returns true if a request has survived the abort, so that the lease must be left to expire.
-    bool wait_for_requests(Duration limit, Instant now);
+    bool wait_for_requests(leadership::HandOver kind, const leadership::HandOverLimits& limits, Instant now);
 
     // Counts how often this member has "led", "released" and "lost".
     const std::map<std::string, std::uint64_t>& changes() const { return changes_; }

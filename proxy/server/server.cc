@@ -304,6 +304,8 @@ void Server::activate(std::shared_ptr<const Snapshot> snapshot) {
     certificates_.follow(snapshot_->settings.tls);
     traces_->configure(snapshot_->settings);
     leadership_->configure(snapshot_->settings);
+    for (const config::LeadershipSettings& group : snapshot_->settings.leadership)
+        leadership_->watch_stores(group.name, needed_stores(*snapshot_, group.name));
     leader_poll_.configure(*snapshot_, [this](const std::string& group) {
         const auto leader_states = leadership_->leader_states(group);
         return leader_states.empty() ? nullptr : leader_states.front();

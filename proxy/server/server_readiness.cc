@@ -13,9 +13,8 @@ namespace {
 void add_store_facts(const Snapshot& snapshot, Readiness::Facts& facts) {
     for (const ListenerEntry& listener : snapshot.listeners) {
         for (const RouteEntry& route : listener.routes) {
-            if (!route.idempotency || facts.store_refuses) continue;
+            if (!route.needs_store() || facts.store_refuses) continue;
             const config::IdempotencySettings& keys = *route.settings->idempotency;
-            if (keys.content() || keys.on_store_error == config::OnStoreError::kForward) continue;
             const auto problem = route.idempotency->store->start_problem();
             if (!problem) continue;
             facts.store = "store " + keys.store + " has not worked yet";

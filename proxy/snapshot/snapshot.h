@@ -140,6 +140,12 @@ struct RouteEntry {
     std::shared_ptr<filters::RateLimiter> rate_limiter;
 
     filters::PathRoute path_route;
+
+    // True if the route rejects requests while its store of keys fails.
+    bool needs_store() const {
+        return idempotency && !settings->idempotency->content() &&
+               settings->idempotency->on_store_error != config::OnStoreError::kForward;
+    }
 };
 
 // Says how a listener treats the spelling of a request's path.

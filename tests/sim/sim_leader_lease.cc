@@ -173,7 +173,8 @@ class Holders final : public Progress<LeaseElection> {
 
     void seek_successor(std::size_t who, bool seeks) {
         note(who, seeks ? "seeks a successor" : "seeks no successor");
-        members_[who].process->seek_successor(seeks, local(members_[who]));
+        members_[who].process->seek_successor(
+            seeks ? leadership::Wanted::kAnyMember : leadership::Wanted::kNobody, local(members_[who]));
         settle(who);
     }
 

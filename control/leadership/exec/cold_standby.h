@@ -107,7 +107,7 @@ class ColdStandby {
     Instant wake_at() const;
 
     // True if a wrapper could start the program, or the program of this term has not failed. If the result
-    // becomes false at a leader, an urgent hand-over begins.
+    // becomes false at a leader, a hand-over begins.
     bool may_lead() const;
 
     // True if the program's wrapper got SIGTERM. A planned hand-over then begins.

@@ -29,6 +29,10 @@ constexpr Duration kStepDownBackoffMax = 5min;
 // Without statuses, a failed member campaigns after a vacancy of this length. Any other member takes a vacant
 // Lease much sooner, and the default `hold` covers the wait.
 constexpr Duration kLastResortWait = 1s;
+
+// A member whose store fails campaigns this much later than the others, but before a failed member.
+constexpr Duration kHeadStart = 500ms;
+
 constexpr std::size_t kSeenIdsMax = 256;
 
 // Returns how long a running member may take to respond to a status, or to win a vacant lead.
@@ -52,19 +56,21 @@ Transfers::Decision Transfers::step(const Input& input, Instant now) {
     if (input.token == 0 && !vacant_since_) vacant_since_ = now;
 
     step_down_if_failed(input, now);
+    step_down_without_store(input, now, out);
     respond(input, now, out);
     learn_successor(input, now, out);
     if (own_transfer_) {
         if (auto result = follow_request(input, now)) end_request(std::move(*result), now, out);
     }
     confirms_ = confirmation(input);
-    stands_ = !delays_campaign(input, now);
+    stands_ = !gives_head_start(input, now) && !delays_campaign(input, now);
     return out;
 }
 
 void Transfers::describe(MemberStatus& status) const {
     status.may_lead = status.may_lead && !failed_;
     status.leads = leads_;
+    status.store = store_;
     if (own_transfer_) status.transfer = own_transfer_->request;
     status.reply = reply_;
     status.confirms = confirms_;
@@ -155,10 +161,12 @@ std::optional<TransferResult> Transfers::await_successor(const Input& input, Ins
 }
 
 void Transfers::end_request(TransferResult result, Instant now, Decision& out) {
-    if (own_transfer_->by_operator) {
+    if (own_transfer_->cause == Cause::kCommand) {
         out.result = std::move(result);
     } else if (!result.failure.empty()) {
-        out.warning = "this sidecar got /health/fail, but could not hand over: " + result.failure;
+        out.warning = own_transfer_->cause == Cause::kHealthFail ? "this sidecar got /health/fail"
+                                                                 : "this sidecar has lost its store of keys";
+        out.warning += ", but could not hand over: " + result.failure;
         step_down_backoff_ = std::clamp(2 * step_down_backoff_, kStepDownBackoffMin, kStepDownBackoffMax);
         step_down_at_ = now + step_down_backoff_;
     }
@@ -175,7 +183,30 @@ void Transfers::step_down_if_failed(const Input& input, Instant now) {
     if (!failed_ || own_transfer_ || !input.leads || input.hands_over) return;
     if (!another_may_lead(input) || !deadline_passed(step_down_at_, now)) return;
     begin_request({.waits = true}, input, now);
-    own_transfer_->by_operator = false;
+    own_transfer_->cause = Cause::kHealthFail;
+}
+
+void Transfers::step_down_without_store(const Input& input, Instant now, Decision& out) {
+    if (!failed_ && store_ == StoreState::kWorking) step_down_backoff_ = {};
+    const bool sought = seeks_store_;
+    seeks_store_ = store_ == StoreState::kLost && input.leads && !input.hands_over && !failed_ &&
+                   !own_transfer_ && deadline_passed(step_down_at_, now);
+    if (!seeks_store_) return;
+
+    const std::string to = member_with_store(input.others);
+    const bool found = input.has_statuses ? !to.empty() : sought && input.has_successor;
+    if (!found) return;
+    begin_request({.to = to, .waits = true}, input, now);
+    own_transfer_->cause = Cause::kLostStore;
+    out.warning =
+        "this sidecar has lost its store of keys, so it offers the lead to a member whose store works";
+}
+
+Wanted Transfers::wanted() const {
+    if (own_transfer_)
+        return own_transfer_->cause == Cause::kLostStore ? Wanted::kMemberWithStore : Wanted::kAnyMember;
+    if (failed_) return Wanted::kAnyMember;
+    return seeks_store_ ? Wanted::kMemberWithStore : Wanted::kNobody;
 }
 
 // ---- the leader ----
@@ -250,6 +281,10 @@ std::string Transfers::objection(const Input& input) const {
     const std::string& to = reply_->request.to;
     if (to.empty()) return another_may_lead(input) ? "" : "no other member may lead";
     if (!input.others.contains(to)) return "the leader does not hear " + to;
+    // The target's earlier status may have been old, but the status with its confirmation is not.
+    const bool for_store = requester_ == self_ && wanted() == Wanted::kMemberWithStore;
+    if (for_store && input.others.at(to).store != StoreState::kWorking)
+        return to + " has no working store either";
     return may_lead(to, input)
                ? ""
                : to + " may not lead: it is unhealthy, failed, starting or draining, or has no wrapper";
@@ -352,6 +387,20 @@ bool Transfers::delays_campaign(const Input& input, Instant now) {
     // Without statuses only a vacancy shows that no other member may lead. Requests wait meanwhile.
     const Duration wait = input.has_statuses ? vacancy_limit(lease_) : kLastResortWait;
     return !(vacant_since_ && deadline_passed(*vacant_since_ + wait, now));
+}
+
+// Returns true if this member must not campaign yet, because its store fails and another member's may work.
+bool Transfers::gives_head_start(const Input& input, Instant now) {
+    const bool could_campaign = input.token == 0 && input.willing;
+    head_start_since_ = could_campaign ? std::optional(head_start_since_.value_or(now)) : std::nullopt;
+    if (!fails(store_) || (awaited_ && awaited_->to == self_)) return false;
+
+    const auto is_better = [](const auto& other) {
+        return other.second.may_lead && !fails(other.second.store);
+    };
+    // While a Lease has a holder, this member must stay eligible, or it could not volunteer for a drain.
+    const bool yields = input.has_statuses ? std::ranges::any_of(input.others, is_better) : could_campaign;
+    return yields && !(head_start_since_ && deadline_passed(*head_start_since_ + kHeadStart, now));
 }
 
 // Returns the id of the offer that this member confirms as its target or requester, or 0.

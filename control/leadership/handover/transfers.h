@@ -15,6 +15,9 @@
 // tries again after a refusal. A failed member still campaigns as the last resort, because a failed leader
 // serves clients better than no leader.
 //
+// A leader that has lost its store of keys transfers its lead too, but only to a member whose store works
+// (store_health.h). In an election, a member whose store fails gives the others a short head start.
+//
 // Invariants:
 //   * a request begins at most one hand-over, and only in the term for which it was made
 //   * a request that its requester has cancelled before the offer begins none
@@ -28,6 +31,7 @@
 
 #include "base/random.h"
 #include "base/time.h"
+#include "control/leadership/hand_over.h"
 #include "control/leadership/member_status.h"
 
 namespace outrider::leadership {
@@ -97,6 +101,9 @@ class Transfers {
     // Takes true for /health/fail, and false for /health/ok.
     void set_failed(bool failed);
 
+    // Call it before each step().
+    void set_store(StoreState store) { store_ = store; }
+
     // Makes `to` the target of a hand-over that the caller has begun in its term `token`. If `to` does not
     // take over, this member campaigns after all others. Does nothing during an accepted transfer.
     void name_successor(const std::string& to, Token token);
@@ -122,21 +129,22 @@ class Transfers {
     // Returns the transfer that this member has accepted in its current term, if any.
     std::optional<TransferRequest> accepted() const;
 
-    // True while this member wants a transfer. A backend without statuses must then look for
-    // a successor (Input::has_successor).
-    bool seeks_successor() const { return failed_ || own_transfer_; }
+    // Returns the successor that a backend without statuses must look for (Input::has_successor).
+    Wanted wanted() const;
 
     bool failed() const { return failed_; }
 
   private:
     using Stage = TransferReply::Stage;
 
+    enum class Cause : std::uint8_t { kCommand, kHealthFail, kLostStore };
+
     // Tracks the transfer of which this member is the requester.
     struct OwnRequest {
         TransferRequest request;
         std::string leader;  // when the request began
         bool waits = false;
-        bool by_operator = true;  // false: /health/fail
+        Cause cause = Cause::kCommand;
         bool offered = false;
         bool accepted = false;
         Instant deadline{};
@@ -149,6 +157,7 @@ class Transfers {
     // Acts like follow_request(), once the term for which the request was made has ended.
     std::optional<TransferResult> await_successor(const Input& input, Instant now);
     void step_down_if_failed(const Input& input, Instant now);
+    void step_down_without_store(const Input& input, Instant now, Decision& out);
     void end_request(TransferResult result, Instant now, Decision& out);
 
     // These act for the leader.
@@ -164,6 +173,7 @@ class Transfers {
     // These act for every member.
     void learn_successor(const Input& input, Instant now, Decision& out);
     bool delays_campaign(const Input& input, Instant now);
+    bool gives_head_start(const Input& input, Instant now);
     std::uint64_t confirmation(const Input& input) const;
 
     // Never returns 0, which means no request.
@@ -189,6 +199,10 @@ class Transfers {
     bool failed_ = false;
     Instant step_down_at_{};  // a failed leader's next transfer
     Duration step_down_backoff_{};
+
+    StoreState store_ = StoreState::kUnproven;
+    bool seeks_store_ = false;  // wants a successor with one
+    std::optional<Instant> head_start_since_;
 
     std::optional<TransferReply> reply_;
     // These say which member made the request in reply_, and when that request was offered or refused.

@@ -151,6 +151,14 @@ class PostgresStore final : public Store, private Batcher::Listener {
         const Problem problem = state_->problems.current();
         return StartProblem{.sentence = problem.sentence, .refused = problem.kind == Problem::Kind::kRefused};
     }
+    void probe(const std::function<void(bool passed)>& done) override {
+        if (state_->counts.connected == 0 || batcher_.refusal()) {
+            done(/*passed=*/false);
+            return;
+        }
+        batcher_.submit(call_inspect(Digest{}),
+                        [done](const Reply& reply) { done(std::holds_alternative<Rows>(reply)); });
+    }
     std::uint64_t backlog() const override { return state_->counts.backlog; }
     void set_passwords(const Passwords& passwords) override { state_->password.set(passwords.server); }
 

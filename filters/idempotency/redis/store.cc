@@ -74,6 +74,19 @@ class RedisStore final : public Store, private RedisRouter::Listener {
         return StartProblem{.sentence = router_.problem(router_.shards().front()),
                             .refused = router_.refused()};
     }
+    void probe(const std::function<void(bool passed)>& done) override {
+        const auto passed = std::make_shared<bool>(shared_->format == RedisFormat::kCurrent);
+        const auto ping = [shards = router_.shards()](std::size_t i) {
+            return RedisRequest{
+                .command = redis_command({"PING"}), .slot = shards[i], .may_be_refused = true};
+        };
+        const auto take = [passed](std::size_t, const RedisAnswer& answer) {
+            *passed &= answer.reply != nullptr;
+            return *passed;
+        };
+        const auto finish = [passed, done] { done(*passed); };
+        router_.ask_all({.count = router_.shards().size(), .make = ping, .take = take, .done = finish});
+    }
     std::uint64_t backlog() const override { return shared_->backlog; }
     void set_passwords(const Passwords& passwords) override { shared_->master.set_passwords(passwords); }
 

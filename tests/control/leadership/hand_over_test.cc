@@ -51,6 +51,27 @@ TEST(RequestWait, AbortsBeforeItIsStuckEvenAfterAPause) {
     EXPECT_EQ(wait.step(t0 + 1min, 1s), Step::kAbort);
 }
 
+// Returns when a hand-over aborts. Responses come twice a second for `responds_for`.
+Duration abort_after(HandOver kind, Duration responds_for, Duration key_for) {
+    RequestWait wait;
+    for (Duration time{};; time += 100ms) {
+        const RequestWait::Requests requests{
+            .responses = static_cast<std::uint64_t>(std::min(time, responds_for) / 500ms),
+            .key_at_stake = time <= key_for};
+        const Duration limit = wait.limit_for(kind, {.drain_timeout = 25s}, requests, t0 + time);
+        if (wait.step(t0 + time, limit) == Step::kAbort) return time;
+    }
+}
+
+TEST(RequestWait, ABusyLeaderWaitsOnlyForResponsesOrKeys) {
+    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 0s), 1s);
+    EXPECT_EQ(abort_after(HandOver::kBusy, 4s, 0s), 5s);
+    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 10s), 11s);
+    EXPECT_EQ(abort_after(HandOver::kBusy, 1h, 1h), 25s);
+    EXPECT_EQ(abort_after(HandOver::kPlanned, 0s, 0s), 25s);
+    EXPECT_EQ(abort_after(HandOver::kUrgent, 1h, 1h), 1s);
+}
+
 TEST(HoldClock, AddsUpTheWaitsUntilAPlannedHandOver) {
     HoldClock clock;
     EXPECT_EQ(clock.spent(t0), 0s);

@@ -346,9 +346,9 @@ TEST(Transfers, WithoutStatusesOnlyTheLeaderTransfersAndOnlyToAVolunteer) {
 
     EXPECT_FALSE(transfers.request({}, input, Instant{1s}));
     EXPECT_FALSE(transfers.step(input, Instant{1s}).hands_over);
-    EXPECT_TRUE(transfers.seeks_successor());
+    EXPECT_EQ(transfers.wanted(), Wanted::kAnyMember);
     EXPECT_EQ(transfers.step(input, Instant{3s}).result.value().failure, "no other member may lead");
-    EXPECT_FALSE(transfers.seeks_successor());
+    EXPECT_EQ(transfers.wanted(), Wanted::kNobody);
 
     EXPECT_FALSE(transfers.request({}, input, Instant{4s}));
     EXPECT_FALSE(transfers.step(input, Instant{4s}).hands_over);
@@ -367,7 +367,7 @@ TEST(Transfers, WithoutStatusesAFailedMemberKeepsItsLeadOrStandsAfterASecond) {
                            .leads = true};
     transfers.set_failed(true);
     EXPECT_FALSE(transfers.step(input, Instant{1s}).hands_over);
-    EXPECT_TRUE(transfers.seeks_successor());
+    EXPECT_EQ(transfers.wanted(), Wanted::kAnyMember);
     input.has_successor = true;
     EXPECT_TRUE(transfers.step(input, Instant{2s}).hands_over);
 
@@ -376,6 +376,50 @@ TEST(Transfers, WithoutStatusesAFailedMemberKeepsItsLeadOrStandsAfterASecond) {
     EXPECT_FALSE(transfers.stands());
     transfers.step(vacant, Instant{4s});
     EXPECT_TRUE(transfers.stands());
+}
+
+TEST(Transfers, ALeaderThatHasLostItsStoreHandsOverOnlyToAProvenOne) {
+    constexpr StoreState kStates[] = {StoreState::kUnproven, StoreState::kWorking, StoreState::kFailing,
+                                      StoreState::kLost};
+    for (const StoreState own : kStates) {
+        for (const StoreState other : kStates) {
+            Group group;
+            group["a"].transfers.set_store(own);
+            group["c"].transfers.set_store(other);
+            group.run(1s);
+            const bool moves = own == StoreState::kLost && other == StoreState::kWorking;
+            EXPECT_EQ(group["a"].transfers.accepted().value_or(TransferRequest{}).to, moves ? "c" : "");
+            EXPECT_EQ(group.hands_over, moves);
+        }
+    }
+}
+
+TEST(Transfers, AnOldStatusOfAWorkingStoreMovesNoLead) {
+    Group group;
+    group["c"].transfers.set_store(StoreState::kWorking);
+    group.run(100ms);
+    group["c"].frozen = true;
+    group["c"].transfers.set_store(StoreState::kUnproven);
+    group["a"].transfers.set_store(StoreState::kLost);
+    group.run(100ms);
+    group["c"].frozen = false;
+    group.run(1min);
+    EXPECT_EQ(group.hand_overs, 0);
+}
+
+TEST(Transfers, AMemberWhoseStoreFailsGivesAHeadStartOnlyToABetterOne) {
+    Group group;
+    group["a"].transfers.set_store(StoreState::kFailing);
+    group["b"].transfers.set_store(StoreState::kLost);
+    group.elect("");
+    EXPECT_EQ(group.standing(), "c");
+    group.run(500ms);
+    EXPECT_EQ(group.standing(), "abc");
+
+    group.elect("c");
+    group["c"].transfers.set_store(StoreState::kFailing);
+    group.elect("");
+    EXPECT_EQ(group.standing(), "abc");
 }
 
 }  // namespace

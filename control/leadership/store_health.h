@@ -1,0 +1,65 @@
+// Judges from regular probes whether a member can use its stores of idempotency keys. Pure.
+//
+// A leader whose store is kLost hands over to a member whose store is kWorking. Members notice the beginning
+// and the end of an outage at different times, so both states need kProofTime of equal results.
+//
+// Invariant: if one member is kLost while another is kWorking, then a probe of the second member has passed
+// after the first member's failures began. So an outage for all members moves no lead.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+
+#include "base/time.h"
+
+namespace outrider::leadership {
+
+// These values travel in a MemberStatus.
+enum class StoreState : std::uint8_t {
+    kUnproven = 0,  // also without a store
+    kWorking = 1,
+    kFailing = 2,
+    kLost = 3,
+};
+
+inline bool fails(StoreState state) {
+    return state == StoreState::kFailing || state == StoreState::kLost;
+}
+
+class StoreHealth {
+  public:
+    static constexpr Duration kProbeInterval = std::chrono::seconds(1);
+
+    // This exceeds the longest backoff with which a store reconnects.
+    static constexpr Duration kProofTime = std::chrono::seconds(5);
+
+    // A success counts only this long, because the next probe may hang until a much longer timeout.
+    static constexpr Duration kSuccessLife = std::chrono::seconds(3);
+
+    // Takes the result of the probe that was sent at `began`. Probes must not overlap.
+    void on_probe(bool passed, Instant began) {
+        if (!streak_ || streak_->passed != passed || is_stale(began)) streak_ = {passed, began, began};
+        streak_->last = began;
+    }
+
+    StoreState state(Instant now) const {
+        if (!streak_ || is_stale(now)) return StoreState::kUnproven;
+        const bool proven = streak_->last - streak_->first >= kProofTime;
+        if (streak_->passed) return proven ? StoreState::kWorking : StoreState::kUnproven;
+        return proven ? StoreState::kLost : StoreState::kFailing;
+    }
+
+  private:
+    // Describes the latest probes with equal results.
+    struct Streak {
+        bool passed;
+        Instant first;
+        Instant last;
+    };
+
+    bool is_stale(Instant now) const { return streak_->passed && now >= streak_->last + kSuccessLife; }
+
+    std::optional<Streak> streak_;
+};
+
+}  // namespace outrider::leadership

@@ -1,0 +1,117 @@
+"""A leader whose health checks only time out lets its payments finish before it hands over."""
+import contextlib
+import sys
+
+import pytest
+
+from harness import clock, toml_table
+from harness.busy_group import BusyGroup, begin, digest
+from harness.clock import DEADLINE
+from harness.keyed import Redis, fresh_key
+from harness.sidecar import route, wait_until
+from harness.wrapped import ColdGroup
+
+pytestmark = pytest.mark.slow
+
+# This exceeds both an urgent hand-over and the groups' `hold`.
+LONG = 4
+
+# The program has one thread, and a POST lasts until the file `go` exists.
+ONE_THREAD = """
+import http.server, os, sys, time
+class App(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.wfile.write(b"HTTP/1.0 200 OK\\r\\nContent-Length: 0\\r\\n\\r\\n")
+    def do_POST(self):
+        while not os.path.exists(sys.argv[2] + "/go"):
+            time.sleep(0.05)
+        self.do_GET()
+http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), App).serve_forever()
+"""
+
+
+def key():
+    return [("Idempotency-Key", fresh_key())]
+
+
+def await_hand_over(leader, group="ledger"):
+    wait_until(lambda: f"{group}: this sidecar hands over" in leader.log(None), DEADLINE, "the hand-over")
+
+
+@contextlib.contextmanager
+def hanging_leader(fields, drain_timeout="5m", idempotency=None, **keys):
+    """Yields a leader that hands over, a follower, and the client of a request that hangs at that leader."""
+    with Redis() as redis:
+        group = BusyGroup(redis, drain_timeout=drain_timeout)
+        guarded = {"cluster": "app", "leader_guard": "ledger"}
+        for sidecar in group.sidecars:
+            sidecar.body = sidecar.body.replace(
+                route("ledger", **guarded, idempotency={"store": "keys"}),
+                route("ledger", **guarded, timeout="5m", **keys,
+                      idempotency={"store": "keys", **(idempotency or {})}))
+        with group:
+            leader, follower, _ = group.roles()
+            with begin(follower, "/gated", body=b"payment", fields=fields) as client:
+                wait_until(lambda: leader.ledger.writes)
+                leader.ledger.hangs = True
+                await_hand_over(leader)
+                yield leader, follower, client
+
+
+@pytest.mark.parametrize("on_unknown", ["reject", "reexecute"])
+def test_a_payment_finishes_and_later_ones_wait_for_the_next_leader(on_unknown):
+    fields = key()
+    with (hanging_leader(fields, idempotency={"on_unknown": on_unknown}) as (leader, follower, first),
+          begin(follower, "/", body=b"later", fields=key()) as later):
+        clock.sleep(LONG)
+        assert leader.json("/leader/ledger")["state"] == "releasing" and not leader.ledger.has("/")
+        leader.ledger.gate.set()
+        assert (first.response().body, later.response().body) == (digest(b"payment"), digest(b"later"))
+        retry = follower.get("/gated", method="POST", body=b"payment", fields=fields)
+        assert retry.one("idempotent-replayed") == b"true"
+
+
+@pytest.mark.parametrize("keyed, settings", [
+    pytest.param(False, {}, id="no key"),
+    pytest.param(True, {"idempotency": {"on_unknown": "reexecute"}, "upstream_deduplicates": True},
+                 id="a retry is safe"),
+    pytest.param(True, {"drain_timeout": "3s"}, id="drain.timeout"),
+])
+def test_a_frozen_application_is_given_up(keyed, settings):
+    with hanging_leader(key() if keyed else [], **settings) as (leader, follower, client):
+        wait_until(lambda: leader.json("/leader/ledger")["state"] == "aside", DEADLINE / 2, "the release")
+        assert follower.get("/", method="POST", body=b"later").status == 200
+
+
+def test_a_wrong_status_makes_the_hand_over_urgent():
+    with hanging_leader(key()) as (leader, _, client):
+        leader.ledger.healthy = leader.ledger.hangs = False
+        assert client.response().status == 502
+
+
+def test_requests_without_keys_are_awaited_while_they_keep_finishing():
+    with BusyGroup() as group, contextlib.ExitStack() as stack:
+        leader, follower, _ = group.roles()
+        clients = [stack.enter_context(begin(follower, f"/sleep/{n / 4}")) for n in range(1, 21)]
+        wait_until(lambda: len(leader.ledger.writes) == len(clients))
+        leader.ledger.hangs = True
+        await_hand_over(leader)
+        assert {client.response().status for client in clients} == {200}
+
+
+def test_exec_stops_a_busy_program_only_after_its_payment():
+    with Redis() as redis:
+        group = ColdGroup(lambda port, shared: [sys.executable, "-c", ONE_THREAD, port, shared])
+        for member in group.members:
+            member.body = member.body.replace(
+                route(cluster="app", leader_guard="app"),
+                route(cluster="app", leader_guard="app", timeout="5m", idempotency={"store": "keys"}))
+            member.body += toml_table("[store.keys]", {"url": redis.url})
+        with group:
+            leader = group.leader()
+            with begin(leader, "/", fields=key()) as client:
+                await_hand_over(leader, "app")
+                clock.sleep(LONG)
+                (group.shared / "go").touch()
+                assert client.response().status == 200
+            group.leader(besides=[leader])

@@ -1,0 +1,92 @@
+"""A leader that has lost its store of keys gives way, but only to a member whose store works."""
+import contextlib
+
+import pytest
+
+from harness import clock, toml_table
+from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
+from harness.clock import DEADLINE
+from harness.far_link import BreakableLink
+from harness.keyed import Redis, fresh_key
+from harness.ledger_group import Group, led_by, post, settle, shares, token_of
+from harness.postgres import Postgres
+from harness.sidecar import route, wait_until
+
+pytestmark = pytest.mark.slow
+
+# A leader has noticed the loss of its store by then.
+OUTAGE = 10
+
+
+@contextlib.contextmanager
+def group_on(store, idempotency=None, **settings):
+    """Yields a group in which each sidecar reaches the store through its own `link`."""
+    with contextlib.ExitStack() as stack:
+        server = stack.enter_context(store())
+        url = server.url if store is Redis else server.url()
+        group = Group(hold="20s", **settings)
+        guarded = {"cluster": "app", "leader_guard": "ledger"}
+        for sidecar in group.sidecars:
+            sidecar.link = stack.enter_context(BreakableLink(server.port))
+            keyed = route("ledger", **guarded, idempotency={"store": "keys", **(idempotency or {})})
+            sidecar.body = sidecar.body.replace(route("ledger", **guarded), keyed)
+            sidecar.body += toml_table("[store.keys]",
+                                       {"url": url.replace(f":{server.port}", f":{sidecar.link.port}")})
+        yield stack.enter_context(group)
+
+
+def pay(sidecar):
+    return post(sidecar, b"payment", fields=[("Idempotency-Key", fresh_key())]).status
+
+
+@pytest.mark.parametrize("store", [Redis, Postgres])
+@on_backends(MEMBERS, OUTRIDER_NODE.marked("nightly"))
+def test_the_lead_goes_to_the_only_member_with_a_store(quorum, store):
+    with group_on(store, quorum=quorum) as group:
+        leader, other, good = settle(group)
+        leader.link.cut()
+        other.link.cut()
+        assert group.leader(besides=[leader]) is good
+        assert [pay(sidecar) for sidecar in group.sidecars] == [200] * 3
+        assert "has lost its store of keys" in leader.log(None)
+
+        # No election waits for a member with a store.
+        good.kill()
+        group.leader(besides=[good])
+
+
+@pytest.mark.parametrize("store", [Redis, pytest.param(Postgres, marks=pytest.mark.nightly)])
+def test_an_outage_for_all_moves_no_lead_although_the_leader_reconnects_last(store):
+    with group_on(store) as group:
+        leader, *followers = settle(group)
+        token = token_of(leader)
+        clock.sleep(5)  # the followers' stores are proven
+        for sidecar in group.sidecars:
+            sidecar.link.cut()
+        clock.sleep(OUTAGE)
+        for sidecar in followers:
+            sidecar.link.heal()
+        clock.sleep(0.5)
+        leader.link.heal()
+        clock.sleep(OUTAGE)
+        assert (token_of(leader), pay(leader)) == (token, 200)
+
+
+def test_a_store_does_not_count_if_its_route_forwards_without_it():
+    with group_on(Redis, {"on_store_error": "forward"}) as group:
+        leader, *_ = settle(group)
+        token = token_of(leader)
+        leader.link.cut()
+        clock.sleep(OUTAGE)
+        assert (token_of(leader), pay(leader)) == (token, 200)
+
+
+@on_backends(OUTRIDER_NODE)
+def test_partitions_leave_a_member_without_a_store_and_return(quorum):
+    with group_on(Redis, quorum=quorum, partitions=6, partition_by="header:X-Account") as group:
+        wait_until(lambda: shares(group.sidecars) == [2, 2, 2], DEADLINE, "even shares", 0.1)
+        member = group.sidecars[0]
+        member.link.cut()
+        wait_until(lambda: shares(group.sidecars[1:]) == [3, 3], DEADLINE, "the hand-overs", 0.1)
+        member.link.heal()
+        wait_until(lambda: len(led_by(member)) == 2, DEADLINE, "the return", 0.1)

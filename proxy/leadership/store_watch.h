@@ -1,0 +1,46 @@
+// Probes the stores of keys that one group's leader needs. This is the I/O shell around
+// leadership::StoreHealth. Runs on the main thread.
+//
+// Leaders and followers send the same probes, and the results of requests do not count. Only a leader writes,
+// so a store that refuses all writes would otherwise look better at each follower.
+#pragma once
+
+#include <cstddef>
+#include <memory>
+#include <vector>
+
+#include "base/member_timer.h"
+#include "base/uv/loop.h"
+#include "control/leadership/store_health.h"
+#include "filters/idempotency/store.h"
+
+namespace outrider::proxy {
+
+class StoreWatch {
+  public:
+    using Stores = std::vector<std::shared_ptr<idempotency::Store>>;
+
+    explicit StoreWatch(uv::Loop& loop) : loop_(loop) {}
+
+    // Replaces the stores. An empty list ends the probes.
+    void watch(Stores stores);
+
+    leadership::StoreState state() const { return findings_->health.state(uv::read_boot_clock()); }
+
+  private:
+    // A store may call back after the watch has ended, so the callbacks share only this part.
+    struct Findings {
+        leadership::StoreHealth health;
+        std::size_t pending = 0;
+        bool all_passed = true;
+    };
+
+    void probe();
+
+    uv::Loop& loop_;
+    Stores stores_;
+    std::shared_ptr<Findings> findings_ = std::make_shared<Findings>();
+    MemberTimer<&StoreWatch::probe> probe_timer_{*this};
+};
+
+}  // namespace outrider::proxy
