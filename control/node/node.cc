@@ -112,6 +112,7 @@ void Node::step(raft::Event event) {
 
 void Node::carry_out(raft::Effects effects) {
     if (effects.hard_state) hard_state_write_ = *effects.write;
+    disk_watch_.on_step(effects, core_->commit_index(), loop_.now());
     storage_->write(effects);
 
     for (raft::Message& message : effects.send) {
@@ -171,11 +172,23 @@ void Node::on_role(const raft::RoleChange& change) {
 void Node::on_durable(raft::WriteId last) {
     if (failed_ || closed_) return;
     durable_ = last;
+    disk_watch_.on_durable(last, loop_.now());
     while (!deferred_messages_.empty() && deferred_messages_.front().after <= durable_) {
         send_raft_message(std::move(deferred_messages_.front().message));
         deferred_messages_.pop_front();
     }
     step(raft::Persisted{last});
+}
+
+void Node::check_disk() {
+    const bool lagged = std::exchange(disk_lags_, disk_watch_.lags(loop_.now()));
+    if (disk_lags_ && !lagged)
+        log_warning(
+            "this node's disk is far behind the other nodes' disks, so the node is unready{}; check the disk "
+            "of control.data",
+            leads() ? " and hands over the leadership" : "");
+    if (lagged && !disk_lags_) log_info("this node's disk has caught up");
+    if (disk_lags_ && leads() && !on_handed_over_) hand_over([] {});
 }
 
 void Node::schedule_timers() {

@@ -39,6 +39,7 @@
 #include "base/metrics/metrics.h"
 #include "config/settings/control.h"
 #include "control/node/contact_tracker.h"
+#include "control/node/disk_watch.h"
 #include "control/node/environment/environment.h"
 #include "control/node/peers/bootstrap.h"
 #include "control/node/read_rounds.h"
@@ -150,6 +151,9 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void request_contacts();
 
     Contacts contacts() const { return contact_tracker_.contacts(members(), core_->leader()); }
+
+    // True while this node's disk is far behind those of a majority (disk_watch.h).
+    bool disk_lags() const { return disk_lags_; }
 
     // Writes the store to an unlinked file, and passes the file or a failure to `done`. Returns false, and
     // never calls `done`, if a snapshot or backup is in progress or the node has stopped.
@@ -283,6 +287,7 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     void on_lease_tell(const proto::LeaseTell& tell);
     void refuse(std::uint64_t sequence, const api::Problem& problem);
     void on_housekeeping();
+    void check_disk();
 
     // node_members.cc: changes of members
     raft::Outcome append_member_change(raft::ChangeMembership change);
@@ -364,6 +369,9 @@ class Node final : private PeersHandler, private StorageHandler, private TurnHan
     std::map<std::uint64_t, std::int64_t> lease_results_;
 
     std::function<void()> on_handed_over_;
+
+    DiskWatch disk_watch_{settings_.election_timeout};
+    bool disk_lags_ = false;  // as of the last housekeeping
 
     MemberTimer<&Node::tick> raft_timer_{*this};
     MemberTimer<&Node::expire_leases> lease_expiry_timer_{*this};

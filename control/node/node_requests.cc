@@ -351,6 +351,7 @@ void Node::on_housekeeping() {
 
     // A message to or from the leader may have been lost.
     if (!leads()) retry_reads(settings_.election_timeout);
+    check_disk();
     promote_caught_up_learner();
     age_sessions();
     compact_history();

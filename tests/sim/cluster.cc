@@ -95,6 +95,7 @@ Summary Cluster::run() {
                                  " s after everything healed " + application_.waiting_for();
         }
     }
+    if (!summary_.violation && profile_.stall != 0 && random_.below(4) == 0) hang_leaders_disk();
     summary_.ended = now_;
     summary_.leaders = invariants_.leaders();
     summary_.commits = invariants_.committed().value;

@@ -11,7 +11,8 @@
 //   clients   belong to the Application
 //
 // The invariants of consensus and of the application are checked after every step of a node. Once the faults
-// have ended, all unfinished work must complete.
+// have ended, all unfinished work must complete. In some runs the leader's disk then hangs for good, and
+// another node must take over.
 #pragma once
 
 #include <cstdint>
@@ -189,6 +190,7 @@ class Cluster {
     void one_way();
     void pause();
     void stall();
+    void hang_leaders_disk();
     void reset();
     void reset_link(std::uint32_t a, std::uint32_t b);
     void transfer();

@@ -168,6 +168,32 @@ void Cluster::stall() {
     if (trace_) note(id, "its disk stalls");
 }
 
+// Runs until another node has applied an entry as the leader. No other fault may help that node.
+void Cluster::hang_leaders_disk() {
+    const auto sick = some_leader();
+    if (!sick) return;
+    const raft::Term term = core(*sick).term();
+    const raft::ConfigurationRef members = core(*sick).log().configuration();
+    if (members->voters() < 3) return;
+
+    // The slowest disks of a profile need several election timeouts for each sync.
+    const Instant deadline = now_ + 30s + 100 * profile_.options.election_timeout;
+    nodes_[*sick].stalled_until = deadline + 1h;
+    if (trace_) note(*sick, "its disk hangs");
+    propose(*sick, application_.noop_command());
+
+    const auto has_taken_over = [&](std::uint32_t id) {
+        return core(id).role() == raft::Role::kLeader && core(id).log().term(core(id).applied_index()) > term;
+    };
+    Event event;
+    while (!summary_.violation && std::ranges::none_of(running(), has_taken_over) && next(event)) {
+        now_ = event.at;
+        handle(event);
+        check();
+        if (now_ > deadline) summary_.violation = "no node took over from a leader whose disk hangs";
+    }
+}
+
 // The victim loses one or all of its connections, although no node has crashed.
 void Cluster::reset() {
     const std::uint32_t id = victim();

@@ -19,7 +19,10 @@ class ReadinessCheck final : private Request, private Timer {
     ~ReadinessCheck() override { node_.forget(*this); }
 
     // Returns why the node is not ready, or "" if it is ready.
-    std::string obstacle() const { return readiness_.obstacle(loop_.now(), node_.contacts()); }
+    std::string obstacle() const {
+        if (node_.disk_lags()) return "this node's disk is far behind the other nodes' disks";
+        return readiness_.obstacle(loop_.now(), node_.contacts());
+    }
 
   private:
     void on_timeout(Instant now) override;

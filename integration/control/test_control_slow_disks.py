@@ -1,0 +1,62 @@
+"""A node whose disk is far behind the others neither leads nor is ready."""
+import pytest
+
+from harness.clock import DEADLINE
+from harness.faulty_disk import FaultyDisk
+from harness.quorum import ControlNode, Quorum
+from harness.sidecar import wait_until
+
+pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
+
+
+class NodeOnFaultyDisk(ControlNode):
+    def __init__(self, *arguments, **settings):
+        super().__init__(*arguments, **settings)
+        self.disk = FaultyDisk(self.data, self.directory)
+
+    def command(self):
+        return ["env", *(f"{name}={value}" for name, value in self.disk.preloaded().items()),
+                *super().command()]
+
+
+def await_readiness(node, status):
+    wait_until(lambda: node.get("/ready")[0] == status, DEADLINE, f"{status} from /ready", 0.05)
+
+
+@pytest.fixture
+def quorum():
+    nodes = Quorum(kind=NodeOnFaultyDisk, election_timeout="1s")
+    try:
+        for node in nodes.start().nodes:
+            await_readiness(node, 200)
+        yield nodes
+    finally:
+        for node in nodes.nodes:
+            node.disk.heal()
+        nodes.stop()
+
+
+@pytest.mark.parametrize("leads", [True, False])
+def test_a_node_whose_disk_hangs_stands_aside_until_it_has_caught_up(quorum, leads):
+    sick = quorum.leader() if leads else quorum.followers()[0]
+    others = [node for node in quorum.nodes if node is not sick]
+    sick.disk.hang_syncs()
+    others[0].put("a", "1")
+    await_readiness(sick, 503)
+    assert b"disk is far behind" in sick.get("/ready")[1]
+    sick.wait_for_log("unready and hands over" if leads else "unready; check the disk")
+    quorum.leader(among=others).put("a", "2")
+    sick.disk.heal()
+    await_readiness(sick, 200)
+    assert sick.range("a") == {"a": "2"}
+
+
+def test_similarly_slow_disks_cause_no_election(quorum):
+    leader = quorum.leader()
+    term = leader.status()["raftTerm"]
+    for node in quorum.nodes:
+        node.disk.delay_syncs(2.2 if node is leader else 1)
+    for number in range(3):
+        leader.put("a", str(number))
+    assert leader.status()["raftTerm"] == term
+    assert not any("far behind" in node.log(None) for node in quorum.nodes)
