@@ -1,15 +1,18 @@
 """A quorum is closed to clients and peers without its secret (docs/reference/quorum.md, "The secret")."""
 import contextlib
+import ctypes
 import json
 import os
 import pathlib
 import re
 import socket
+import struct
 
 import pytest
 
 from harness import free_port, toml_table
 from harness.clock import DEADLINE
+from harness.far_link import FarLink
 from harness.pki import LEDGER, tls_section
 from harness.quorum import QUORUM_SECRET, ControlNode, Quorum, text, token_field
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
@@ -230,3 +233,41 @@ def test_rolling_restarts_close_a_quorum_and_change_its_secret():
         assert codes() == {None}
         restart(OTHER, secret=[OTHER])
         assert codes() == {16}
+
+
+class Forger(FarLink):
+    """A relay without the secret. It turns each frame that `chooses` accepts into "you lost your log"."""
+    LOST_LOG = b"\x12\x02\x10\x01"
+
+    def __init__(self, to, chooses):
+        self.chooses, self.forged = chooses, 0
+        self.checksum = ctypes.CDLL("libxxhash.so.0").XXH3_64bits
+        super().__init__(to, round_trip=0, rate=0)
+
+    def _carry(self, source, sink):
+        with contextlib.suppress(OSError), source.makefile("rb") as stream:
+            while header := stream.read(8):
+                payload = stream.read(int.from_bytes(header[:4], "little"))
+                if self.chooses(payload):
+                    payload += self.LOST_LOG
+                    self.forged += 1
+                checksum = self.checksum(payload, ctypes.c_size_t(len(payload)))
+                sink.sendall(struct.pack("<Ii", len(payload), checksum) + payload)
+            sink.shutdown(socket.SHUT_WR)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("target, kind", [pytest.param(0, b"\x12", id="a reflected refusal"),
+                                          pytest.param(1, b"\x1a", id="a ping after the handshake")])
+def test_a_stranger_at_a_peers_address_stops_no_node(target, kind):
+    quorum = Quorum(2, secret=QUORUM_SECRET)
+    with Forger(quorum.nodes[target].peer_port, lambda payload: payload.startswith(kind)) as stranger:
+        # Only the first node can dial.
+        quorum.peers.update({"core-0": f"127.0.0.1:{free_port()}", "core-1": f"127.0.0.1:{stranger.port}"})
+        try:
+            for one in quorum.nodes:
+                one.start()
+            wait_until(lambda: stranger.forged >= 4 or len(quorum.alive()) < 2, DEADLINE, "forged frames")
+            assert quorum.alive() == quorum.nodes
+        finally:
+            quorum.stop()

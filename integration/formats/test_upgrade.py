@@ -1,4 +1,4 @@
-"""Upgrades two replicas under load, one after the other.
+"""Upgrades replicas, a group and a quorum, one process after the other.
 
 OUTRIDER_PREVIOUS_BIN names the program of the previous release.
 """
@@ -7,14 +7,19 @@ import concurrent.futures
 import contextlib
 import itertools
 import os
+import signal
 import subprocess
 import threading
 
 import pytest
 
 from harness import not_applicable
+from harness.backends import MEMBERS, OUTRIDER_NODE
 from harness.built import PROGRAM
+from harness.clock import DEADLINE
 from harness.keyed import SHARED, StoreKind, keyed_body, listed, post, store_page
+from harness.ledger_group import Group, ctl, settle
+from harness.quorum import QUORUM_SECRET, Quorum
 from harness.sidecar import Sidecar, app, wait_until
 
 PREVIOUS = os.environ.get("OUTRIDER_PREVIOUS_BIN")
@@ -80,3 +85,37 @@ def test_no_payment_fails_and_none_doubles(kind, on_unknown):
         print(f"{kind}: {len(paid)} payments, each sent three times")
         assert collections.Counter(booked) == {key.encode(): 1 for key in paid}
         assert not listed(replicas[0], "--state", "unknown") and store_page(replicas[0])["identity"]
+
+
+def test_a_quorum_with_a_secret_stays_whole():
+    quorum = Quorum(secret=QUORUM_SECRET)
+    for node in quorum.nodes:
+        node.program = PREVIOUS
+    try:
+        for node in quorum.start().nodes:
+            node.stop_keeping_data()
+            node.program = PROGRAM
+            node.start()
+            wait_until(lambda: all(one.metric("outrider_control_peers_connected") == 2
+                                   for one in quorum.nodes), DEADLINE, "all connections")
+            node.put("last", node.node_name)
+            assert all(one.range("last") == {"last": node.node_name} for one in quorum.nodes)
+    finally:
+        quorum.stop()
+
+
+@pytest.mark.parametrize("backend", [MEMBERS, OUTRIDER_NODE], ids=lambda backend: backend.name)
+def test_each_member_of_a_mixed_group_can_lead(backend):
+    with backend.running() as quorum:
+        group = Group(lease=None, hold="20s", quorum=quorum)
+        for sidecar in group.sidecars:
+            sidecar.program = PREVIOUS
+        with group:
+            for sidecar in group.sidecars:
+                sidecar.signal(signal.SIGTERM)
+                assert sidecar.wait() == 0
+                sidecar.program = PROGRAM
+                group.start(sidecar)
+                for target in group.sidecars:
+                    assert ctl(settle(group)[0], "transfer", "ledger", "--to", target.member).returncode == 0
+                    assert [post(one).status for one in group.sidecars] == [200] * 3

@@ -55,6 +55,7 @@ class ControlNode(Process):
     """One `outrider control`. Its data outlives its process."""
 
     name = "control"
+    program = PROGRAM
     host = "127.0.0.1"  # all ports listen here
     # A busy machine must not cause an election. Tests about elections set a shorter time.
     election_timeout = "2s"
@@ -73,7 +74,7 @@ class ControlNode(Process):
     def command(self):
         self.config.write_text(toml_table("[control]", self.settings)
                                + toml_table("[log]", {"level": "debug"}))
-        return [PROGRAM, "control", "-c", str(self.config)]
+        return [self.program, "control", "-c", str(self.config)]
 
     def ready(self):
         try:

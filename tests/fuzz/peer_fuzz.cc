@@ -40,7 +40,20 @@ std::vector<std::string> read(std::string_view bytes, std::size_t piece, std::st
     return out;
 }
 
+PeerProof acceptor_after_handshake() {
+    PeerProof dialler({"secret"}, /*allow_anonymous=*/false, /*dials=*/true);
+    PeerProof acceptor({"secret"}, /*allow_anonymous=*/false, /*dials=*/false);
+    for (PeerProof* sender : {&dialler, &acceptor, &dialler}) {
+        control::node::Frame frame;
+        sender->sign(frame);
+        (sender == &dialler ? acceptor : dialler).check(frame);
+    }
+    return acceptor;
+}
+
 void use(const std::string& payload) {
+    static PeerProof connected = acceptor_after_handshake();
+    require(!connected.unseal(payload), "no payload passes without the key");
     control::node::Frame frame;
     if (!frame.ParseFromString(payload)) return;
     static const std::vector<std::string> secrets{"secret"};

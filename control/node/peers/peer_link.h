@@ -82,7 +82,7 @@ class Peers::Link final : public uv::TcpStream {
         if (outgoing_.empty()) owner_.unsent_.push_back(this);
         const std::size_t at = outgoing_.size();
         outgoing_.resize(at + kPeerFrameHeaderBytes);
-        frame.AppendToString(&outgoing_);
+        proof_.seal(frame, outgoing_);
         seal_frame(outgoing_, at);
         if (outgoing_.size() > kLinkFlushBytes) send_queued();
     }
@@ -178,7 +178,12 @@ class Peers::Link final : public uv::TcpStream {
                 return;
             }
             if (!*payload) return;
-            if (!handle_frame(**payload)) return;
+            const std::optional<std::string_view> content = proof_.unseal(**payload);
+            if (!content) {
+                end("a frame's MAC is wrong: something between the two nodes changes their traffic");
+                return;
+            }
+            if (!handle_frame(*content)) return;
         }
     }
 

@@ -1,33 +1,58 @@
 #include "control/node/peers/peer_proof.h"
 
+#include <algorithm>
+
 #include <fmt/format.h>
+#include <openssl/crypto.h>
 #include <openssl/rand.h>
 
 #include "base/check.h"
+#include "base/secret.h"
 #include "base/sha256.h"
 
 namespace outrider::node {
 
+namespace {
+
+// Outrider 0.5 accepts only nonces of this size, so the prefix replaces random bytes.
 constexpr int kNonceBytes = 16;
+constexpr std::string_view kNoncePrefix = "or/2";
+
+std::string digest_bytes(const Sha256::Digest& digest) {
+    return {digest.begin(), digest.end()};
+}
+
+}  // namespace
 
 PeerProof::PeerProof(const std::vector<std::string>& secrets, bool allow_anonymous, bool dials)
     : secrets_(secrets), allow_anonymous_(allow_anonymous), dials_(dials), own_nonce_(kNonceBytes, '\0') {
     require(RAND_bytes(reinterpret_cast<unsigned char*>(own_nonce_.data()), kNonceBytes) == 1,
             "the system gives random bytes");
+    std::ranges::copy(kNoncePrefix, own_nonce_.begin());
 }
 
-std::string PeerProof::proofs(const proto::Frame& frame, bool of_dialler) const {
-    const std::string nonces = dials_ ? own_nonce_ + other_nonce_ : other_nonce_ + own_nonce_;
-    return proofs_of(secrets_, fmt::format("outrider quorum peer {} {} {} {}", of_dialler,
-                                           static_cast<int>(frame.body_case()), frame.hello().to(), nonces));
+bool PeerProof::peer_is_current() const {
+    return other_nonce_.starts_with(kNoncePrefix);
 }
 
-void PeerProof::sign(proto::Frame& frame) const {
-    if (secrets_.empty()) return;
+std::string PeerProof::proven_text(proto::Frame frame, bool of_dialler) const {
+    if (!peer_is_current())
+        return fmt::format("outrider quorum peer {} {} {} {}", of_dialler,
+                           static_cast<int>(frame.body_case()), frame.hello().to(), nonces());
+    frame.clear_nonce();
+    frame.clear_proofs();
+    return fmt::format("outrider quorum handshake {} {} {}", of_dialler, nonces(), frame.SerializeAsString());
+}
+
+void PeerProof::sign(proto::Frame& frame) {
+    const bool gets_mac = proofs_sent_ && !key_.empty();
+    if (secrets_.empty() || gets_mac) return;
     frame.set_nonce(own_nonce_);
     // A stranger that dials gets no proof against which to test guesses.
     const bool proofs_are_due = dials_ ? !other_nonce_.empty() : proven_;
-    if (proofs_are_due) frame.set_proofs(proofs(frame, dials_));
+    if (!proofs_are_due) return;
+    frame.set_proofs(proofs_of(secrets_, proven_text(frame, dials_)));
+    proofs_sent_ = true;
 }
 
 PeerProof::Step PeerProof::check(const proto::Frame& frame) {
@@ -36,8 +61,45 @@ PeerProof::Step PeerProof::check(const proto::Frame& frame) {
         other_nonce_ = frame.nonce();
         return Step::kAnswerNonce;
     }
-    proven_ = share_a_proof(frame.proofs(), proofs(frame, !dials_));
+
+    const std::string text = proven_text(frame, !dials_);
+    const auto common = std::ranges::find_if(secrets_, [&](const std::string& secret) {
+        return share_a_proof(frame.proofs(), proofs_of({&secret, 1}, text));
+    });
+    proven_ = common != secrets_.end();
+    if (proven_ && peer_is_current()) {
+        secrets_ = {std::string(bare_secret(*common))};
+        key_ = digest_bytes(hmac_sha256(secrets_.front(), "outrider quorum key " + nonces()));
+    }
     return proven_ || allow_anonymous_ ? Step::kAccept : Step::kRefuse;
+}
+
+// The content is hashed first, so that a large frame need not be copied.
+std::string PeerProof::mac(bool of_dialler, std::uint64_t number, std::string_view content) const {
+    Sha256 hash;
+    hash.add(content);
+    return digest_bytes(
+        hmac_sha256(key_, fmt::format("{} {} {}", of_dialler, number, digest_bytes(hash.finish()))));
+}
+
+void PeerProof::seal(const proto::Frame& frame, std::string& out) {
+    const std::size_t at = out.size();
+    frame.AppendToString(&out);
+    // The dialler learns the key only from the acceptor's proof, so that frame has no MAC.
+    if (key_.empty() || !frame.proofs().empty()) return;
+    ++sealed_;
+    out += mac(dials_, sealed_, std::string_view(out).substr(at));
+}
+
+std::optional<std::string_view> PeerProof::unseal(std::string_view payload) {
+    if (key_.empty()) return payload;
+    if (payload.size() < Sha256::kBytes) return std::nullopt;
+    const std::string_view content = payload.substr(0, payload.size() - Sha256::kBytes);
+    ++unsealed_;
+    const std::string expected = mac(!dials_, unsealed_, content);
+    if (CRYPTO_memcmp(expected.data(), payload.data() + content.size(), expected.size()) != 0)
+        return std::nullopt;
+    return content;
 }
 
 }  // namespace outrider::node

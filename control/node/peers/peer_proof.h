@@ -3,11 +3,22 @@
 //   dialler:  its first frame, with a nonce       acceptor: a frame with only a nonce
 //   dialler:  the same frame, with proofs         acceptor: its response, with proofs
 //
-// A proof covers both nonces, the sender's role, the kind of frame and the dialled node. So a proof is
-// useless on any other connection. A node without a secret ignores the nonce, and responds at once.
+// A proof covers both nonces, the sender's role and the whole frame. So a proof is useless on any other
+// connection. A node without a secret ignores the nonce, and responds at once.
+//
+// The dialler offers a proof for each secret, and the acceptor proves only the secret that it has chosen.
+// Both derive a key from that secret and the nonces. Each later payload ends with a MAC over its direction,
+// its number and its content, so no frame can be changed, inserted, repeated or left out.
+//
+// Outrider 0.5 sends no MACs, and its proof covers only the kind of frame and the dialled node. A newer node
+// announces itself with a prefix in its nonce. The old proof covers the nonces too, so a stranger who removes
+// that prefix only breaks the handshake.
 #pragma once
 
+#include <cstdint>
+#include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "control/node/environment/wire.h"
@@ -28,26 +39,43 @@ class PeerProof {
         kRefuse,
     };
 
-    // `secrets` must outlive this object. With `allow_anonymous`, a peer without a valid proof is accepted
+    // With `allow_anonymous`, a peer without a valid proof is accepted
     // too. `dials` is true at the end that opened the connection.
     PeerProof(const std::vector<std::string>& secrets, bool allow_anonymous, bool dials);
 
     // Adds this end's nonce to an outgoing handshake frame, and its proofs once they are due.
-    void sign(proto::Frame& frame) const;
+    void sign(proto::Frame& frame);
 
     // Checks an incoming handshake frame, and returns what to do next. Without secrets, it
     // accepts every frame.
     Step check(const proto::Frame& frame);
 
-  private:
-    std::string proofs(const proto::Frame& frame, bool of_dialler) const;
+    // Appends the frame to `out` as a payload, with its MAC if one is due.
+    void seal(const proto::Frame& frame, std::string& out);
 
-    const std::vector<std::string>& secrets_;
+    // Returns the payload without its MAC, or nullopt if that MAC is wrong. Pass each payload when it
+    // arrives.
+    std::optional<std::string_view> unseal(std::string_view payload);
+
+  private:
+    bool peer_is_current() const;
+    std::string nonces() const { return dials_ ? own_nonce_ + other_nonce_ : other_nonce_ + own_nonce_; }
+    std::string proven_text(proto::Frame frame, bool of_dialler) const;
+    std::string mac(bool of_dialler, std::uint64_t number, std::string_view content) const;
+
+    // After a current peer's proof, only the common secret is left.
+    std::vector<std::string> secrets_;
+
     const bool allow_anonymous_;
     const bool dials_;
     bool proven_ = false;
     std::string own_nonce_;
     std::string other_nonce_;
+    bool proofs_sent_ = false;
+
+    std::string key_;  // empty: no MACs
+    std::uint64_t sealed_ = 0;
+    std::uint64_t unsealed_ = 0;
 };
 
 }  // namespace outrider::node

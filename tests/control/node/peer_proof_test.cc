@@ -2,12 +2,14 @@
 
 #include <gtest/gtest.h>
 
+#include "base/sha256.h"
+
 namespace outrider::node::peer_proof_test {
 namespace {
 
 using Step = PeerProof::Step;
 
-proto::Frame hello_from(const PeerProof& sender) {
+proto::Frame hello_from(PeerProof& sender) {
     proto::Frame frame;
     frame.mutable_hello()->set_to(7);
     sender.sign(frame);
@@ -41,6 +43,84 @@ TEST_F(PeerProofs, CannotBeReflectedReplayedOrRedirected) {
     EXPECT_EQ(later.check(frame), Step::kRefuse);
     frame.mutable_hello()->set_to(8);
     EXPECT_EQ(acceptor_.check(frame), Step::kRefuse);
+}
+
+TEST_F(PeerProofs, CoverTheWholeFrame) {
+    ASSERT_EQ(acceptor_.check(hello_from(dialler_)), Step::kAccept);
+    proto::Frame refusal;
+    refusal.mutable_reject()->set_reason("the same id");
+    acceptor_.sign(refusal);
+    proto::Frame forged = refusal;
+    forged.mutable_reject()->set_cause(proto::Reject::LOST_LOG);
+    EXPECT_EQ(dialler_.check(forged), Step::kRefuse);
+    EXPECT_EQ(dialler_.check(refusal), Step::kAccept);
+}
+
+std::string ping_from(PeerProof& sender) {
+    proto::Frame frame;
+    frame.mutable_ping();
+    std::string payload;
+    sender.seal(frame, payload);
+    return payload;
+}
+
+TEST_F(PeerProofs, LaterFramesCannotBeChangedReflectedSkippedOrRepeated) {
+    const std::string plain = ping_from(dialler_);
+    ASSERT_EQ(acceptor_.check(hello_from(dialler_)), Step::kAccept);
+    ASSERT_EQ(dialler_.check(hello_from(acceptor_)), Step::kAccept);
+    const std::string first = ping_from(dialler_);
+    const std::string second = ping_from(dialler_);
+    for (std::size_t i = 0; i < first.size(); ++i) {
+        std::string changed = first;
+        changed[i] ^= 1;
+        EXPECT_FALSE(PeerProof(acceptor_).unseal(changed)) << i;
+    }
+    EXPECT_FALSE(PeerProof(acceptor_).unseal(plain));
+    EXPECT_FALSE(PeerProof(acceptor_).unseal(second));
+    EXPECT_FALSE(PeerProof(dialler_).unseal(first));
+    EXPECT_EQ(acceptor_.unseal(first), plain);
+    EXPECT_FALSE(PeerProof(acceptor_).unseal(first));
+    EXPECT_EQ(acceptor_.unseal(second), plain);
+    EXPECT_EQ(dialler_.unseal(ping_from(acceptor_)), plain);
+}
+
+TEST_F(PeerProofs, EachConnectionAgreesOnItsOwnKeyWhateverTheOrderOfTheSecrets) {
+    PeerProof dialler({"a\n", "b\n"}, false, true);
+    PeerProof acceptor({"b", "a"}, false, false);
+    for (const Step step : {Step::kAnswerNonce, Step::kAccept}) {
+        ASSERT_EQ(acceptor.check(hello_from(dialler)), step);
+        ASSERT_EQ(dialler.check(hello_from(acceptor)), step);
+    }
+    const std::string ping = ping_from(dialler);
+    EXPECT_TRUE(acceptor.unseal(ping));
+    ASSERT_EQ(acceptor_.check(hello_from(dialler_)), Step::kAccept);
+    EXPECT_FALSE(acceptor_.unseal(ping));
+}
+
+TEST_F(PeerProofs, AStrangerCannotMakeTwoNewNodesUseTheOldProof) {
+    PeerProof dialler(older_, false, true);
+    PeerProof acceptor(older_, false, false);
+    const auto disguised = [](proto::Frame frame) {
+        frame.mutable_nonce()->front() ^= 1;
+        return frame;
+    };
+    ASSERT_EQ(acceptor.check(disguised(hello_from(dialler))), Step::kAnswerNonce);
+    ASSERT_EQ(dialler.check(disguised(hello_from(acceptor))), Step::kAnswerNonce);
+    EXPECT_EQ(acceptor.check(disguised(hello_from(dialler))), Step::kRefuse);
+}
+
+TEST_F(PeerProofs, ANodeOfThePreviousVersionGetsTheOldProofAndNoMac) {
+    PeerProof acceptor(older_, false, false);
+    const std::string plain = ping_from(acceptor);
+    proto::Frame old;
+    old.mutable_hello()->set_to(7);
+    old.set_nonce("0123456789abcdef");
+    ASSERT_EQ(acceptor.check(old), Step::kAnswerNonce);
+    const std::string nonces = old.nonce() + hello_from(acceptor).nonce();
+    old.set_proofs(proofs_of(older_, "outrider quorum peer true 1 7 " + nonces));
+    EXPECT_EQ(acceptor.check(old), Step::kAccept);
+    EXPECT_EQ(hello_from(acceptor).proofs(), proofs_of(older_, "outrider quorum peer false 1 7 " + nonces));
+    EXPECT_EQ(ping_from(acceptor), plain);
 }
 
 }  // namespace
