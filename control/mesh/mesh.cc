@@ -1,5 +1,11 @@
 #include "control/mesh/mesh.h"
 
+#include <algorithm>
+
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include "base/bytes.h"
 #include "base/check.h"
 #include "base/log.h"
 #include "base/secret.h"
@@ -24,7 +30,31 @@ std::string own_ip_of(const Mesh::Settings& settings) {
     }
     return own->ip();
 }
+
+// Returns the IP address from which this machine sends to `peer`, or an empty string without a route. The
+// machine's other addresses are of no use to that peer, and may be a stranger's in the peer's network.
+std::string source_towards(const uv::SocketAddress& peer) {
+    const int fd = ::socket(peer.storage.ss_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    if (fd < 0) return {};
+    uv::SocketAddress own;
+    socklen_t size = sizeof(own.storage);
+    const bool found = ::connect(fd, peer.raw(), peer.size()) == 0 &&
+                       ::getsockname(fd, reinterpret_cast<sockaddr*>(&own.storage), &size) == 0;
+    ::close(fd);
+    return found ? own.ip() : "";
+}
 }  // namespace
+
+bool Mesh::Member::resolves_to(const uv::SocketAddress& source) const {
+    return std::ranges::any_of(resolved, [&](const auto& one) { return one.text() == source.text(); });
+}
+
+bool Mesh::Member::lists(const uv::SocketAddress& source) const {
+    for (std::string_view rest = its_sources; !rest.empty();) {
+        if (take_until(rest, ',') == source.ip()) return source.port() == address.port;
+    }
+    return false;
+}
 
 Mesh::Mesh(uv::Loop& loop, Settings settings, OnPayload on_payload)
     : loop_(loop),
@@ -72,8 +102,7 @@ void Mesh::on_timeout(Instant) {
 void Mesh::resolve(const std::string& name, Member& member) {
     if (const auto literal = uv::SocketAddress::to_listen(member.address.host, member.address.port)) {
         member.resolved = {*literal};
-        for (const std::string& ping : sessions_.pings())
-            send_to(*literal, ping);
+        ping(member);
         return;
     }
     if (member.resolving) return;
@@ -99,9 +128,19 @@ void Mesh::on_resolved(const std::string& name, Member& member, const uv::Resolu
         }
     }
 
-    for (const std::string& ping : sessions_.pings()) {
+    if (member.confirmed && !member.resolves_to(*member.confirmed) && !member.lists(*member.confirmed))
+        member.confirmed.reset();
+    ping(member);
+}
+
+void Mesh::ping(Member& member) {
+    member.own_sources.clear();
+    for (const uv::SocketAddress& address : member.resolved)
+        member.own_sources += source_towards(address) + ",";
+
+    for (const std::string& datagram : sessions_.pings()) {
         for (const uv::SocketAddress& address : member.resolved)
-            send_to(address, ping);
+            send_to(address, datagram);
     }
 }
 
@@ -117,7 +156,6 @@ void Mesh::send(const std::string& to, std::string_view payload) {
         send_to(*member->second.confirmed, datagram);
         return;
     }
-    // The member's id is still unknown, so the datagram is a Ping.
     for (const uv::SocketAddress& address : member->second.resolved)
         send_to(address, datagram);
 }
@@ -125,6 +163,13 @@ void Mesh::send(const std::string& to, std::string_view payload) {
 void Mesh::announce(std::string notice) {
     require(notice.size() <= kPayloadMax, "a notice has at most kPayloadMax bytes");
     sessions_.announce(std::move(notice));
+}
+
+std::string Mesh::host_of(std::string_view member) const {
+    const auto it = members_.find(member);
+    if (it == members_.end()) return {};
+    if (it->second.confirmed) return it->second.confirmed->ip();
+    return it->second.resolved.empty() ? "" : it->second.resolved.front().ip();
 }
 
 std::vector<std::string> Mesh::addresses_of(std::string_view member) const {
@@ -167,22 +212,39 @@ void Mesh::on_datagram(const uv::SocketAddress& from, std::string_view datagram)
 
     if (received.from.empty()) return;
     Member& member = members_.find(received.from)->second;
-    if (received.previous_alive) on_duplicate(received.from, member, from);
-    if (received.acked) member.confirmed = from;
+    if (received.acked) on_ack(received, member, from);
+    if (received.addresses) {
+        member.its_sources = *received.addresses;
+        if (!member.confirmed && member.lists(from)) member.confirmed = from;
+    }
 
     if (!received.payload) return;
     if (loop_.now() < member.duplicate_until) {
         ++dropped_["doubled"];
         return;
     }
-    on_payload_(received.from, from.ip(), *received.payload);
+    on_payload_(received.from, *received.payload);
+}
+
+void Mesh::on_ack(const Sessions::Received& ack, Member& member, const uv::SocketAddress& from) {
+    if (ack.previous_alive) on_duplicate(ack.from, member, from);
+    member.last_ack_source = from.text();
+    if (ack.new_process) {
+        member.its_sources.clear();
+        member.confirmed.reset();
+    }
+    if (member.resolves_to(from) || member.lists(from)) member.confirmed = from;
+
+    const std::string list = sessions_.addresses(std::string(ack.from), member.own_sources);
+    for (const uv::SocketAddress& address : member.resolved)
+        send_to(address, list);
 }
 
 void Mesh::on_duplicate(std::string_view name, Member& member, const uv::SocketAddress& from) {
     member.duplicate_until = loop_.now() + kDuplicateTimeout;
     if (!member.duplicate_log.allows(loop_.now())) return;
     log_error("two processes run as member {}, at {} and at {}; both are ignored until you stop one", name,
-              from.text(), member.confirmed->text());
+              from.text(), member.last_ack_source);
 }
 
 // A member tries each of its secrets, so a few undecryptable datagrams are normal. They can also be spoofed

@@ -5,6 +5,10 @@
 // Every 5 s the timer resolves each member's host again, and sends a Ping to all addresses of that host. The
 // Ack shows which address works.
 //
+// A host without the secret can pass datagrams on. So a datagram's source becomes a member's address only if
+// the settings, DNS or that member's own sealed list names the source. The list lets a member with a new
+// address rejoin before DNS knows that address. Only direct replies go to any other source.
+//
 // Two processes with the same member name could vote for different leaders. While Mesh sees two of them, it
 // drops the payloads of both.
 #pragma once
@@ -42,10 +46,9 @@ class Mesh : private Timer {
         std::vector<std::string> secrets;        // at least one
     };
 
-    // `from` is the member's name, authenticated by the secret. `host` is the datagram's source IP address.
+    // `from` is the member's name, authenticated by the secret.
     // The views are valid only during the call. The callback may call close(), but must not destroy the Mesh.
-    using OnPayload =
-        std::function<void(std::string_view from, std::string_view host, std::string_view payload)>;
+    using OnPayload = std::function<void(std::string_view from, std::string_view payload)>;
 
     Mesh(uv::Loop& loop, Settings settings, OnPayload on_payload);
     ~Mesh() override;
@@ -71,6 +74,9 @@ class Mesh : private Timer {
         on_notice_ = std::move(callback);
     }
 
+    // Returns the IP address at which another member is reached, or an empty string if none is known.
+    std::string host_of(std::string_view member) const;
+
     // Returns the IP addresses to which another member's host last resolved. The list is empty for an unknown
     // or unresolved member.
     std::vector<std::string> addresses_of(std::string_view member) const;
@@ -86,9 +92,19 @@ class Mesh : private Timer {
 
   private:
     struct Member {
+        bool resolves_to(const uv::SocketAddress& source) const;
+        bool lists(const uv::SocketAddress& source) const;
+
         Address address;
         std::vector<uv::SocketAddress> resolved;     // resolved from `address`
-        std::optional<uv::SocketAddress> confirmed;  // source of the last Ack
+        std::optional<uv::SocketAddress> confirmed;  // a resolved or listed source
+
+        // These hold the IP addresses from which the member sends to this process, and the reverse. Each
+        // address ends with a comma.
+        std::string its_sources;
+        std::string own_sources;
+
+        std::string last_ack_source;  // for the log
         bool resolving = false;
         bool lookup_failure_logged = false;
         unsigned undecrypted = 0;  // datagrams in a row
@@ -103,6 +119,8 @@ class Mesh : private Timer {
     void on_timeout(Instant now) override;
     void resolve(const std::string& name, Member& member);
     void on_resolved(const std::string& name, Member& member, const uv::Resolution& result);
+    void ping(Member& member);
+    void on_ack(const Sessions::Received& ack, Member& member, const uv::SocketAddress& from);
     void on_datagram(const uv::SocketAddress& from, std::string_view datagram);
     void on_duplicate(std::string_view name, Member& member, const uv::SocketAddress& from);
     void watch_for_secret_mismatch(const uv::SocketAddress& from, bool decrypted);

@@ -26,7 +26,17 @@ inline constexpr std::string_view kNotDecrypted = "not_decrypted";
 
 // The content starts with the receiver's id (or kAnyReceiver) and a Kind. The distinct kinds let gossip and
 // leadership share a secret.
-enum class Kind : char { kPing = 1, kAck, kPayload, kGossip, kHello, kChunk, kLastChunk, kNotice };
+enum class Kind : char {
+    kPing = 1,
+    kAck,
+    kPayload,
+    kGossip,
+    kHello,
+    kChunk,
+    kLastChunk,
+    kNotice,
+    kAddresses
+};
 inline constexpr std::string_view kAnyReceiver{"\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0", kIdSize};
 
 // Draws kIdSize cryptographically random bytes.

@@ -42,6 +42,12 @@ std::string Sessions::send(const std::string& to, std::string_view payload) {
     return ping(session.secret);
 }
 
+std::string Sessions::addresses(const std::string& to, std::string_view list) {
+    const Session& session = sessions_.at(to);
+    require(!session.id.empty(), "addresses go to a known process");
+    return seal_next(session.secret, session.id, Kind::kAddresses, list);
+}
+
 Sessions::Received Sessions::receive(std::string_view datagram) {
     for (std::size_t secret = 0; secret < secrets_.size(); ++secret) {
         if (const auto opened = open(secrets_[secret], datagram)) return on_opened(secret, *opened);
@@ -69,8 +75,9 @@ Sessions::Received Sessions::on_opened(std::size_t secret, const Opened& datagra
         return receiver == id_ ? on_notice(body) : Received{.dropped = "other_receiver"};
     if (receiver != id_) return {.dropped = "other_receiver", .replies = {ack(secret, datagram)}};
     if (kind == Kind::kAck) return on_ack(secret, datagram, body);
-    if (kind != Kind::kPayload) return {.dropped = "malformed"};
+    if (kind != Kind::kPayload && kind != Kind::kAddresses) return {.dropped = "malformed"};
     if (known == sessions_.end()) return {.dropped = "unknown_sender", .replies = {ping(secret)}};
+    if (kind == Kind::kAddresses) return {.from = known->first, .addresses = std::string(body)};
     return {.from = known->first, .payload = std::string(body)};
 }
 
@@ -111,6 +118,7 @@ Sessions::Received Sessions::on_ack(std::size_t secret, const Opened& datagram, 
     Received out{.from = found->first, .acked = true};
     if (session.id == datagram.sender) return out;
 
+    out.new_process = true;
     out.previous_alive = session.previous_id == datagram.sender;
     session.previous_id = std::exchange(session.id, datagram.sender);
     session.window = Window(datagram.counter);

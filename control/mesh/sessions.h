@@ -7,6 +7,7 @@
 //   * Ack{counter, name} acknowledges the receiver's datagram with that counter. The Ack tells the receiver
 //     which process id belongs to the member `name`.
 //   * Payload names its receiver. It is accepted only from the process that sent the last Ack.
+//   * Addresses lists the sender's own IP addresses, and is accepted like a Payload. Outrider 0.5 drops it.
 //   * Notice{counter, text} responds to a Ping, or to the Ack of a non-member. It needs no session, so it
 //     passes between processes that do not know each other's names. Nothing responds to a Notice.
 //
@@ -63,22 +64,29 @@ class Sessions {
     // datagram is a Ping, and the payload is queued until the Ack arrives.
     std::string send(const std::string& to, std::string_view payload);
 
+    // Returns the datagram that tells `to` this process's addresses. An Ack of that member must have arrived.
+    std::string addresses(const std::string& to, std::string_view list);
+
     // Says what a datagram contained, and what the caller must send in return.
     struct Received {
         // Names the reason for dropping the datagram, or is empty. A dropped datagram may still have replies.
         std::string_view dropped{};
 
-        // Names the member that sent an accepted Ack or Payload, and is otherwise empty.
+        // Names the member that sent an accepted Ack, Payload or Addresses, and is otherwise empty.
         std::string_view from{};
 
-        // True for a new Ack, which proves that the datagram's source address reaches `from`.
+        // True for a new Ack. Its source address proves nothing, because any host can pass a datagram on.
         bool acked = false;
+
+        // True if the Ack came from another process than the previous Ack.
+        bool new_process = false;
 
         // True if the Ack came from a process that another one had replaced. Two processes then
         // run as `from`.
         bool previous_alive = false;
 
-        std::optional<std::string> payload{};  // sent by `from`
+        std::optional<std::string> payload{};    // sent by `from`
+        std::optional<std::string> addresses{};  // of `from`
 
         // The caller sends these datagrams to the source address, in order.
         std::vector<std::string> replies{};

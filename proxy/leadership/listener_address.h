@@ -21,7 +21,7 @@ std::string published_host(const std::string& listener, const std::string& node_
 std::string advertised_host(const std::string& listener, const std::string& node_address);
 
 // Returns the IP address to which requests for another member are forwarded. `advertised` is that member's
-// advertised_host(), and `source` is where its datagrams come from. `resolved` holds the IP addresses of its
+// advertised_host(), and `source` is its mesh::Mesh::host_of(). `resolved` holds the IP addresses of its
 // entry in the setting `members`.
 std::string forwarding_host(const std::string& advertised, const std::string& source,
                             const std::vector<std::string>& resolved);

@@ -1,6 +1,5 @@
 // Elects among the members, without a quorum: runs leadership::Election over encrypted datagrams. An outgoing
 // message waits until the token that it depends on is durable in [node] state.
-#include <map>
 #include <utility>
 
 #include "base/log.h"
@@ -66,6 +65,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
         : loop_(context.loop),
           group_(context.group.name),
           self_(context.node.name),
+          own_host_(context.listener.host),
           write_time_max_(context.group.lease * 6 / 10),
           files_(files),
           durable_token_(known),
@@ -73,12 +73,8 @@ class VoteBackend final : public ElectionBackend, private Timer {
           election_(election_settings(context), uv::random_seed(), known, uv::random_seed(),
                     uv::read_boot_clock()),
           exchange_(group_, other_members(context), context.group.lease, uv::random_seed()),
-          mesh_(context.loop, mesh_settings(context),
-                [this](std::string_view from, std::string_view host, std::string_view payload) {
-                    on_payload(from, host, payload);
-                }),
+          mesh_(context.loop, mesh_settings(context), std::bind_front(&VoteBackend::on_payload, this)),
           changed_(std::move(context.changed)) {
-        hosts_[self_] = context.listener.host;
         mesh_.on_notice([this](std::string_view notice) { on_notice(notice); });
     }
 
@@ -104,11 +100,12 @@ class VoteBackend final : public ElectionBackend, private Timer {
     }
 
     std::optional<config::HostPort> address_of(const leadership::Leader& leader) const override {
-        const auto host = hosts_.find(leader.name);
-        if (host == hosts_.end() || leader.port == 0) return std::nullopt;
-        if (leader.name == self_) return config::HostPort{host->second, leader.port};
-        return config::HostPort{forwarding_host(leader.host, host->second, mesh_.addresses_of(leader.name)),
-                                leader.port};
+        if (leader.port == 0) return std::nullopt;
+        if (leader.name == self_) return config::HostPort{own_host_, leader.port};
+        const std::string host =
+            forwarding_host(leader.host, mesh_.host_of(leader.name), mesh_.addresses_of(leader.name));
+        if (host.empty()) return std::nullopt;
+        return config::HostPort{host, leader.port};
     }
 
     std::string waits_for() const override {
@@ -120,8 +117,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
                    : "listening to the other members for one lease before it votes";
     }
 
-    // hosts_ always holds this member, and gains another one with that member's first message.
-    bool alone() const override { return hosts_.size() == 1; }
+    bool alone() const override { return alone_; }
     std::string problem() const override { return election_.disagreement(); }
     std::string token_doubt() const override { return std::string(election_.token_doubt()); }
 
@@ -151,9 +147,9 @@ class VoteBackend final : public ElectionBackend, private Timer {
         changed_();
     }
 
-    void on_payload(std::string_view from, std::string_view host, std::string_view payload) {
+    void on_payload(std::string_view from, std::string_view payload) {
         if (const auto status = leadership::decode_status_message(payload)) {
-            hosts_[std::string(from)] = host;
+            alone_ = false;
             exchange_.on_message(from, *status, uv::read_boot_clock());
             changed_();
             return;
@@ -171,7 +167,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
             return;
         }
 
-        hosts_[message->from] = host;
+        alone_ = false;
         deliver(*message);
     }
 
@@ -234,6 +230,7 @@ class VoteBackend final : public ElectionBackend, private Timer {
     uv::Loop& loop_;
     const std::string group_;
     const std::string self_;
+    const std::string own_host_;  // of the guarded listener
     // A slower write of a token may prevent an election; election.h gives the bound.
     const Duration write_time_max_;
 
@@ -245,9 +242,8 @@ class VoteBackend final : public ElectionBackend, private Timer {
     leadership::StatusExchange exchange_;
     mesh::Mesh mesh_;
     const std::function<void()> changed_;
-    // Maps each member to the source address of its latest datagram. This member is always included.
-    std::map<std::string, std::string, std::less<>> hosts_;
 
+    bool alone_ = true;
     bool announced_ = false;
     bool doubt_logged_ = false;
     bool closed_ = false;

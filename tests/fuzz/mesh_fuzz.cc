@@ -40,7 +40,7 @@ Sessions::Received receive(Sessions& to, const std::string& datagram) {
     for (const std::string& reply : received.replies)
         require(open(kSecret, reply).has_value(), "a reply is a datagram");
     const auto again = to.receive(datagram);
-    require(!again.payload && !again.acked && !again.notice, "a datagram is taken once");
+    require(!again.payload && !again.addresses && !again.acked && !again.notice, "a datagram is taken once");
     return received;
 }
 }  // namespace

@@ -36,8 +36,7 @@ class MeshTest : public ::testing::Test {
         meshes_.erase(name);
         meshes_[name] = std::make_unique<Mesh>(
             run_.loop(), Mesh::Settings{name, members_, {secret}},
-            [this, name](std::string_view from, std::string_view host, std::string_view payload) {
-                EXPECT_EQ(host, source_);
+            [this, name](std::string_view from, std::string_view payload) {
                 got_.insert(std::string(from) + ">" + name + " " + std::string(payload));
             });
         const auto opened = meshes_[name]->open();
@@ -48,7 +47,6 @@ class MeshTest : public ::testing::Test {
     }
 
     LoopRun run_;
-    std::string source_ = "127.0.0.1";  // of all payloads
     std::map<std::string, Mesh::Address> members_;
     std::map<std::string, std::unique_ptr<Mesh>> meshes_;
     std::multiset<std::string> got_;
@@ -89,13 +87,15 @@ TEST_F(MeshTest, APayloadWaitsForAMemberThatStartsLater) {
 }
 
 TEST_F(MeshTest, DatagramsLeaveFromTheMembersOwnAddress) {
-    members_["a"].host = source_ = "127.0.0.2";
+    members_["a"].host = "127.0.0.2";
     members_["b"].host = "127.0.0.3";
     members_["c"].host = "127.0.0.4";
+    std::string source;
+    const auto keep = [&](const uv::SocketAddress& from, std::string_view) { source = from.ip(); };
+    const auto b = uv::UdpSocket::open(run_.loop(), members_["b"].port, keep).value();
     start("a");
-    start("b");
-    meshes_["a"]->send("b", "hello");
-    EXPECT_TRUE(arrives("a>b hello"));
+    ASSERT_TRUE(run_.until([&] { return !source.empty(); }));
+    EXPECT_EQ(source, "127.0.0.2");
 }
 
 TEST_F(MeshTest, ARestartedMemberIsReachedAgain) {
@@ -153,7 +153,7 @@ TEST_F(MeshTest, SilentMembersAreAskedAgainEveryFiveSeconds) {
 
 TEST_F(MeshTest, AUsedPortIsAnError) {
     start("a");
-    Mesh second(run_.loop(), {"a", members_, {kSecret}}, [](auto, auto, auto) {});
+    Mesh second(run_.loop(), {"a", members_, {kSecret}}, [](auto, auto) {});
     const auto opened = second.open();
     ASSERT_FALSE(opened);
     EXPECT_THAT(opened.error().message, HasSubstr("cannot listen on UDP port"));
@@ -165,7 +165,7 @@ TEST_F(MeshTest, APayloadMayCloseItsReceiver) {
     Mesh::Settings settings{"c", members_, {kSecret}};
     int heard = 0;
     Mesh* closing = nullptr;
-    Mesh c(run_.loop(), settings, [&](auto, auto, auto) {
+    Mesh c(run_.loop(), settings, [&](auto, auto) {
         ++heard;
         closing->close();
     });
@@ -177,6 +177,65 @@ TEST_F(MeshTest, APayloadMayCloseItsReceiver) {
     run_.settle();
     EXPECT_EQ(heard, 1);
     c.send("a", "nothing");
+}
+
+// The stranger replays an old Ping to "a", passes the Ack on to "b", and brings back a fresh Ack of "b".
+TEST_F(MeshTest, AStrangerThatPassesDatagramsOnBecomesNoMembersAddress) {
+    start("a");
+    start("b");
+    meshes_["a"]->send("b", "before");
+    ASSERT_TRUE(arrives("a>b before"));
+    for (const std::string ip : {"127.0.0.9", "127.0.0.1"}) {
+        std::vector<std::string> seen{Sessions("c", {kSecret}, new_id()).pings().front()};
+        const auto keep = [&](const uv::SocketAddress&, std::string_view bytes) { seen.emplace_back(bytes); };
+        const auto stranger = uv::UdpSocket::open(run_.loop(), 0, keep, ip).value();
+        std::size_t passed = 0;
+        for (const char* to : {"a", "b", "a"}) {
+            ASSERT_TRUE(run_.until([&] { return seen.size() > passed; }));
+            stranger->send(*uv::SocketAddress::parse("127.0.0.1", members_[to].port), seen[passed]);
+            ++passed;
+        }
+        meshes_["b"]->send("a", ip);
+        ASSERT_TRUE(arrives("b>a " + ip));
+
+        EXPECT_EQ(meshes_["a"]->host_of("b"), "127.0.0.1");
+        meshes_["a"]->send("b", ip);
+        EXPECT_TRUE(arrives("a>b " + ip));
+    }
+}
+
+// The entry that "a" has for "b" is outdated, as DNS is after a pod's restart.
+TEST_F(MeshTest, AMemberIsReachedAtAnAddressThatOnlyItsOwnListNames) {
+    members_.erase("c");
+    members_["b"].host = "127.0.0.9";
+    start("a");
+    members_["b"].host = "127.0.0.1";
+    start("b");
+    ASSERT_TRUE(run_.until([&] { return meshes_["a"]->host_of("b") == "127.0.0.1"; }));
+    meshes_["a"]->send("b", "found");
+    EXPECT_TRUE(arrives("a>b found"));
+}
+
+// The datagrams of "b" reach "a" from an address that neither of them knows.
+TEST_F(MeshTest, AMemberBehindANatIsReachedAtItsConfiguredAddress) {
+    const auto address_of = [&](const char* name) {
+        return *uv::SocketAddress::parse("127.0.0.1", members_[name].port);
+    };
+    std::unique_ptr<uv::UdpSocket> nat;
+    const auto translate = [&nat, a = address_of("a"), b = address_of("b")](const uv::SocketAddress& from,
+                                                                            std::string_view bytes) {
+        nat->send(from.port() == a.port() ? b : a, bytes);
+    };
+    nat = uv::UdpSocket::open(run_.loop(), 0, translate, "127.0.0.9").value();
+    start("a");
+    members_["a"] = {"127.0.0.9", nat->port()};
+    start("b");
+    meshes_["b"]->send("a", "out");
+    ASSERT_TRUE(arrives("b>a out"));
+    EXPECT_EQ(meshes_["a"]->host_of("b"), "127.0.0.1");
+    nat.reset();
+    meshes_["a"]->send("b", "in");
+    EXPECT_TRUE(arrives("a>b in"));
 }
 
 }  // namespace
