@@ -20,12 +20,14 @@ pytestmark = pytest.mark.slow
 PAGE = pathlib.Path(__file__).parents[2] / "docs/recipes/fencing.md"
 
 
+@pytest.mark.realtime
 @pytest.mark.skipif(bool(postgres.MISSING), reason=postgres.MISSING)
 def test_one_leaders_transactions_run_in_parallel_and_an_older_leader_is_refused():
-    statements = re.search(r"```sql\n(.*?)```", PAGE.read_text(), re.S)[1]
+    announce, check = re.findall(r"```sql\n(.*?)```", PAGE.read_text(), re.S)
 
     def leads(connection, token):
-        return bool(postgres.query(connection, statements.replace("$1", str(token))))
+        server.sql(announce.replace("$1", str(token)))
+        return bool(postgres.query(connection, check.replace("$1", str(token))))
 
     with postgres.Postgres(schema=False) as server, contextlib.ExitStack() as stack:
         server.sql("CREATE TABLE leader AS SELECT 7::bigint AS token")
@@ -41,13 +43,11 @@ def test_one_leaders_transactions_run_in_parallel_and_an_older_leader_is_refused
         postgres.query(second, "SET LOCAL lock_timeout = '1s'")
         assert leads(first, 7) and leads(second, 7)
         takeover = blocked(newer, 8)
+        # The second transaction stays open, as if its machine had vanished.
         first.commit()
-        second.commit()
         assert takeover.result(DEADLINE)
-        late = blocked(first, 7)
-        newer.commit()
-        assert not late.result(DEADLINE)
-        assert not leads(second, 7) and leads(newer, 8)
+        postgres.query(first, "SET LOCAL lock_timeout = '1s'")
+        assert not leads(first, 7) and leads(first, 8)
 
 
 @on_backends(MEMBERS, OUTRIDER_NODE)

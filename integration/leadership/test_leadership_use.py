@@ -67,12 +67,12 @@ def test_the_applications_of_the_page_refuse_an_outdated_token(language, tmp_pat
             old = group.leader()
             token = old.json("/leader/ledger")["token"]
             assert [post(sidecar, b"note").status for sidecar in group.sidecars] == [201] * 3
-            assert write_past_the_guard(old, token) == 201
+            assert write_past_the_guard(old, token).status == 201
             assert old.admin("/leader/ledger/transfer", "POST").status == 200
             new = group.leader(besides=(old,))
             assert [post(sidecar, b"note").status for sidecar in group.sidecars] == [201] * 3
-            assert write_past_the_guard(old, token) == 409
-            assert write_past_the_guard(new, 0) == 409
+            for refusal in write_past_the_guard(old, token), write_past_the_guard(new, 0):
+                assert (refusal.status, refusal.one("retry-after")) == (503, b"1")
             assert all(note.stat().st_nlink <= 2 for note in storage.iterdir()), "several notes are one file"
     finally:
         for app in apps:
@@ -83,4 +83,4 @@ def test_the_applications_of_the_page_refuse_an_outdated_token(language, tmp_pat
 def write_past_the_guard(sidecar, token):
     """As a request that its sidecar let through long ago."""
     return sidecar.get(method="POST", body=b"old", port=sidecar.app_port,
-                       fields=[("Outrider-Fencing-Token", str(token))]).status
+                       fields=[("Outrider-Fencing-Token", str(token))])

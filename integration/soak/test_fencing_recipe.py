@@ -1,0 +1,52 @@
+"""The PostgreSQL recipe of docs/recipes/fencing.md passes the audit of payments under load."""
+import os
+import signal
+
+import pytest
+
+from harness import audited_shop, clock
+from harness.audit import SERVED_WITHIN, Fault, audit
+from soak.audit_scenes import Scene, World, lock
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("gunicorn")]
+
+
+class FencingWorld(World):
+    def start_shop(self):
+        self.postgres.sql("CREATE TABLE IF NOT EXISTS leader AS SELECT 0::bigint AS token;"
+                          "GRANT ALL ON leader TO app")
+        return self.run(audited_shop.Shop(["gunicorn", "--threads", "8", "fencing_shop_wsgi"], self.postgres))
+
+
+def vanish(world):
+    """The leader's connections to PostgreSQL stay open, and its transactions keep their locks."""
+    sidecar, shop = world.victim()
+    with world.busy():
+        os.killpg(shop.child.pid, signal.SIGSTOP)
+        world.kill(shop, sidecar)
+
+
+def outdated_token(world):
+    leader = world.victim().sidecar
+    with world.recorded(Fault, "the storage has a newer token"):
+        world.postgres.sql("UPDATE leader SET token = %s", leader.json("/leader/shop")["token"] + 1)
+        world.let_payments_queue()
+        assert leader.admin("/leader/shop/transfer", "POST").status == 200
+
+
+@pytest.mark.parametrize("on_unknown", ["reject", "fence"])
+@pytest.mark.parametrize("fault", [vanish, outdated_token, lock])
+def test_each_payment_ends(fault, on_unknown, report):
+    with FencingWorld() as world:
+        world.start(Scene("postgres", on_unknown, "leader", "threads", fault.__name__))
+        world.let_payments_queue()
+        fault(world)
+        clock.sleep(10)
+        payments = world.payers.finish(SERVED_WITHIN)
+        survivor = next(sidecar for sidecar in world.sidecars if sidecar.alive())
+        violations = audit(payments, audited_shop.receipts_of(world.postgres),
+                           audited_shop.executions_of(one.shop for one in world.replicas), world.faults,
+                           audited_shop.listed_for_operator(survivor), exactly_once=on_unknown == "fence")
+    unserved = sum(payment.served is None for payment in payments)
+    report.append(f"{fault.__name__}, {on_unknown}: {len(payments)} payments, {unserved} not served")
+    assert not violations, violations[0]
