@@ -1,5 +1,6 @@
 """A leader whose health checks only time out lets its payments finish before it hands over."""
 import contextlib
+import signal
 import sys
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from harness import clock, toml_table
 from harness.busy_group import BusyGroup, begin, digest
 from harness.clock import DEADLINE
-from harness.keyed import Redis, fresh_key
+from harness.keyed import Redis, fresh_key, problem_of
 from harness.sidecar import route, wait_until
 from harness.wrapped import ColdGroup
 
@@ -87,6 +88,18 @@ def test_a_wrong_status_makes_the_hand_over_urgent():
     with hanging_leader(key()) as (leader, _, client):
         leader.ledger.healthy = leader.ledger.hangs = False
         assert client.response().status == 502
+
+
+def test_a_response_after_the_end_of_the_lease_is_neither_delivered_nor_stored():
+    fields = key()
+    with hanging_leader(fields) as (leader, follower, client):
+        leader.signal(signal.SIGSTOP)
+        wait_until(lambda: follower.json("/leader/ledger").get("leader", leader.member) != leader.member,
+                   DEADLINE, "the next leader")
+        leader.ledger.gate.set()
+        leader.signal(signal.SIGCONT)
+        assert client.response().status == 502
+        problem_of(follower.get("/gated", method="POST", body=b"payment", fields=fields), 409, "unknown")
 
 
 def test_requests_without_keys_are_awaited_while_they_keep_finishing():

@@ -223,7 +223,7 @@ TEST(MeshSessions, MalformedContentIsRefused) {
     };
     EXPECT_EQ(dropped(""), "malformed");
     EXPECT_EQ(dropped(id('1')), "malformed");
-    EXPECT_EQ(dropped(id('1') + "\x09"), "malformed");
+    EXPECT_EQ(dropped(id('1') + "\x7f"), "malformed");
     EXPECT_EQ(dropped(id('1') + "\x02" + "short"), "malformed");
     EXPECT_EQ(dropped(id('1') + "\x02" + std::string(8, '\xff') + "b"), "malformed")
         << "acknowledges a counter that was never sent";
