@@ -6,8 +6,8 @@
 //   outrider/token               annotation: the highest fencing token so far
 //   outrider/address             annotation: the holder's guarded listener
 //   outrider/released            annotation: the Lease's uid, once the holder has stopped leading
-//   outrider/successor           annotation: "wanted" or "wanted-with-store", then the identity of a
-//   volunteer outrider/secret              annotation: the group's secret, unless the holder's file has one
+//   outrider/successor           annotation: "wanted" or "wanted-with-store", then a volunteer's identity
+//   outrider/secret              annotation: the group's secret, unless the holder's file has one
 //   outrider/workload            annotation: the only workload whose pods may use the Lease
 #pragma once
 

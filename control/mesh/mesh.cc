@@ -16,6 +16,7 @@ namespace {
 constexpr Duration kResolveInterval = std::chrono::seconds(5);
 constexpr Duration kDuplicateTimeout = 2 * kResolveInterval;
 constexpr std::size_t kAddressesMax = 8;  // per member
+constexpr unsigned kListsPerPingMax = 4;
 constexpr unsigned kNoticesPerSecondMax = 100;
 static_assert(kIdSize + sizeof(Kind) + kNumberSize + kPayloadMax <= kContentMax);
 
@@ -135,6 +136,7 @@ void Mesh::on_resolved(const std::string& name, Member& member, const uv::Resolu
 
 void Mesh::ping(Member& member) {
     member.own_sources.clear();
+    member.lists_sent = 0;
     for (const uv::SocketAddress& address : member.resolved)
         member.own_sources += source_towards(address) + ",";
 
@@ -235,6 +237,9 @@ void Mesh::on_ack(const Sessions::Received& ack, Member& member, const uv::Socke
     }
     if (member.resolves_to(from) || member.lists(from)) member.confirmed = from;
 
+    // Another process at an outdated address responds to a list with an Ack, which must not go on for ever.
+    if (member.lists_sent == kListsPerPingMax) return;
+    ++member.lists_sent;
     const std::string list = sessions_.addresses(std::string(ack.from), member.own_sources);
     for (const uv::SocketAddress& address : member.resolved)
         send_to(address, list);

@@ -103,6 +103,7 @@ class Mesh : private Timer {
         // address ends with a comma.
         std::string its_sources;
         std::string own_sources;
+        unsigned lists_sent = 0;  // since the last Ping
 
         std::string last_ack_source;  // for the log
         bool resolving = false;

@@ -119,8 +119,8 @@ void Api::Call::attempt() {
     if (*request.timeout <= Duration(0)) return;
 
     // A server that responds needs no further copy of the request, least of all an overloaded one.
-    const auto on_head = [this](const http::ResponseHead&) {
-        api_.loop_.cancel(attempt_timer_);
+    const auto on_head = [this](const http::ResponseHead& head) {
+        if (head.status < 500) api_.loop_.cancel(attempt_timer_);
         return http::FetchStep::kContinue;
     };
     attempts_.push_back(api_.send(
@@ -131,8 +131,10 @@ void Api::Call::attempt() {
 }
 
 void Api::Call::on_attempt_done(http::FetchResult& result) {
-    const bool server_failed = result.failure || result.head.status == 429 || result.head.status >= 500;
-    if (server_failed && std::ranges::any_of(attempts_, &http::Fetch::in_flight)) return;
+    // A conflict may come from another attempt of this call, whose success is still on its way.
+    const bool inconclusive =
+        result.failure || result.head.status == 409 || result.head.status == 429 || result.head.status >= 500;
+    if (inconclusive && std::ranges::any_of(attempts_, &http::Fetch::in_flight)) return;
 
     api_.loop_.cancel(attempt_timer_);
     attempts_.clear();

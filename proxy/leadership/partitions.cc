@@ -163,7 +163,8 @@ bool Partitions::is_in_placement() const {
 // own store works, or no other member may lead. So a later outage for all moves no partition.
 void Partitions::compare_stores() {
     const leadership::StoreState store = stores_.state();
-    if (!leadership::fails(store) || members_.empty()) aside_for_store_ = false;
+    if (store == leadership::StoreState::kWorking || stores_.empty() || members_.empty())
+        aside_for_store_ = false;
     if (aside_for_store_ || store != leadership::StoreState::kLost) return;
     aside_for_store_ = !leadership::member_with_store(statuses()).empty();
     if (aside_for_store_)

@@ -24,6 +24,7 @@ class StoreWatch {
 
     // Replaces the stores. An empty list ends the probes.
     void watch(Stores stores);
+    bool empty() const { return stores_.empty(); }
 
     leadership::StoreState state() const { return findings_->health.state(uv::read_boot_clock()); }
 

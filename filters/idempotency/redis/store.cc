@@ -81,7 +81,9 @@ class RedisStore final : public Store, private RedisRouter::Listener {
                 .command = redis_command({"PING"}), .slot = shards[i], .may_be_refused = true};
         };
         const auto take = [passed](std::size_t, const RedisAnswer& answer) {
-            *passed &= answer.reply != nullptr;
+            // A Redis that forbids PING, or has renamed it, works all the same.
+            const std::string_view text = answer.reply != nullptr ? text_of(*answer.reply) : "";
+            *passed &= text == "PONG" || text.starts_with("NOPERM") || text.starts_with("ERR unknown");
             return *passed;
         };
         const auto finish = [passed, done] { done(*passed); };
