@@ -8,7 +8,6 @@ import tarfile
 
 import pytest
 
-from harness import clock
 from harness.clock import DEADLINE
 from harness.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
 from harness.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query
@@ -149,8 +148,9 @@ def marks(server, then=echo):
     return script
 
 
-def note_levels_of_reports(server):
-    on_each_write(server, f"IF NEW.state = 'done' THEN {NOTE_COMMIT_LEVEL}; END IF", deferred=True)
+def note_level_of_report(server, key):
+    on_each_write(server, f"IF NEW.state = 'done' AND NEW.client_key = '{key}' "
+                          f"THEN {NOTE_COMMIT_LEVEL}; END IF", deferred=True)
 
 
 @pytest.mark.parametrize("old_schema, mark, level", [
@@ -160,14 +160,14 @@ def test_a_report_is_flushed_unless_its_mark_has_flushed_a_response(server, old_
     if old_schema:
         with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.5.tar.gz") as archive:
             server.sql("DROP SCHEMA outrider CASCADE;" + archive.extractfile("./postgres").read().decode())
-    note_levels_of_reports(server)
+    note_level_of_report(server, f"{mark}.a")
     with sidecar_on(server.url(), marks(server), {"on_unknown": "fence"}) as sidecar:
         assert post(sidecar, f"{mark}.a").status == 200
     assert server.sql("SELECT value FROM outrider.seen") == [(level,)]
 
 
 def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
-    note_levels_of_reports(server)
+    note_level_of_report(server, "on.bare.b")
     gates = {key: Gate(echo) for key in ("on.response.a", "on.bare.b", "on.response.c")}
 
     def script(exchange):
@@ -175,20 +175,19 @@ def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
 
     with sidecar_on(server.url(), script, {"on_unknown": "fence"}, store=ONE_BATCH_AT_A_TIME) as sidecar, \
             contextlib.ExitStack() as stack:
-        # No renewal may come between the reports.
-        stack.enter_context(clock.stopped())
         clients = [stack.enter_context(posted(sidecar, key)) for key in gates]
         wait_until(lambda: all(gate.waiting for gate in gates.values()), DEADLINE, "the marks")
         with contextlib.closing(server.connect(autocommit=False)) as locker:
             query(locker, "LOCK outrider.keys")
             # This claim holds up the only connection, and has no report.
             stack.enter_context(posted(sidecar, "on.response.a", body=b"another"))
-            clock.settle()
-            for gate in gates.values():
+            wait_until(lambda: server.sql(f"SELECT 1 {SESSIONS} AND wait_event = 'relation' "
+                                          "AND query ~ 'claim|renew'"), DEADLINE, "the blocked batch")
+            for number, gate in enumerate(gates.values(), 1):
                 gate.open()
-                clock.settle()
+                wait_until(lambda: sidecar.admin("/requests").body.count(b'"store"') == number)
         assert [client.response().status for client in clients] == [200] * 3
-    assert server.sql("SELECT value FROM outrider.seen") == [("on",)] * 3
+    assert server.sql("SELECT value FROM outrider.seen") == [("on",)]
 
 
 def test_each_batch_shortens_the_servers_tcp_timers(server):

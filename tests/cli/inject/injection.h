@@ -92,7 +92,8 @@ struct Output {
             const Result<Injected> twice = inject(text, again);
             EXPECT_EQ(twice ? twice->text : twice.error().message, text);
         }
-        if (!file().empty()) load();
+        const bool fenced = file().find("\"fence\"") != std::string::npos;
+        if (!file().empty()) load(fenced ? "postgres://db/shop" : "redis://keys");
     }
 
     const Json& object(const std::string& kind, std::size_t index = 0) const {
