@@ -97,8 +97,8 @@ def pay_under_kills(framework, postgres, fenced, kills=6):
             goal = booked() + rng.randint(5, 20)
             payers.burst(30)
             wait_until(lambda: booked() >= goal, what="payments in flight")
-            # Each third kill spares the sidecar.
-            began, victims = clock.now(), replica[:1] if number % 3 == 2 else replica
+            # The kills take turns: both processes, only the front one, only the shop.
+            began, victims = clock.now(), (replica, replica[-1:], replica[:1])[number % 3]
             for process in reversed(victims):
                 process.kill()
             for process in victims:

@@ -140,6 +140,13 @@ HABITS = {
     "overlapping savepoints": ("express", CHARGE,
                                "await db.transaction(async () => {}); throw new Declined();",
                                500, (0, 0, 0)),
+    "findOrCreate": ("express", CHARGE, "await Order.findOrCreate({ where: { reference }, transaction });",
+                     201, (1, 1, 1)),
+    "a retried deadlock": ("rails", "    Order.create!", """    begin
+      Order.transaction { Order.count && raise(ActiveRecord::Deadlocked) }
+    rescue ActiveRecord::Deadlocked
+    end
+    Order.create!""", 500, (0, 0, 0)),
     "a quiet rollback": ("rails", "charge(params[:card])", "raise ActiveRecord::Rollback", 201, (1, 0, 0)),
     "a failed flush": ("fastapi", "    response.status_code =", """    try:
         db.add(Order())

@@ -16,9 +16,10 @@ class Fence:
         self.get_response = get_response
 
     def __call__(self, request):
-        if request.method not in ("POST", "PATCH") or not request.path.startswith(FENCED_PATHS):
-            return self.get_response(request)
         claim = request.headers.get("Outrider-Claim")
+        listed = request.method in ("POST", "PATCH") and request.path_info.startswith(FENCED_PATHS)
+        if not claim and not listed:
+            return self.get_response(request)
         if REQUIRE_CLAIM and not claim:
             raise RuntimeError("the request has no Outrider-Claim")
 

@@ -11,6 +11,8 @@ const MARK = `SELECT outrider.mark($1, $2::integer, $3::bytea, $4::jsonb)
 
 const current = new AsyncLocalStorage();
 const rolledBack = (savepoint) => savepoint.finished === "rollback";
+// findOrCreate() never finishes a nested savepoint, so only the outermost ones count.
+const isOpen = (savepoint) => !savepoint.outer && !savepoint.finished;
 const undone = (savepoint) => savepoint && (rolledBack(savepoint) || undone(savepoint.outer));
 
 // Sends a handler's queries to the request's transaction, and makes its own transactions savepoints.
@@ -19,6 +21,9 @@ function joinRequests(db) {
   const begin = db.transaction.bind(db);
   db.query = (sql, options) => {
     const work = current.getStore();
+    // A handler may outlive its client. Its connection is then back in the pool, and must not be used.
+    if (options?.transaction?.parent?.finished || (work?.transaction.finished && !work.committed))
+      return Promise.reject(new Error("the request's transaction has ended"));
     if (!work || work.committed || options?.transaction) return query(sql, options);
     return query(sql, { ...options, transaction: work.transaction });
   };
@@ -29,7 +34,7 @@ function joinRequests(db) {
     if (options?.isolationLevel) throw new Error("a savepoint cannot have its own isolation level");
     const adopt = (savepoint) => {
       savepoint.outer = options?.transaction;
-      work.overlapped ||= work.savepoints.some((one) => one.outer === savepoint.outer && !one.finished);
+      work.overlapped ||= !savepoint.outer && work.savepoints.some(isOpen);
       work.savepoints.push(savepoint);
       savepoint.afterCommit = (hook) => work.hooks.push({ savepoint, hook });
       return savepoint;
@@ -62,7 +67,7 @@ function capture(res) {
 async function commit(db, work, claim, { status, fields, body }) {
   // A handler may respond in the last line of its own transaction.
   await nextTurn();
-  if (work.savepoints.some((one) => !one.finished)) throw new Error("the handler's transaction is open");
+  if (work.savepoints.some(isOpen)) throw new Error("the handler's transaction is open");
   if (work.overlapped && work.savepoints.some(rolledBack))
     throw new Error("the handler's transactions overlapped, so one rollback may have undone both");
 
@@ -78,8 +83,9 @@ async function commit(db, work, claim, { status, fields, body }) {
 exports.fence = (db) => {
   joinRequests(db);
   return async (req, res, next) => {
-    if (!["POST", "PATCH"].includes(req.method) || !FENCED_PATHS.test(req.path)) return next();
     const claim = req.get("Outrider-Claim");
+    const listed = ["POST", "PATCH"].includes(req.method) && FENCED_PATHS.test(req.path);
+    if (!claim && !listed) return next();
     if (REQUIRE_CLAIM && !claim) return next(new Error("the request has no Outrider-Claim"));
 
     const { writeHead, write, end } = res;

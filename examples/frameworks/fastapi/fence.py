@@ -25,6 +25,8 @@ class Savepoints:
 
     def commit(self):
         self.begin_nested()
+        if self.expire_on_commit:
+            self.expire_all()
 
     def rollback(self):
         self.get_nested_transaction().rollback()

@@ -8,6 +8,10 @@ class Fence
     WHERE :status < 300 OR pg_current_xact_id_if_assigned() IS NOT NULL
   SQL
 
+  # After a deadlock, Rails discards the connection. An action's retry would commit on another one, unmarked.
+  # So that error becomes one that actions do not rescue.
+  Aborted = Class.new(Exception)
+
   # Makes an action's own transactions savepoints. `joinable: false` would run after_commit too early.
   module Savepoints
     attr_accessor :fenced_transaction
@@ -15,6 +19,10 @@ class Fence
     def transaction(**options, &block)
       options[:requires_new] = true if current_transaction.equal?(fenced_transaction)
       super(**options, &block)
+    rescue ActiveRecord::TransactionRollbackError
+      raise Aborted if fenced_transaction
+
+      raise
     end
   end
 
@@ -23,9 +31,8 @@ class Fence
   end
 
   def call(env)
-    return @app.call(env) unless fenced?(ActionDispatch::Request.new(env))
-
     claim = env["HTTP_OUTRIDER_CLAIM"]
+    return @app.call(env) unless claim || fenced?(ActionDispatch::Request.new(env))
     raise "the request has no Outrider-Claim" if REQUIRE_CLAIM && !claim
 
     db = ActiveRecord::Base.connection.extend(Savepoints)
@@ -40,6 +47,10 @@ class Fence
       db.execute(claim ? mark(claim, status, headers, body) : "SELECT 1")
     end
     [status, headers, [body]]
+  rescue Aborted => e
+    raise e.cause
+  ensure
+    db&.fenced_transaction = nil
   end
 
   private
