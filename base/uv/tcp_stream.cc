@@ -101,6 +101,11 @@ Result<void> TcpStream::take_over(TcpStream& from) {
     const Result<int> copy = share_socket(from.fd());
     if (!copy) return copy.error();
     if (auto adopted = adopt(*copy); !adopted) return adopted;
+
+    // The new owner speaks HTTP/2, whose windows bound the input. A fixed buffer would only stall all streams
+    // of a front proxy. Before Linux 5.14 this call fails, and the buffer stays fixed.
+    const int no_locks = 0;
+    ::setsockopt(*copy, SOL_SOCKET, SO_BUF_LOCK, &no_locks, sizeof no_locks);
     bytes_written_ = from.bytes_written_;
     tls_ = std::move(from.tls_);
     if (tls_) tls_->move_to(*this);
