@@ -93,6 +93,7 @@ def test_256_mib_hold_what_the_page_says(kind, tls, report):
         sidecar = stack.enter_context(overload.limited_sidecar(shop, tls))
         for _ in range(count):
             one = stack.enter_context(socket.create_connection(("127.0.0.1", sidecar.port), DEADLINE))
+            one.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls:
                 one = stack.enter_context(context.wrap_socket(one, server_hostname="localhost"))
             one.sendall(TRANSFERS[kind])
