@@ -7,6 +7,11 @@ namespace {
 // deliver a reserved body until a waiting one moves, because both share its client's connection.
 constexpr Duration kStalledAfter = std::chrono::seconds(1);
 
+// Reserved bodies are never evicted, so they must leave an eighth of the budget to the requests that can be.
+bool has_spare_room(const Budget& budget, std::size_t bytes) {
+    return !budget.above(Budget::Level::kEviction, static_cast<std::size_t>(budget.bytes_max()) / 8 + bytes);
+}
+
 }  // namespace
 
 bool BodyQueue::fits(const Reservation& reservation, std::size_t bytes) const {
@@ -66,7 +71,7 @@ void BodyQueue::on_timeout(Instant now) {
         const Reader* const oldest = reading_.front();
         const bool stalls = oldest != nullptr && now - oldest->since_ >= kStalledAfter;
         if (fits(first->reservation_, first->wanted_) ||
-            (stalls && !loop_.budget().above(Budget::Level::kHalfFull, first->wanted_))) {
+            (stalls && has_spare_room(loop_.budget(), first->wanted_))) {
             grant(*first);
             first->on_reserved();
         } else if (now - first->since_ >= kWaitMax) {
