@@ -7,6 +7,7 @@ import shutil
 import socket
 import subprocess
 import sys
+from importlib.util import find_spec
 
 import pytest
 
@@ -22,8 +23,11 @@ from harness.recipe_text import Section
 
 pytestmark = [pytest.mark.realtime, pytest.mark.unsanitized,
               pytest.mark.skipif(bool(MISSING), reason=MISSING)]
-FRAMEWORKS = [pytest.param("django", marks=pytest.mark.needs("gunicorn")),
-              *(pytest.param(name, marks=pytest.mark.nightly)
+NEEDS = {"django": pytest.mark.needs("gunicorn"), "rails": pytest.mark.needs("puma"),
+         "express": pytest.mark.needs("node"), "go": pytest.mark.needs("go"),
+         "fastapi": pytest.mark.skipif(not find_spec("fastapi"), reason="run scripts/setup nightly")}
+FRAMEWORKS = [pytest.param("django", marks=NEEDS["django"]),
+              *(pytest.param(name, marks=[pytest.mark.nightly, NEEDS[name]])
                 for name in ("rails", "express", "fastapi", "go"))]
 
 
@@ -124,6 +128,14 @@ def test_in_production_only_the_fenced_paths_need_a_claim(postgres, framework, k
         assert effects(postgres, strict, reference) == (1, 1, 1)
 
 
+def changed_shop(framework, postgres, old, new):
+    shop = Shop(framework, postgres)
+    (source,) = [path for path in shop.directory.iterdir() if path.stem in ("shop", "config")]
+    assert old in source.read_text()
+    source.write_text(source.read_text().replace(old, new))
+    return shop
+
+
 # Each case replaces one text of a shop: the framework, that text, its replacement, the status, the effects.
 RESPOND = "res.status(STATUS_OF_ITEM[item])"
 CHARGE = "await charge(card);"
@@ -140,6 +152,10 @@ HABITS = {
     "overlapping savepoints": ("express", CHARGE,
                                "await db.transaction(async () => {}); throw new Declined();",
                                500, (0, 0, 0)),
+    "a write beside a rollback": ("express", CHARGE,
+                                  "await Order.create({ reference }); throw new Declined();", 500, (0, 0, 0)),
+    "a read beside a rollback": ("express", CHARGE, "await Order.count(); throw new Declined();",
+                                 402, (1, 0, 0)),
     "findOrCreate": ("express", CHARGE, "await Order.findOrCreate({ where: { reference }, transaction });",
                      201, (1, 1, 1)),
     "a retried deadlock": ("rails", "    Order.create!", """    begin
@@ -154,22 +170,74 @@ HABITS = {
     except Exception:
         db.rollback()
     response.status_code =""", 201, (1, 1, 1)),
+    "an abandoned row": ("fastapi", "    with db.begin():",
+                         "    db.add(payment); return Response(status_code=402)\n    with db.begin():",
+                         402, (1, 0, 0)),
     "an unflushed row": ("fastapi", "    return {",
                          "    db.add(Order(reference=form['reference'])); return {",
                          201, (2, 1, 1))}
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("habit", HABITS)
+@pytest.mark.parametrize("habit", [pytest.param(one, marks=NEEDS[HABITS[one][0]]) for one in HABITS])
 def test_other_habits_of_handlers(postgres, key, habit):
     framework, old, new, status, expected = HABITS[habit]
-    changed, reference = Shop(framework, postgres), fresh_key()
-    (source,) = [path for path in changed.directory.iterdir() if path.stem in ("shop", "config")]
-    assert old in source.read_text()
-    source.write_text(source.read_text().replace(old, new))
-    with changed:
+    reference = fresh_key()
+    with changed_shop(framework, postgres, old, new) as changed:
         assert send(changed, order(reference), key.claim()).status == status
         assert effects(postgres, changed, reference) == expected
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("framework, route", [
+    pytest.param(name, route, marks=NEEDS[name])
+    for name, route in (("django", 'path("'), ("rails", 'post "'), ("express", 'post("/'))])
+def test_a_claim_is_marked_on_an_unlisted_path(postgres, key, framework, route):
+    with changed_shop(framework, postgres, route + "payments", route + "refunds") as shop:
+        assert send(shop, order(fresh_key()), key.claim(lease=0), "/refunds").status == 201
+        assert key.claim().status == 201
+
+
+@pytest.mark.nightly
+@NEEDS["express"]
+def test_express_cannot_write_after_its_client_has_left(postgres, key):
+    reference = fresh_key()
+    late = """console.log("charging");
+        while (!transaction.parent.finished) await sleep(5);
+        await Payment.create({ reference }, { transaction }).finally(() => console.log("write ended"));"""
+    with changed_shop("express", postgres, CHARGE, late) as shop:
+        with socket.create_connection(("127.0.0.1", shop.port), DEADLINE) as connection:
+            connection.sendall(post_bytes(None, "/payments", order(reference),
+                                          fields=[*JSON, ("Outrider-Claim", key.claim().fence)]))
+            shop.wait_for_log("charging")
+        shop.wait_for_log("write ended")
+        assert effects(postgres, shop, reference) == (0, 0, 0)
+
+
+# Each case adds three orders after the response.
+LATE_WORK = {
+    "express": (".json(payment);", """.json(payment);
+        await Promise.all([db.transaction((transaction) => Order.create({ reference }, { transaction })),
+                           Order.create({ reference }).then(() => Order.create({ reference }))]);
+        console.log("work ended");"""),
+    "fastapi": ("    return {", """    def task():
+        with db.begin():
+            db.add_all([Order(reference=payment.reference) for _ in range(3)])
+        print("work ended", flush=True)
+    from starlette.background import BackgroundTask
+    db.commit()
+    return Response(status_code=201, background=BackgroundTask(task))
+    return {""")}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("framework", [pytest.param(name, marks=NEEDS[name]) for name in LATE_WORK])
+def test_work_after_the_response_is_committed(postgres, key, framework):
+    reference = fresh_key()
+    with changed_shop(framework, postgres, *LATE_WORK[framework]) as shop:
+        assert send(shop, order(reference), key.claim()).status == 201
+        shop.wait_for_log("work ended")
+        assert effects(postgres, shop, reference) == (4, 1, 1)
 
 
 @pytest.mark.nightly
@@ -183,6 +251,7 @@ def test_each_shop_passes_the_audit_under_kills(framework, report):
 
 
 @pytest.mark.nightly
+@NEEDS["django"]
 def test_the_demo_doubles_payments_only_without_outrider(report):
     output = subprocess.check_output([SOURCE / "scripts/lib/demo-crash"], text=True)
     report.append(output)
@@ -241,7 +310,8 @@ func main() {
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("tool", MIGRATIONS)
+@pytest.mark.parametrize("tool", [pytest.param(tool, marks=pytest.mark.needs(command[0]))
+                                  for tool, (command, _, _) in MIGRATIONS.items()])
 def test_the_schema_is_one_step_of_a_migration(postgres, tool, tmp_path):
     command, extension, program = MIGRATIONS[tool]
     (step,) = re.findall(rf"^\| {tool} \| `(.*?)`", Section("frameworks", "1. Add a migration").text, re.M)

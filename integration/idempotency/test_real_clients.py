@@ -15,7 +15,8 @@ from harness.postgres import MISSING, Postgres
 from harness.sidecar import wait_until
 from harness.upstream import ScriptedUpstream
 
-pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING),
+              pytest.mark.needs("haproxy", "node", "curl")]
 CLIENTS = ("got", "ky", "axios-retry", "stripe", "urllib3", "curl")
 URLLIB3 = """import sys, urllib3
 pool = urllib3.PoolManager(retries=urllib3.Retry(allowed_methods=None))

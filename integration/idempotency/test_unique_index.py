@@ -65,7 +65,8 @@ class Handler(Process):
 def names_charge_by_its_key(exchange):
     exchange.read_body()
     clock.sleep(0.05)
-    exchange.reply(body=exchange.request.one("idempotency-key"))
+    status = 402 if exchange.request.body == b"expired" else 200
+    exchange.reply(status, body=exchange.request.one("idempotency-key"))
 
 
 @pytest.fixture
@@ -91,14 +92,22 @@ def test_a_key_belongs_to_one_account_and_one_request(shop):
     assert len(handler.cards.heads) == 3
 
 
+def test_a_decline_is_passed_on_and_replayed(shop):
+    database, handler, sidecar = shop
+    for _ in range(2):
+        assert post(sidecar, "k", body=b"expired", fields=[("X-Account", "ann")]).status == 402
+    assert (len(handler.cards.heads), database.sql("SELECT id FROM payments")) == (1, [])
+
+
 def test_the_recipe_passes_the_audit_under_kills(shop, report):
     database, handler, sidecar = shop
     charges, faults = handler.cards.heads, []
 
     def request(payment):
-        return post_bytes(payment.key, fields=[("X-Account", "ann")], last=True)
+        card = b"expired" if payment.declined else b"valid"
+        return post_bytes(payment.key, body=card, fields=[("X-Account", "ann")], last=True)
 
-    with Payers([sidecar.port], rate=20, declined=0, request=request) as payers:
+    with Payers([sidecar.port], rate=20, request=request) as payers:
         for victims in [[handler], [sidecar], [sidecar, handler], [database]] * 2:
             goal = len(charges) + 20
             wait_until(lambda: len(charges) >= goal, what="payments in flight")

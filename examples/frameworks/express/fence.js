@@ -16,26 +16,29 @@ const isOpen = (savepoint) => !savepoint.outer && !savepoint.finished;
 const undone = (savepoint) => savepoint && (rolledBack(savepoint) || undone(savepoint.outer));
 
 // Sends a handler's queries to the request's transaction, and makes its own transactions savepoints.
+// What the handler begins after its response waits for the commit, and runs on its own.
 function joinRequests(db) {
   const query = db.query.bind(db);
   const begin = db.transaction.bind(db);
-  db.query = (sql, options) => {
+  db.query = async (sql, options) => {
     const work = current.getStore();
+    if (work?.responded && !options?.transaction) await work.ended;
     // A handler may outlive its client. Its connection is then back in the pool, and must not be used.
     if (options?.transaction?.parent?.finished || (work?.transaction.finished && !work.committed))
-      return Promise.reject(new Error("the request's transaction has ended"));
+      throw new Error("the request's transaction has ended");
     if (!work || work.committed || options?.transaction) return query(sql, options);
+    work.overlapped ||= options?.type !== "SELECT" && work.savepoints.some(isOpen);
     return query(sql, { ...options, transaction: work.transaction });
   };
   db.transaction = async (options, callback) => {
     const work = current.getStore();
+    if (work?.responded && !options?.transaction) await work.ended;
     if (!work || work.committed) return begin(options, callback);
     if (typeof options === "function") [options, callback] = [{}, options];
     if (options?.isolationLevel) throw new Error("a savepoint cannot have its own isolation level");
+    work.overlapped ||= !options?.transaction && work.savepoints.some(isOpen);
     const adopt = (savepoint) => {
       savepoint.outer = options?.transaction;
-      work.overlapped ||= !savepoint.outer && work.savepoints.some(isOpen);
-      work.savepoints.push(savepoint);
       savepoint.afterCommit = (hook) => work.hooks.push({ savepoint, hook });
       return savepoint;
     };
@@ -46,7 +49,7 @@ function joinRequests(db) {
 }
 
 // Resolves with the handler's response, of which nothing is sent.
-function capture(res) {
+function capture(res, work) {
   const chunks = [];
   return new Promise((resolve, reject) => {
     res.on("close", () => reject(new Error("the connection closed before the response")));
@@ -56,6 +59,7 @@ function capture(res) {
       return true;
     };
     res.end = (chunk, encoding) => {
+      work.responded = true;
       res.write(chunk, encoding);
       const body = Buffer.concat(chunks);
       resolve({ status: res.statusCode, fields: res.getHeaders(), body, raised: res.locals.raised });
@@ -69,7 +73,7 @@ async function commit(db, work, claim, { status, fields, body }) {
   await nextTurn();
   if (work.savepoints.some(isOpen)) throw new Error("the handler's transaction is open");
   if (work.overlapped && work.savepoints.some(rolledBack))
-    throw new Error("the handler's transactions overlapped, so one rollback may have undone both");
+    throw new Error("the handler's rollback may have undone a write outside that transaction");
 
   // Both statements fail if the handler has swallowed an error that aborted the transaction.
   const { transaction } = work;
@@ -89,11 +93,13 @@ exports.fence = (db) => {
     if (REQUIRE_CLAIM && !claim) return next(new Error("the request has no Outrider-Claim"));
 
     const { writeHead, write, end } = res;
-    const work = { savepoints: [], hooks: [] };
+    const work = { hooks: [] };
+    work.ended = new Promise((resolve) => (work.end = resolve));
     let response;
     try {
       work.transaction = await db.transaction();
-      const captured = capture(res);
+      work.savepoints = work.transaction.savepoints;
+      const captured = capture(res, work);
       current.run(work, next);
       response = await captured;
       if (!response.raised && response.status < 500 && !FREES_KEY.includes(response.status))
@@ -104,6 +110,7 @@ exports.fence = (db) => {
     }
     if (work.transaction && !work.transaction.finished)
       await work.transaction.rollback().catch(console.error);
+    work.end();
     if (res.destroyed) return;
     Object.assign(res, { writeHead, write, end });
     for (const name of res.getHeaderNames()) res.removeHeader(name);

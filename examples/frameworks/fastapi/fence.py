@@ -5,6 +5,7 @@ Their handlers take `db=Depends(transaction)`.
 """
 import asyncio
 import contextlib
+import functools
 import inspect
 import json
 import os
@@ -49,6 +50,9 @@ class Savepoints:
             raise
 
     def commit_request(self, claim, response):
+        if response.status_code >= 400:
+            # A refusal keeps only what the handler has committed.
+            self.rollback()
         self.dispatch.before_commit(self)
         self.flush()
         if claim:
@@ -83,6 +87,16 @@ async def respond(handler, request):
         return await response if inspect.isawaitable(response) else response
 
 
+async def run_tasks(tasks, db, objects):
+    """Gives the closed session its objects back, so that background tasks can load expired attributes."""
+    try:
+        db.add_all(objects)
+        db.rollback()  # add_all() has begun a transaction
+        await tasks()
+    finally:
+        await asyncio.to_thread(db.close)
+
+
 def fenced_route(sessions):
     class RequestSession(Savepoints, sessions.class_):
         plain_class = sessions.class_
@@ -100,6 +114,8 @@ def fenced_route(sessions):
                 response.background = None
             else:
                 await asyncio.to_thread(db.commit_request, claim, response)
+            if response.background:
+                response.background = functools.partial(run_tasks, response.background, db, list(db))
             return response
         finally:
             await asyncio.to_thread(db.close_request)
