@@ -225,7 +225,6 @@ def test_what_is_sent_for_a_client_that_is_gone_still_names_it():
             with socket.create_connection(("127.0.0.1", sidecar.port),
                                           source_address=("127.0.0.9", 0)) as client:
                 client.sendall(post_bytes("gone"))
-                wait_until(lambda: state_of(sidecar, "gone")["state"] == "in_flight", 20, "the claim")
                 # Before its worker has heard of the claim, a client that leaves leaves nothing to be sent.
                 wait_until(lambda: scrape(sidecar).value("outrider_upstream_pending", cluster="app") == 1, 20,
                            "its place in the line")

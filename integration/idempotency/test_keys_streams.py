@@ -296,7 +296,9 @@ def test_a_replay_comes_at_once_and_waits_for_a_slow_upload(subject, fields):
 
 @both_protocols
 def test_an_upload_that_never_left_frees_its_key(subject, http2):
-    sidecar = subject.serve(free_port(), idempotency=SMALL, cluster_keys={"limits": {"hold": "1m"}})
+    # With "forward", the upload keeps its claim while it waits.
+    sidecar = subject.serve(free_port(), idempotency={**SMALL, "on_store_error": "forward"},
+                            cluster_keys={"limits": {"hold": "1m"}})
     with RawClient(sidecar.port, http2=http2) as client:
         client.send(upload_head(key := fresh_key()) + BODY[:2 * LIMIT])
         wait_until(lambda: state_of(sidecar, key) == "in_flight")

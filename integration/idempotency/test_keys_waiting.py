@@ -7,8 +7,8 @@ import pytest
 
 from harness import clock, free_port
 from harness.exposition import scrape
-from harness.keyed import (SHARED, StoreKind, assert_replay, fresh_key, keyed_route, post, posted, problem_of,
-                           sidecar_with, state_of, waiting)
+from harness.keyed import (SHARED, StoreKind, assert_replay, fresh_key, keyed_route, post, post_bytes, posted,
+                           problem_of, sidecar_with, state_of, waiting)
 from harness.resilience import Gate, Turns, echo, endpoints, status
 from harness.sidecar import cluster, wait_until
 
@@ -153,8 +153,10 @@ def test_a_request_that_does_not_wait_costs_no_further_write_and_a_replay_needs_
     with endpoints(echo) as (app,):
         queue, key = Queue(stack, store, app.port), fresh_key()
         before = queue.store_operations()
-        with clock.stopped(settled=False):
-            first = post(queue.sidecar, key)
+        with clock.stopped(settled=False), queue.sidecar.client() as client:
+            # A request without a key opens the connection, so the payment waits for no accept.
+            client.request(post_bytes(), b"POST")
+            first = client.request(post_bytes(key), b"POST")
         assert queue.store_operations() == before + 2
     assert_replay(post(queue.sidecar, key), first)
 
