@@ -84,7 +84,7 @@ def test_a_dead_leader_is_replaced(quorum):
 @pytest.mark.slow
 def test_a_response_of_the_former_leader_is_read_to_its_end(quorum):
     """Its client is slow: the leader is done with it, and hands over, while most of it is on the way."""
-    size = 600_000  # fits into the buffers between the two sidecars
+    size = 130_000  # fits into the buffers between the two sidecars, but not into those before the client
     with Group(quorum=quorum) as group:
         old = group.leader()
         old.ledger.large = b"x" * size

@@ -312,6 +312,7 @@ def chosen_scenes(seed):
 
 def play(scene, kind=World):
     """Returns a summary of the scene, and its violations."""
+    assert not clock.is_virtual(), "the shops write the time of the machine, so mark the test as realtime"
     with kind() as world:
         world.start(scene)
         clock.sleep(1)

@@ -54,6 +54,7 @@ def test_the_scenes_cover_each_valid_pair():
     assert set().union(*map(pairs_of, chosen_scenes(1))) == set().union(*map(pairs_of, valid_scenes()))
 
 
+@pytest.mark.realtime
 @pytest.mark.needs("gunicorn", "node")
 @pytest.mark.parametrize("scene", ["log reject plain sync kill_replica", "redis reject leader threads lock",
                                    "log reject batch threads sigterm", "postgres fence http2 node sigterm"])

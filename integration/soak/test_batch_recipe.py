@@ -34,6 +34,7 @@ class RecipeWorld(World):
         return dict(self.postgres.sql("SELECT guest, json_agg(bookings) FROM bookings GROUP BY guest"))
 
 
+@pytest.mark.realtime
 @pytest.mark.parametrize("fault", ["reload", *(pytest.param(name, marks=pytest.mark.nightly)
                                                for name in ("lock", "kill_application", "kill_replica"))])
 def test_the_recipe_passes_the_audit(fault, report):

@@ -203,7 +203,7 @@ def test_while_others_wait_a_silent_body_has_ten_seconds_and_nobody_waits_over_t
         clock.advance(9.5)
         assert not is_closed(clients[0].sock)
         waits = [one["waits_for"] for one in limited.json("/requests")["requests"]]
-        assert waits.count("request body") == 2, "behind a slow body, reservations take half of the budget"
+        assert waits.count("request body") == 3, "behind a slow body, reservations take 5/8 of the budget"
         clock.advance(1)
         assert clients[0].response().status == 503
         clock.advance(19)
