@@ -118,7 +118,8 @@ def test_a_batch_is_one_transaction_of_bounded_size(server):
     on_each_write(server, "INSERT INTO outrider.seen VALUES (NEW.state, pg_current_xact_id())")
     keys = [fresh_key() for _ in range(70)]
     # With "forward", a request that waits for its accept does not claim a second time.
-    with sidecar_on(server.url(), echo, {"on_store_error": "forward"}, store=ONE_BATCH_AT_A_TIME) as sidecar, \
+    with sidecar_on(server.url(), echo, {"on_store_error": "forward"},
+                    store=ONE_BATCH_AT_A_TIME) as sidecar, \
             in_one_batch(server, sidecar, keys) as clients:
         assert {client.response().status for client in clients} == {200}
     assert server.sql("SELECT count(*) FROM outrider.seen WHERE state = 'in_flight' GROUP BY value "
