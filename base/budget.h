@@ -26,7 +26,7 @@ class Budget {
   public:
     // Each value is a threshold of memory, in eighths of the limit. Its comment says what happens above it.
     enum class Level : std::uint8_t {
-        // Large bodies and the items of batches get no more than their shares.
+        // The items of batches get no more than their shares.
         kHalfFull = 4,
         // The costliest requests that wait for their clients are ended.
         kEviction = 6,

@@ -3,7 +3,7 @@
 //
 // A body reserves its length before it is read, and keeps the reservation until it is sent upstream. The
 // reservations share a quarter of the worker's part of the budget, and one always fits. Behind a slow body
-// they may fill half of the budget. They only grant permission: RequestBody counts the bytes.
+// they may fill five eighths of the budget. They only grant permission: RequestBody counts the bytes.
 #pragma once
 
 #include <cstddef>
