@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "control/leadership/bugs.h"
 
 namespace outrider::leadership {
 namespace {
@@ -22,7 +21,7 @@ Duration resend_interval(Duration lease) {
 
 // Returns the process that owns the message's lease.
 std::uint64_t process_of(const Message& message) {
-    return bug(Bug::kLeaseOfName) ? std::hash<std::string>{}(message.from) : message.boot;
+    return message.boot;
 }
 
 std::string describe(const std::string& members, Duration lease) {
@@ -46,7 +45,7 @@ Election::Election(Settings settings, std::uint64_t boot, Token known, std::uint
 
     // Rule 4: the wait outlasts a vote that the previous process gave. It also lets the wall clock pass a
     // forgotten token (hybrid_clock.h).
-    votes_at_ = bug(Bug::kVotesAtOnce) ? now : now + settings_.lease + drift(settings_.lease);
+    votes_at_ = now + settings_.lease + drift(settings_.lease);
     schedule_round(0ms, kCampaignJitter);
 }
 
@@ -148,12 +147,11 @@ void Election::vote(const Message& message) {
         return;
     }
 
-    const bool held_by_other =
-        now_ < vote_.until && vote_.process != process_of(message) && !bug(Bug::kReplacesRunningLease);
+    const bool held_by_other = now_ < vote_.until && vote_.process != process_of(message);
     // A restarted process may use a ballot of its predecessor.
     const bool reused = message.ballot == promised_ && promised_to_ != process_of(message);
     // While a leader renews, a higher token can only stem from a round that has failed.
-    const bool token_too_low = message.token < accepted_ && (!message.renews || bug(Bug::kRefusesLowRenewal));
+    const bool token_too_low = message.token < accepted_ && !message.renews;
     const bool is_stale = message.ballot < promised_ || (prepare ? reused : token_too_low);
     if (held_by_other || is_stale) {
         Message refusal = make_message(Kind::kRefuse, message.ballot);
@@ -183,7 +181,7 @@ void Election::vote(const Message& message) {
 
 // Leaves the other candidate time for its round, which a higher ballot of this member would spoil.
 void Election::yield() {
-    if (lead_ || bug(Bug::kNeverYields) || (yields_until_ && !bug(Bug::kAlwaysYields))) return;
+    if (lead_ || yields_until_) return;
     // The other candidate may need three trips of a tenth of the lease each, and a quarter of the lease to
     // compare clocks. A longer wait would outlast the lease of a leader that dies in a renewal, and
     // delay its successor.
@@ -201,7 +199,7 @@ void Election::note_proposal(const Message& message) {
     tokens_.observe(message.token);
     // Ballots start again from zero when a majority restarts, which takes more than a lease. So only a recent
     // ballot can outrank this one.
-    const bool recent = now_ < heard_at_ + settings_.lease || bug(Bug::kRemembersOldBallot);
+    const bool recent = now_ < heard_at_ + settings_.lease;
     if (message.boot == boot_ || (message.ballot <= heard_.ballot && recent)) return;
     if (process_of(message) == released_.process && message.ballot <= released_.ballot) return;
 
@@ -225,7 +223,7 @@ void Election::on_release(const Message& message) {
     // Ends `lease` and returns true, if the Release applies to that lease.
     const auto end_if_released = [&](Lease& lease) {
         if (lease.process != process_of(message)) return false;
-        if (message.ballot < lease.ballot && !bug(Bug::kLateReleaseEndsAll)) return false;
+        if (message.ballot < lease.ballot) return false;
         lease.until = std::min(lease.until, now_);
         return true;
     };
@@ -266,7 +264,7 @@ void Election::begin_round() {
     round_.emplace();
     clocks_.begin_round();
     // A member forgets its promise in a restart, so a round must end before that member votes again.
-    round_->ends = now_ + (bug(Bug::kShortRounds) ? 400ms : settings_.lease - drift(settings_.lease));
+    round_->ends = now_ + settings_.lease - drift(settings_.lease);
     yields_until_.reset();
     send_request();
 }
@@ -288,17 +286,17 @@ void Election::send_request() {
     for (std::size_t i = 0; i < settings_.members.size(); ++i) {
         if ((agreed >> i & 1) == 0) effects_.send.push_back({settings_.members[i], message, std::nullopt});
     }
-    round_->resend_at = bug(Bug::kNoResend) ? round_->ends : now_ + resend_interval(settings_.lease);
+    round_->resend_at = now_ + resend_interval(settings_.lease);
 }
 
 void Election::on_reply(const Message& message, std::uint32_t member) {
-    if (message.asked != boot_ && !bug(Bug::kLeaseOfName)) return;
+    if (message.asked != boot_) return;
     tokens_.observe(message.token);
     counter_ = std::max(counter_, message.promised / kMemberSlots);
     if (message.ballot != ballot_) return;
 
     clocks_.on_reply(member, message.wall, message.asked_at, now_);
-    if (lead_ && clocks_.token_is_behind() && !bug(Bug::kKeepsLowToken)) outdated(clocks_.time(now_), now_);
+    if (lead_ && clocks_.token_is_behind()) outdated(clocks_.time(now_), now_);
     if (!round_) return;
 
     const int majority = static_cast<int>(settings_.members.size()) / 2 + 1;
@@ -325,7 +323,7 @@ void Election::propose_if_ready() {
     } else {
         round_->waits_until = clocks_.wait_until(now_);
         if (round_->waits_until) return;
-        round_->token = tokens_.next(bug(Bug::kOwnWallClock) ? wall_ : clocks_.time(now_));
+        round_->token = tokens_.next(clocks_.time(now_));
         clocks_.on_proposed(round_->token, wall_, now_);
     }
 
@@ -336,9 +334,8 @@ void Election::propose_if_ready() {
 }
 
 void Election::win() {
-    const Duration trusted_for =
-        settings_.lease - (bug(Bug::kTrustsWholeLease) ? Duration{} : drift(settings_.lease));
-    const Instant until = (bug(Bug::kCountsFromResponse) ? now_ : round_->sent) + trusted_for;
+    const Duration trusted_for = settings_.lease - drift(settings_.lease);
+    const Instant until = round_->sent + trusted_for;
     if (!lead_) {
         lead_ = Leader{.name = settings_.self,
                        .host = {},
@@ -372,7 +369,7 @@ void Election::abort_round() {
 
 void Election::lead_ended(bool released) {
     if (released) broadcast(make_message(Kind::kRelease, ballot_));
-    if (!bug(Bug::kReusesEndedLease)) round_.reset();
+    round_.reset();
 }
 
 // A process that does not lead first waits for the known lease to end.

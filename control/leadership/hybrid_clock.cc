@@ -6,8 +6,6 @@
 
 #include <fmt/format.h>
 
-#include "control/leadership/bugs.h"
-
 namespace outrider::leadership {
 namespace {
 
@@ -36,13 +34,11 @@ MajorityClock::MajorityClock(std::vector<std::string> members, Duration lease)
       offsets_(members_.size()) {}
 
 void MajorityClock::begin_round() {
-    if (bug(Bug::kEachRoundWaits)) wait_began_.reset();
     offsets_.assign(members_.size(), std::nullopt);
 }
 
 void MajorityClock::on_reply(std::size_t member, Token wall, Instant asked, Instant now) {
-    const Offset offset{.min = clock_offset(wall, bug(Bug::kClockReadAtPrepare) ? asked : now),
-                        .max = clock_offset(wall, bug(Bug::kClockReadAtReply) ? now : asked)};
+    const Offset offset{.min = clock_offset(wall, now), .max = clock_offset(wall, asked)};
     std::optional<Offset>& known = offsets_[member];
     const bool known_is_tighter = known && known->max - known->min < offset.max - offset.min;
     if (asked > now || known_is_tighter) return;
@@ -51,7 +47,7 @@ void MajorityClock::on_reply(std::size_t member, Token wall, Instant asked, Inst
     // Clocks that agree later do not raise a token that was too low.
     const bool high_enough =
         majority_within(std::numeric_limits<std::int64_t>::min(), token_offset_ + tolerance_millis_);
-    if (agreed() && (high_enough || bug(Bug::kAgreementEndsDoubt))) doubt_.clear();
+    if (agreed() && high_enough) doubt_.clear();
 }
 
 Token MajorityClock::time(Instant now) const {
@@ -61,7 +57,6 @@ Token MajorityClock::time(Instant now) const {
 
 bool MajorityClock::agreed() const {
     const std::optional<std::int64_t> offset = majority_offset();
-    if (offset && bug(Bug::kClocksAlwaysAgree)) return true;
     return offset && majority_within(*offset - tolerance_millis_, *offset + tolerance_millis_);
 }
 
@@ -90,7 +85,7 @@ std::optional<std::int64_t> MajorityClock::majority_offset() const {
     if (reached.size() <= members_.size() / 2) return std::nullopt;
 
     std::sort(reached.begin(), reached.end(), std::greater<>());
-    return reached[(bug(Bug::kMajorityOfReplies) ? reached.size() - 1 : members_.size()) / 2];
+    return reached[members_.size() / 2];
 }
 
 bool MajorityClock::majority_within(std::int64_t min, std::int64_t max) const {

@@ -3,8 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "control/leadership/bugs.h"
-
 namespace outrider::leadership {
 namespace {
 
@@ -82,7 +80,7 @@ void KeyElection::send_request(Kind kind) {
 // A renewal's timeout leaves time for a second renewal. Writes get longer, because they wait for
 // the quorum's disks.
 Duration KeyElection::timeout_of(Kind kind) const {
-    const bool writes = kind != Kind::kRead && kind != Kind::kRenew && !bug(Bug::kShortWrites);
+    const bool writes = kind != Kind::kRead && kind != Kind::kRenew;
     return writes ? settings_.lease : settings_.lease / 3;
 }
 
@@ -98,11 +96,6 @@ void KeyElection::on_leased(std::uint64_t round, bool held, Instant now) {
         return;
     }
 
-    if (bug(Bug::kKeysCountFromResponse)) lease_sent_at_ = now;
-    if (lead_ && bug(Bug::kRenewsWithoutRead)) {
-        win(lead_->token);
-        return;
-    }
     send_request(step_ == Step::kGranting ? Kind::kTake : Kind::kRead);
 }
 
@@ -117,9 +110,7 @@ void KeyElection::on_keys(std::uint64_t round, const Keys& keys, Instant now, Wa
     tokens_.observe(keys.token);
     if (keys.leader) tokens_.observe(keys.leader->token);
 
-    const bool own =
-        keys.leader && lease_ != 0 &&
-        (bug(Bug::kKeysLeaseOfName) ? keys.leader->name == settings_.self : keys.lease == lease_);
+    const bool own = keys.leader && lease_ != 0 && keys.lease == lease_;
     if (own && (lead_ || may_lead())) {
         win(keys.leader->token);
         return;
@@ -201,7 +192,7 @@ void KeyElection::on_taken(std::uint64_t round, bool written, Instant now) {
     }
     // After slow writes a renewal is already due. The renewal comes first, or the term could end right after
     // it began.
-    if (now >= lease_sent_at_ + settings_.lease / 3 && !bug(Bug::kLeadsOnOldGrant)) {
+    if (now >= lease_sent_at_ + settings_.lease / 3) {
         end_round(0ms, 0ms);
         return;
     }
@@ -209,8 +200,7 @@ void KeyElection::on_taken(std::uint64_t round, bool written, Instant now) {
 }
 
 void KeyElection::win(Token token) {
-    const Instant until = lease_sent_at_ + settings_.lease -
-                          (bug(Bug::kKeysTrustWholeLease) ? Duration{} : drift(settings_.lease));
+    const Instant until = lease_sent_at_ + settings_.lease - drift(settings_.lease);
     if (!lead_) {
         lead_ = Leader{.name = settings_.self,
                        .host = settings_.host,
@@ -231,8 +221,7 @@ void KeyElection::on_failed(std::uint64_t round, Instant now) {
     if (!expects(round, now)) return;
     // The next round finds out whether a kTake took effect. If that round fails too, the lease must end.
     // Otherwise renewals whose responses are lost would keep `leader` for a process that never leads.
-    const bool keeps_lease = step_ == Step::kTaking || (step_ != Step::kGranting && bug(Bug::kRenewsUnheard));
-    if (!lead_ && !keeps_lease) drop_lease();
+    if (!lead_ && step_ != Step::kTaking) drop_lease();
     back_off();
 }
 
@@ -301,7 +290,7 @@ void KeyElection::revoke(LeaseId lease) {
 
 // True for the lease of this process, and for a former one that `leader` may still be attached to.
 bool KeyElection::is_own(LeaseId lease) const {
-    return lease != 0 && (lease == lease_ || (lease == taken_with_ && !bug(Bug::kRevokesOnce)));
+    return lease != 0 && (lease == lease_ || lease == taken_with_);
 }
 
 // ---- Candidacy's hooks ----
@@ -313,7 +302,7 @@ void KeyElection::abort_round() {
 
 void KeyElection::lead_ended(bool) {
     step_ = Step::kNone;
-    if (!bug(Bug::kKeysReuseEndedLease)) drop_lease();
+    drop_lease();
 }
 
 }  // namespace outrider::leadership

@@ -3,8 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "control/leadership/bugs.h"
-
 namespace outrider::leadership {
 namespace {
 
@@ -22,7 +20,7 @@ constexpr const char* kSuccessorWithStoreWanted = "wanted-with-store";
 LeaseElection::LeaseElection(Settings settings, std::uint64_t seed, Instant now)
     : Candidacy(0, seed, now),
       settings_(std::move(settings)),
-      identity_(holder_identity(settings_.self, bug(Bug::kHolderIsName) ? 0 : random_.next())) {}
+      identity_(holder_identity(settings_.self, random_.next())) {}
 
 void LeaseElection::advance_to(Instant now) {
     now_ = now;
@@ -73,12 +71,10 @@ bool LeaseElection::has_successor() const {
 // Returns true if the Lease names this process. A restored copy of an older Lease does not count; it has
 // another uid or a lower token.
 bool LeaseElection::is_own() const {
-    if (bug(Bug::kHolderIsName) || bug(Bug::kOwnsCopy)) return record_.holder == identity_;
     return record_.holder == identity_ && record_.uid == claimed_uid_ && record_.token >= recorded_token_;
 }
 
 bool LeaseElection::is_free() const {
-    if (bug(Bug::kTakesNewLease) && record_.holder.empty()) return true;
     return expired_ || (record_.released && record_.token >= recorded_token_);
 }
 
@@ -87,7 +83,7 @@ LeaseElection::Step LeaseElection::next_step() const {
     if (record_.uid.empty()) return Step::kCreate;
     if (lead_) return Step::kRenew;
     if ((is_own() || is_free()) && may_lead() && eligible_) return Step::kTake;
-    if (is_own() && !bug(Bug::kNeverReleases)) return Step::kRelease;
+    if (is_own()) return Step::kRelease;
     const bool suits = record_.successor == kSuccessorWanted ||
                        (record_.successor == kSuccessorWithStoreWanted && store_works_);
     const bool asked = other_leader_ && !record_.holder.empty() && suits;
@@ -100,14 +96,13 @@ LeaseRecord LeaseElection::record_for(Step step, WallTime wall) {
     out.token = record_.token;
     if (!settings_.new_secret.empty()) out.secret = secret_.empty() ? settings_.new_secret : secret_;
 
-    const std::int64_t step_micros = bug(Bug::kRenewsUnchanged) ? 0 : 1;
     // The time always advances. A write that changed nothing would keep the version, so the other members
     // would not see the renewal.
-    written_at_.unix_micros = std::max(wall.unix_micros, written_at_.unix_micros + step_micros);
+    written_at_.unix_micros = std::max(wall.unix_micros, written_at_.unix_micros + 1);
     out.renewed = written_at_;
 
     if (step == Step::kVolunteer) {
-        if (!bug(Bug::kVolunteerShortensLease)) out.lease = holder_lease_;
+        out.lease = holder_lease_;
         out.holder = record_.holder;
         out.host = record_.host;
         out.port = record_.port;
@@ -122,8 +117,7 @@ LeaseRecord LeaseElection::record_for(Step step, WallTime wall) {
         out.holder = identity_;
         out.host = settings_.host;
         out.port = settings_.port;
-        const Token wall_token = bug(Bug::kTokenWithoutClock) ? 0 : token_at(wall);
-        out.token = lead_ ? lead_->token : tokens_.next(wall_token);
+        out.token = lead_ ? lead_->token : tokens_.next(token_at(wall));
         asking_ = lead_ ? wanted_ : Wanted::kNobody;
         if (asking_ == Wanted::kAnyMember) out.successor = kSuccessorWanted;
         if (asking_ == Wanted::kMemberWithStore) out.successor = kSuccessorWithStoreWanted;
@@ -174,13 +168,11 @@ void LeaseElection::on_read(const LeaseRecord& record) {
 
 // Begins or extends this process's term, after a successful write that names it as the holder.
 void LeaseElection::on_claimed(Step step) {
-    const Instant from = bug(Bug::kLeaseCountsFromResponse) ? now_ : sent_at_;
-    const Instant until =
-        from + settings_.lease - (bug(Bug::kLeaseTrustedWhole) ? Duration{} : drift(settings_.lease));
+    const Instant until = sent_at_ + settings_.lease - drift(settings_.lease);
     if (record_.holder != identity_ || now_ >= until) return;
 
     if (!lead_) {
-        if ((step == Step::kRenew && !bug(Bug::kRenewalRevivesLead)) || !may_lead()) return;
+        if (step == Step::kRenew || !may_lead()) return;
         lead_ = Leader{.name = settings_.self,
                        .host = settings_.host,
                        .port = settings_.port,
@@ -196,7 +188,7 @@ void LeaseElection::on_claimed(Step step) {
 void LeaseElection::on_failed(Instant now) {
     advance_to(now);
     step_ = Step::kNone;
-    must_read_ = !bug(Bug::kWritesWithoutRead) || !informed_;
+    must_read_ = true;
     const Duration delay = std::min<Duration>(50ms * (1 << failures_), settings_.lease / 10);
     failures_ = std::min(failures_ + 1, kLeaseBackoffDoublingsMax);
     schedule_round(delay / 5, delay);
@@ -231,15 +223,14 @@ void LeaseElection::observe(const LeaseRecord& record) {
 
     const bool held = !record.holder.empty();
     if (held) holder_lease_ = record.lease != 0s ? record.lease : settings_.lease;
-    Duration wait = held ? holder_lease_ : std::max({settings_.lease, holder_lease_, record.lease});
-    if (bug(Bug::kWaitsOwnLease)) wait = settings_.lease;
-    if (!bug(Bug::kIgnoresRenewals) || record.holder != record_.holder) expires_at_ = now_ + wait;
+    const Duration wait = held ? holder_lease_ : std::max({settings_.lease, holder_lease_, record.lease});
+    expires_at_ = now_ + wait;
     expired_ = false;
 
     record_ = record;
     informed_ = informed_ || !record.uid.empty();
     recorded_token_ = std::max(recorded_token_, record.token);
-    if (!bug(Bug::kTokenIsClock)) tokens_.observe(record.token);
+    tokens_.observe(record.token);
     // A process that has just started may have created the Lease again. The leader then restores its secret.
     if (!record.secret.empty() && (held || secret_.empty())) secret_ = record.secret;
 

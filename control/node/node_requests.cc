@@ -4,7 +4,6 @@
 #include "base/log.h"
 #include "control/api/command.h"
 #include "control/node/node.h"
-#include "control/store/bugs.h"
 
 namespace outrider::node {
 namespace {
@@ -92,8 +91,6 @@ void Node::dispatch(std::uint64_t sequence, RequestTable::Entry& entry) {
     if (leads()) {
         if (entry.kind == Kind::kCommand) {
             proposals_.push_back({{client_id_, sequence, entry.data}, raft::kNoNode});
-        } else if (bug(store::Bug::kKeepAliveUnconfirmed)) {
-            complete_read({sequence, raft::kNoNode, entry.lease, entry.renew});
         } else {
             reads_.add({sequence, raft::kNoNode, entry.lease, entry.renew});
         }
@@ -314,7 +311,7 @@ void Node::send_lease_response(const ReadItem& item, std::optional<std::int64_t>
 
 void Node::on_lease_ask(raft::NodeId from, const proto::LeaseAsk& ask) {
     const ReadItem item{ask.sequence(), from, {ask.id()}, ask.renew()};
-    if (!leads() || bug(store::Bug::kKeepAliveUnconfirmed)) {
+    if (!leads()) {
         complete_read(item);
         return;
     }

@@ -5,7 +5,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "control/raft/bugs.h"
 #include "control/raft/quorum.h"
 
 namespace outrider::raft {
@@ -137,8 +136,8 @@ bool Core::check_term(const Message& message) {
 
     // A read index stays valid in later terms, and a node in an older term may grant a pre-vote.
     const auto* response = std::get_if<VoteResponse>(&message.body);
-    const bool is_valid_vote = response != nullptr && (response->pre || bug(Bug::kVoteOfAnyTerm));
-    return std::holds_alternative<ReadResponse>(message.body) || is_valid_vote;
+    const bool is_pre_vote = response != nullptr && response->pre;
+    return std::holds_alternative<ReadResponse>(message.body) || is_pre_vote;
 }
 
 void Core::become_follower(Term term, NodeId leader) {
@@ -210,12 +209,7 @@ void Core::advance_commit(LogIndex commit) {
 }
 
 std::size_t Core::majority() const {
-    const Configuration& current = configuration();
-    if (bug(Bug::kChangeCountsOldMajority) && log_.configuration_index() > commit_) {
-        return majority_of(log_.previous_configuration()->voters());
-    }
-    if (bug(Bug::kLearnerCounted)) return majority_of(current.members.size());
-    return majority_of(current.voters());
+    return majority_of(configuration().voters());
 }
 
 void Core::on(const Persisted& persisted) {

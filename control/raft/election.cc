@@ -10,7 +10,6 @@
 #include <algorithm>
 
 #include "base/contains.h"
-#include "control/raft/bugs.h"
 #include "control/raft/core.h"
 
 namespace outrider::raft {
@@ -33,7 +32,6 @@ void Core::campaign(bool transfer) {
 
     pre_votes_.assign(1, id_);
     votes_ = std::move(granted);
-    if (bug(Bug::kPreVoteRaisesTerm)) hard_state_ = {{hard_state_.term.value + 1}, kNoNode};
     request_votes(/*pre=*/true, /*transfer=*/false);
 }
 
@@ -53,8 +51,7 @@ void Core::request_votes(bool pre, bool transfer) {
     if (pre && leader_gone_) election_deadline_ = now_ + retry_delay + jitter(retry_delay);
 
     for (const Member& member : configuration().members) {
-        const bool votes = member.voter || bug(Bug::kLearnerCounted);
-        if (!votes || member.id == id_) continue;
+        if (!member.voter || member.id == id_) continue;
         send(member.id, VoteRequest{pre, transfer, log_.last_index(), log_.last_term()});
     }
     count_votes();
@@ -62,9 +59,8 @@ void Core::request_votes(bool pre, bool transfer) {
 
 void Core::count_votes() {
     const auto is_majority = [this](const std::vector<NodeId>& granted) {
-        const auto votes = std::count_if(granted.begin(), granted.end(), [this](NodeId id) {
-            return configuration().voter(id) || bug(Bug::kLearnerCounted);
-        });
+        const auto votes = std::count_if(granted.begin(), granted.end(),
+                                         [this](NodeId id) { return configuration().voter(id); });
         return static_cast<std::size_t>(votes) >= majority();
     };
     if (has_open_candidacy() && is_majority(votes_)) {
@@ -94,19 +90,17 @@ void Core::on_body(const Message& message, const VoteRequest& request) {
 
     // A learner votes as well, because it may not have received the entry that promoted it.
     const bool is_not_campaigning = role_ == Role::kFollower || role_ == Role::kLearner;
-    const bool vote_is_available =
-        hard_state_.vote == kNoNode || hard_state_.vote == message.from || bug(Bug::kTwoVotes);
+    const bool vote_is_available = hard_state_.vote == kNoNode || hard_state_.vote == message.from;
     const bool granted = up_to_date && is_not_campaigning && vote_is_available;
     if (granted) {
         hard_state_.vote = message.from;
-        if (bug(Bug::kVoteNotPersisted)) hard_state_written_.vote = message.from;
         reset_election_deadline();
     }
     send(message.from, VoteResponse{.pre = false, .granted = granted, .asked = message.term});
 }
 
 void Core::on_body(const Message& message, const VoteResponse& response) {
-    const bool is_for_this_term = response.asked == term() || bug(Bug::kVoteOfAnyTerm);
+    const bool is_for_this_term = response.asked == term();
     const bool awaited = response.pre
                              ? role_ == Role::kPreCandidate && response.asked.value == term().value + 1
                              : has_open_candidacy() && is_for_this_term;

@@ -3,7 +3,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "control/raft/bugs.h"
 #include "control/raft/core.h"
 
 namespace outrider::raft {
@@ -46,9 +45,7 @@ void Core::on_body(const Message& message, AppendRequest& request) {
     const LogIndex prev = request.prev_index + skip;
     if (prev > commit_) {
         const Term prev_term = skip > 0 ? request.entries[skip - 1].term : request.prev_term;
-        const bool matches =
-            bug(Bug::kAppendWithoutPrevTerm) ? prev <= log_.last_index() : log_.matches(prev, prev_term);
-        if (!matches) {
+        if (!log_.matches(prev, prev_term)) {
             const LogIndex hint = log_.last_with_term_at_most(prev, prev_term);
             send(message.from, AppendResponse{.rejected = true,
                                               .index = request.prev_index,
@@ -68,15 +65,6 @@ void Core::on_body(const Message& message, AppendRequest& request) {
 // Appends the entries after `skip`. Matching entries are kept, because the request may be stale (3.5).
 void Core::append_entries(AppendRequest& request, std::size_t skip) {
     std::size_t i = skip;
-    if (bug(Bug::kTruncateOnStaleAppend)) {
-        const LogIndex end = request.prev_index + i;
-        if (end < log_.last_index() && end >= log_.base_index()) {
-            log_.truncate_after(end);
-            effects_.truncate_after = end;
-            commit_ = std::min(commit_, end);
-        }
-    }
-
     while (i < request.entries.size() && log_.matches(request.entries[i].index, request.entries[i].term)) {
         ++i;
     }
@@ -84,7 +72,7 @@ void Core::append_entries(AppendRequest& request, std::size_t skip) {
 
     const LogIndex after = request.entries[i].index - 1;
     if (after < log_.last_index()) {
-        require(bug(Bug::kAppendWithoutPrevTerm) || after >= commit_, "a committed entry is never replaced");
+        require(after >= commit_, "a committed entry is never replaced");
         log_.truncate_after(after);
         effects_.truncate_after = after;
         matched_ = std::min(matched_, after);
@@ -99,9 +87,8 @@ void Core::append_entries(AppendRequest& request, std::size_t skip) {
 // Acknowledges the matching entries if all of them are durable. Otherwise the response waits for Persisted.
 // With `allow_partial`, a durable prefix is acknowledged too, provided that it reaches the commit index.
 void Core::send_append_response(bool allow_partial) {
-    const LogIndex durable = bug(Bug::kAckBeforePersist) ? log_.last_index() : log_.durable_index();
     if (leader_ == kNoNode || leader_ == id_) return;
-    const LogIndex index = std::min(matched_, durable);
+    const LogIndex index = std::min(matched_, log_.durable_index());
     response_owed_ = index < matched_;
     if (!response_owed_ || (allow_partial && index >= commit_)) send(leader_, AppendResponse{.index = index});
 }

@@ -2,7 +2,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "control/raft/bugs.h"
 #include "control/raft/core.h"
 #include "control/raft/quorum.h"
 
@@ -125,7 +124,7 @@ void Core::resend_chunk(Progress& peer) {
 void Core::broadcast_heartbeat() {
     heartbeat_due_ = now_ + options_.heartbeat;
     ++round_;
-    if (committed_in_term() || bug(Bug::kReadBeforeTermCommit)) {
+    if (committed_in_term()) {
         for (PendingRead& read : reads_waiting_) {
             read.round = round_;
             read.index = commit_;
@@ -143,15 +142,14 @@ void Core::broadcast_heartbeat() {
 // An entry of this term is committed once a majority has persisted it. Earlier entries follow (3.6.2).
 void Core::maybe_commit() {
     Quorum quorum(majority());
-    const LogIndex own = bug(Bug::kLeaderCountsUnpersisted) ? log_.last_index() : log_.durable_index();
-    if (voter()) quorum.add(own.value);
+    if (voter()) quorum.add(log_.durable_index().value);
     for (const Progress& peer : peers_) {
-        if (configuration().voter(peer.id()) || bug(Bug::kLearnerCounted)) quorum.add(peer.match().value);
+        if (configuration().voter(peer.id())) quorum.add(peer.match().value);
     }
 
     const LogIndex reached{quorum.reached()};
     if (reached <= commit_ || reached > log_.last_index()) return;
-    if (log_.term(reached) != term() && !bug(Bug::kCommitOldTerm)) return;
+    if (log_.term(reached) != term()) return;
 
     advance_commit(reached);
     if (!voter() && log_.configuration_index() <= commit_) {

@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "base/check.h"
-#include "control/raft/bugs.h"
 
 namespace outrider::raft {
 
@@ -53,16 +52,10 @@ void Log::truncate_after(LogIndex index) {
 }
 
 void Log::reset(SnapshotMeta snapshot) {
-    std::deque<Entry> kept;
-    if (bug(Bug::kSnapshotKeepsLog) && last_index() > snapshot.index && snapshot.index >= base_index_) {
-        kept.assign(entries_.begin() + static_cast<std::ptrdiff_t>(snapshot.index.value - base_index_.value),
-                    entries_.end());
-    }
-
     snapshot_ = std::move(snapshot);
     base_index_ = snapshot_.index;
     base_term_ = snapshot_.term;
-    entries_ = std::move(kept);
+    entries_.clear();
     configurations_.clear();
     configurations_.push_back({snapshot_.index, snapshot_.configuration});
 

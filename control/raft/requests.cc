@@ -2,7 +2,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "control/raft/bugs.h"
 #include "control/raft/core.h"
 #include "control/raft/quorum.h"
 
@@ -31,7 +30,6 @@ void Core::on(Propose& propose) {
     effects_.outcome = outcome;
     if (outcome.accepted == 0) return;
     broadcast_append();
-    if (bug(Bug::kLeaderCountsUnpersisted)) maybe_commit();
 }
 
 Refusal Core::refusal(const ChangeMembership& change) const {
@@ -40,7 +38,7 @@ Refusal Core::refusal(const ChangeMembership& change) const {
     if (transfer_) return Refusal::kTransferring;
     if (log_.configuration_index() > commit_) return Refusal::kChangeInProgress;
     // Until this leader has committed in its term, an earlier leader's uncommitted change may still win.
-    if (!committed_in_term() && !bug(Bug::kChangeBeforeCommit)) return Refusal::kNotReady;
+    if (!committed_in_term()) return Refusal::kNotReady;
 
     const Member* member = configuration().find(change.node);
     if (change.kind == Kind::kAddLearner) {
@@ -156,18 +154,13 @@ void Core::start_read(std::uint64_t context, NodeId from) {
         refuse_read(context, from);
         return;
     }
-    if (bug(Bug::kReadWithoutRound) && committed_in_term()) {
-        complete_read({context, from, commit_, 0});
-        return;
-    }
     reads_waiting_.push_back({.context = context, .from = from});
     start_read_round();
 }
 
 // Starts a round for the waiting reads. While a round is in flight, new reads are batched into the next one.
 void Core::start_read_round() {
-    const bool commit_index_is_current = committed_in_term() || bug(Bug::kReadBeforeTermCommit);
-    if (reads_waiting_.empty() || !reads_confirming_.empty() || !commit_index_is_current) return;
+    if (reads_waiting_.empty() || !reads_confirming_.empty() || !committed_in_term()) return;
     broadcast_heartbeat();
 }
 

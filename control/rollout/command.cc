@@ -7,7 +7,6 @@
 #include <fmt/ranges.h>
 
 #include "base/ed25519.h"
-#include "control/rollout/bugs.h"
 #include "control/rollout/judge.h"
 #include "control/rollout/own_files.h"
 #include "control/rollout/signatures.h"
@@ -57,7 +56,7 @@ bool has_voted(const View::Sidecar& sidecar, const VersionId& id) {
 Command::Command(Plan plan, store::LeaseId lease, std::uint64_t seed, Instant now)
     : plan_(std::move(plan)),
       public_key_(plan_.private_key.empty() ? "" : ed25519::public_key_of(plan_.private_key)),
-      lease_(bug(Bug::kTrialWithoutLease) ? store::LeaseId{} : lease),
+      lease_(lease),
       random_(seed),
       now_(now),
       stage_began_(now),
@@ -176,7 +175,7 @@ std::uint64_t Command::free_number() const {
     for (const std::uint64_t number : used) {
         if (number == free || is_older(free, number)) free = number + 1;
     }
-    return bug(Bug::kTrustsEveryNumber) ? *used.rbegin() + 1 : free;
+    return free;
 }
 
 void Command::drop_old_versions(std::vector<store::Op>& writes) const {

@@ -5,8 +5,6 @@
 
 #include <fmt/format.h>
 
-#include "control/rollout/bugs.h"
-
 namespace outrider::rollout {
 
 void Coordinator::add_reads(std::vector<store::Op>& reads) {
@@ -180,7 +178,6 @@ store::TxnRequest Coordinator::if_votes_hold() const {
 
 void Coordinator::commit() {
     write_ = if_votes_hold();
-    if (bug(Bug::kCommitUncompared)) write_->compare.clear();
     write_->success = commit_writes();
     commit_sent_ = true;
 }

@@ -7,7 +7,6 @@
 #include <fmt/format.h>
 
 #include "base/contains.h"
-#include "control/rollout/bugs.h"
 #include "control/rollout/own_files.h"
 
 namespace outrider::rollout {
@@ -32,7 +31,7 @@ Participant::Participant(Settings settings, Saved found, Instant now)
     if (saved_.trying.number == 0) return;
     crashed_ = saved_.trying;
     crashes_ = std::min(saved_.crashes, kCrashesMax - 1) + 1;
-    crash_backoff_ = crashes_ == kCrashesMax && !bug(Bug::kNeverRests);
+    crash_backoff_ = crashes_ == kCrashesMax;
 }
 
 std::optional<Participant::Effect> Participant::poll(Instant now, const Condition& condition) {
@@ -108,7 +107,6 @@ void Participant::verify_view() {
 // version. A signed number cannot be forged, so is_older()'s exception for large gaps does not apply to it.
 bool Participant::may_adopt(const Current& commit) const {
     const std::uint64_t own = saved_.current.id.number;
-    if (bug(Bug::kFollowsRestore)) return true;
     if (saved_.signature.empty()) return !is_older(commit.id.number, own);
     return std::tie(commit.id.number, commit.signature) > std::tie(own, saved_.signature);
 }
@@ -319,7 +317,7 @@ void Participant::vote() {
     }
 
     if (proposed->good()) saved_.accepted = proposed->version;
-    const bool durable = (!saving_ && disk_.accepted == proposed->version) || bug(Bug::kYesBeforeSync);
+    const bool durable = !saving_ && disk_.accepted == proposed->version;
     if (!proposed->why.empty() || (proposed->good() && durable)) vote_ = *proposed;
 }
 
@@ -344,8 +342,7 @@ bool Participant::may_try(Instant now) {
     const bool connected = presence_.registered() && now < presence_.view_requested_at() + kLease;
     const bool may = started_ && proposed != nullptr && proposed->good() &&
                      proposed->version.id != abandoned_trial_ &&
-                     listed(presence_.view().next->canaries, settings_.name) &&
-                     (connected || bug(Bug::kCanaryWithoutLease));
+                     listed(presence_.view().next->canaries, settings_.name) && connected;
     if (!may && canary()) abandoned_trial_ = serving_.id;
     return may;
 }
@@ -376,16 +373,13 @@ bool Participant::locked_out() const {
 std::optional<Version> Participant::wanted_version(Instant now) const {
     const Candidate& committed = *current();
     // The crash of a canary ends its trial, so a commit is unlikely.
-    const bool missed = in_doubt() && saved_.accepted.id != crashed_ && !bug(Bug::kForgetsItsVote);
+    const bool missed = in_doubt() && saved_.accepted.id != crashed_;
     const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
     if (!started_ && !informed_ && now < (sure ? start_by_ : long_start_by_)) return std::nullopt;
 
     if (locked_out()) return Version::none();
     if (committed.good()) return committed.version;
-    if (!committed.why.empty()) {
-        if (bug(Bug::kFallsBack) && !started_) return Version{};
-        return confirmed_ ? stable_ : Version::none();
-    }
+    if (!committed.why.empty()) return confirmed_ ? stable_ : Version::none();
     if (started_) return stable_;
     return now < long_start_by_ ? std::nullopt : std::optional(Version::none());
 }
@@ -399,7 +393,7 @@ std::optional<Participant::Serve> Participant::next_switch(Instant now) {
     const Version target = may_try(now) ? next()->version : *committed;
     if (started_ && target == serving_) return std::nullopt;
     if (canary()) return Serve{stable_};
-    const bool durable = all_saved() || target == Version::none() || bug(Bug::kServesBeforeTrying);
+    const bool durable = all_saved() || target == Version::none();
     return durable ? std::optional(Serve{target}) : std::nullopt;
 }
 

@@ -7,7 +7,6 @@
 #include <fmt/ranges.h>
 
 #include "base/contains.h"
-#include "control/rollout/bugs.h"
 #include "control/rollout/signatures.h"
 
 namespace outrider::rollout {
@@ -155,7 +154,7 @@ bool Undo::choose_previous(std::uint64_t from) {
     // The operator may have meant a trial that the judge ended a moment ago. The record of a killed command
     // stays at kProposed.
     for (auto it = view_.versions.upper_bound(from); it != view_.versions.end(); ++it) {
-        if (it->first >= kDryRunsFrom || bug(Bug::kUndoAfterTheJudge)) break;
+        if (it->first >= kDryRunsFrom) break;
         const Record* const later = record_of(it->first);
         if (later == nullptr) return false;
         if (later->result != kProposed && !later->result.starts_with(kUndoneStep)) continue;
@@ -343,8 +342,6 @@ void Undo::commit() {
         .compare = {unchanged(keys.current(), current_before_), unchanged(keys.version(next_.id.number), {})},
         .success = commit_writes(),
         .failure = {}};
-    if (bug(Bug::kUndoYieldsToNewcomers))
-        commit_.compare.push_back(not_newer(keys.registry(), view_.revision));
     drop_old_versions(commit_.success);
 
     write_ = commit_;

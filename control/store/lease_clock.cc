@@ -2,8 +2,6 @@
 
 #include <algorithm>
 
-#include "control/store/bugs.h"
-
 namespace outrider::store {
 namespace {
 
@@ -26,7 +24,6 @@ void LeaseClock::lead(Instant now, const LeaseTable& leases, Duration election_t
     step_down();
     last_stall_check_ = now;
     for (const auto& [id, lease] : leases.all()) {
-        if (bug(Bug::kLeaderKeepsDeadlines) && leases_.contains(id)) continue;
         granted(now, id, lease.ttl_seconds);
         Entry& entry = leases_[id];
         set_deadline(id, entry, entry.deadline + election_timeout);
@@ -34,7 +31,6 @@ void LeaseClock::lead(Instant now, const LeaseTable& leases, Duration election_t
 }
 
 void LeaseClock::step_down() {
-    if (bug(Bug::kLeaderKeepsDeadlines)) return;
     leases_.clear();
     by_deadline_.clear();
 }
@@ -69,7 +65,7 @@ std::optional<std::int64_t> LeaseClock::keep_alive(Instant now, LeaseId id) {
 
     // A lease past its deadline has expired, even if expired() has not reported it yet.
     const bool expired = it->second.expired || it->second.deadline <= now;
-    if (expired && !bug(Bug::kExpiredIsRenewed)) return std::nullopt;
+    if (expired) return std::nullopt;
 
     set_deadline(id, it->second, now + duration_of(it->second.ttl_seconds));
     return it->second.ttl_seconds;

@@ -1,6 +1,5 @@
 #include "control/store/sessions.h"
 
-#include "control/store/bugs.h"
 #include "control/store/varint.h"
 
 namespace outrider::store {
@@ -193,8 +192,7 @@ SessionTable::DedupResult SessionTable::check_duplicate(SessionId id, std::uint6
     const auto it = sessions_.find(id);
     if (it == sessions_.end()) return DedupResult::kUnknown;
     if (sequence > it->second.sequence) return DedupResult::kApply;
-    if (sequence == it->second.sequence && sequence != 0)
-        return bug(Bug::kRetryTakesEffect) ? DedupResult::kApply : DedupResult::kDuplicate;
+    if (sequence == it->second.sequence && sequence != 0) return DedupResult::kDuplicate;
     return DedupResult::kStale;
 }
 

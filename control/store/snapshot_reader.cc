@@ -3,7 +3,6 @@
 #include <xxhash.h>
 
 #include "base/little_endian.h"
-#include "control/store/bugs.h"
 #include "control/store/snapshot.h"
 #include "control/store/varint.h"
 
@@ -209,8 +208,8 @@ Result<void> SnapshotReader::read_end(std::string_view items) {
     if (!in.ok() || !in.at_end() || frames != ordinal_ || store_->records_ != records_expected_)
         return frame_error("its end does not match what came before it");
 
-    if (!bug(Bug::kRestoredHistoryByKey)) std::sort(history_.begin(), history_.end(), earlier);
-    for (std::size_t i = 0; i < history_.size() && !bug(Bug::kRestoredHistoryByKey); ++i) {
+    std::sort(history_.begin(), history_.end(), earlier);
+    for (std::size_t i = 0; i < history_.size(); ++i) {
         const bool same_revision = i > 0 && history_[i - 1]->mod() == history_[i]->mod();
         const std::uint32_t expected = same_revision ? history_[i - 1]->fields().sub + 1 : 0;
         if (history_[i]->fields().sub != expected)
@@ -219,7 +218,7 @@ Result<void> SnapshotReader::read_end(std::string_view items) {
 
     store_->history_.assign(history_.begin(), history_.end());
     std::vector<Record*>().swap(history_);
-    for (auto at = store_->index_.begin(); at.valid() && !bug(Bug::kSnapshotLosesLeaseKeys); at.next())
+    for (auto at = store_->index_.begin(); at.valid(); at.next())
         store_->leases_.replaced(nullptr, at.record());
     return {};
 }

@@ -2,7 +2,6 @@
 
 #include "base/check.h"
 #include "base/little_endian.h"
-#include "control/store/bugs.h"
 #include "control/store/snapshot.h"
 #include "control/store/varint.h"
 
@@ -61,7 +60,6 @@ void SnapshotWriter::write_tables() {
 
     begin_frame('S');
     for (const auto& [id, session] : store_.sessions_.all()) {
-        if (bug(Bug::kSnapshotWithoutSessions)) break;
         out.number(id.value);
         out.number(session.sequence);
         out.signed_number(session.used_millis);

@@ -5,7 +5,6 @@
 
 #include "base/check.h"
 #include "base/random.h"
-#include "control/store/bugs.h"
 #include "control/store/transaction.h"
 
 namespace outrider::store {
@@ -150,7 +149,7 @@ Response Store::execute(const LeaseRevokeRequest& request) {
     const LeaseTable::Lease* lease = leases_.find(request.id);
     if (lease == nullptr) return status_response(request.expired ? Status::kOk : Status::kLeaseNotFound);
     const bool was_granted_again = request.granted != 0 && request.granted != lease->granted;
-    if (was_granted_again && !bug(Bug::kExpiryTakesNextGrant)) return status_response(Status::kOk);
+    if (was_granted_again) return status_response(Status::kOk);
 
     Transaction transaction(*this);
     for (const std::string& key : leases_.keys(request.id))

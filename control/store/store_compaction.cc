@@ -4,7 +4,6 @@
 #include <xxhash.h>
 
 #include "base/check.h"
-#include "control/store/bugs.h"
 #include "control/store/snapshot.h"
 #include "control/store/store.h"
 
@@ -102,17 +101,12 @@ void Store::collect(std::size_t records) {
     }
 
     // Phase 2: the records at compacted() stay, for watchers that start there. Their older versions go.
-    const Revision last = bug(Bug::kCompactionDropsVisible) ? compacted_ + 1 : compacted_;
     for (; boundary_visited_ < history_.size(); --records) {
         Record* record = history_[boundary_visited_];
-        if (record->mod() > last) break;
+        if (record->mod() > compacted_) break;
         if (records == 0) return;
         ++boundary_visited_;
         if (record->prev() != nullptr && record->prev()->mod() != compacted_) drop_predecessor(record);
-    }
-    if (bug(Bug::kCompactionTakesBoundary)) {
-        while (!history_.empty() && history_.front()->mod() == compacted_)
-            history_.pop_front();
     }
 
     // Phase 3: the remaining deletions go. Their order is arbitrary, because it is not observable.

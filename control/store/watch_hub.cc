@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "control/store/bugs.h"
 
 namespace outrider::store {
 
@@ -62,8 +61,7 @@ void WatchHub::wake_future_watchers(Revision reached) {
 
 bool WatchHub::up_to_date(const Store& store, WatchId id) const {
     const Watcher& watcher = watchers_.at(id.value);
-    return (watcher.synced || bug(Bug::kProgressWhileBehind)) &&
-           (watcher.request.start <= store.revision() + 1 || bug(Bug::kProgressBeforeStart));
+    return watcher.synced && watcher.request.start <= store.revision() + 1;
 }
 
 bool WatchHub::wants(const Watcher& watcher, const Record& record) {
@@ -75,7 +73,7 @@ void WatchHub::wake_for_change(const Record& record, const Ids& ids) {
         Watcher& watcher = watchers_.at(id.value);
         // An unsynced watcher finds the change later, in the history.
         if (!watcher.synced || !wants(watcher, record)) continue;
-        if (record.mod() < watcher.next && !bug(Bug::kFutureWatchStartsNow)) continue;
+        if (record.mod() < watcher.next) continue;
         watcher.synced = false;
         watcher.next = record.mod();
         watcher.next_sub = record.fields().sub;
@@ -98,11 +96,9 @@ void WatchHub::applied(std::span<const Record* const> events) {
 }
 
 void WatchHub::restored(Revision before, const Store& store) {
-    if (bug(Bug::kRestoreUnnoticed)) return;
     for (auto& [id, watcher] : watchers_) {
         // A synced watcher keeps its position only if it started in the future.
-        const Revision next = bug(Bug::kWatchRepeatsRevision) ? before : before + 1;
-        if (watcher.synced) watcher.next = std::max(watcher.next, next);
+        if (watcher.synced) watcher.next = std::max(watcher.next, before + 1);
         watcher.synced = watcher.next > store.revision();
         if (!watcher.synced) wake({id}, watcher);
     }
@@ -128,7 +124,7 @@ WatchBatch WatchHub::poll(const Store& store, WatchId id) {
     if (it == watchers_.end()) return batch;
 
     Watcher& watcher = it->second;
-    if (!watcher.synced && watcher.next < store.compacted() && !bug(Bug::kWatchJumpsCompaction)) {
+    if (!watcher.synced && watcher.next < store.compacted()) {
         batch.kind = WatchBatch::Kind::kCancelled;
         batch.compacted = store.compacted();
         remove(id);
@@ -158,8 +154,7 @@ WatchBatch WatchHub::read_history(const Store& store, WatchId id, Watcher& watch
     const std::deque<Record*>& history = store.history();
     const std::size_t size = history.size();
     std::size_t i = store.history_position(watcher.next);
-    while (i < size && history[i]->mod() == watcher.next && history[i]->fields().sub < watcher.next_sub &&
-           !bug(Bug::kWatchForgetsFragment))
+    while (i < size && history[i]->mod() == watcher.next && history[i]->fields().sub < watcher.next_sub)
         ++i;
 
     std::size_t bytes = 0;
@@ -187,7 +182,7 @@ WatchBatch WatchHub::read_history(const Store& store, WatchId id, Watcher& watch
     if (!batch.events.empty()) batch.kind = WatchBatch::Kind::kEvents;
     if (i == size) {
         watcher.synced = true;
-        watcher.next = store.revision() + (bug(Bug::kWatchRepeatsRevision) ? 0 : 1);
+        watcher.next = store.revision() + 1;
         watcher.next_sub = 0;
     } else {
         watcher.next = history[i]->mod();

@@ -2,7 +2,6 @@
 // indirectly through helpers. swim.h defines the terms.
 #include <algorithm>
 
-#include "control/swim/bugs.h"
 #include "control/swim/swim.h"
 
 namespace outrider::swim {
@@ -155,7 +154,7 @@ void Swim::conclude(Inquiry& inquiry) {
     }
 
     const int steps = inquiry.steps - *inquiry.own_since;
-    const bool one_is_enough = living_.size() == 2 || bug(Bug::kOneWitness);
+    const bool one_is_enough = living_.size() == 2;
     const bool refused = inquiry.refused && (one_is_enough || inquiry.witness == ProbeResult::kRefused);
     const bool silent = steps >= kTimeoutSteps && (one_is_enough || inquiry.witness);
     if (!refused && !silent && steps < kUnaidedSteps) return;
@@ -166,7 +165,7 @@ void Swim::conclude(Inquiry& inquiry) {
     // A target that is only paused reads this message first when it resumes, and refutes its death.
     send({id, dead.address}, {.kind = Message::Kind::kNews, .members = {dead}});
     // The death is gossiped only if a helper has confirmed it.
-    merge_member(std::move(dead), inquiry.witness || bug(Bug::kOneWitness));
+    merge_member(std::move(dead), inquiry.witness.has_value());
 }
 
 }  // namespace outrider::swim

@@ -6,7 +6,6 @@
 #include <tuple>
 #include <utility>
 
-#include "control/swim/bugs.h"
 #include "control/swim/wire.h"
 
 namespace outrider::swim {
@@ -200,7 +199,7 @@ void Swim::merge_all(const Message& message) {
             // forth for ever.
             const Member* const known = living_.find(member.id);
             if (known == nullptr || !overrules(member, *known)) continue;
-            if (member.state == State::kDead && !bug(Bug::kBelievesOldDeaths)) {
+            if (member.state == State::kDead) {
                 send({member.id, member.address}, {.kind = Message::Kind::kNews, .members = {member}});
                 inquire(*known, /*own=*/true);
                 continue;
@@ -329,7 +328,7 @@ void Swim::look_for_others() {
             send({.address = seeds_[(first + i) % seeds_.size()]}, {.kind = Message::Kind::kPing});
     }
 
-    if (!is_due(gone_.size()) || bug(Bug::kNeverAsksTheDead)) return;
+    if (!is_due(gone_.size())) return;
     const auto entry = std::next(gone_.begin(), static_cast<std::ptrdiff_t>(random_.below(gone_.size())));
     const std::string& address = entry->second.member.address;
     if (address != self_.address) send({.address = address}, {.kind = Message::Kind::kPing});

@@ -2,8 +2,6 @@
 
 #include <chrono>
 
-#include "filters/retry/bugs.h"
-
 namespace outrider::filters {
 namespace {
 
@@ -112,12 +110,11 @@ Step after_unprocessed(const CallHistory& history, const AttemptResult& result, 
 // section 9.3.1).
 Step after_reset(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
     const bool sent = result.delivery != Delivery::kNotSent;
-    if (sent && !call.retryable && !bug(Bug::kResetRetriesAnyMethod)) return fail(ResendReason::kNotSafe);
+    if (sent && !call.retryable) return fail(ResendReason::kNotSafe);
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
     // Only a first attempt is pipelined, so a request is returned at most once.
     if (result.returned) return resend_on_new_connection(ResendReason::kReturned);
-    if (sent && call.no_implicit_retry && !call.deduplicated && !bug(Bug::kImplicitRetryIgnoresKey))
-        return fail(ResendReason::kNoImplicitRetry);
+    if (sent && call.no_implicit_retry && !call.deduplicated) return fail(ResendReason::kNoImplicitRetry);
     if (history.counted_attempts() != 1) return fail(ResendReason::kAlreadyResent);
     return resend_on_new_connection(ResendReason::kImplicitRetry, kResetBackoff);
 }
@@ -126,8 +123,6 @@ RetryDecision decide_route_retry(const CallHistory& history, AttemptResult resul
                                  const RouteRetry& route) {
     // Retry-After applies only to the endpoint that sent it.
     if (call.other_endpoint) result.retry_after.reset();
-    if (bug(Bug::kTimeoutMeansNotSent) && result.end == AttemptEnd::kTimeout)
-        result.delivery = Delivery::kNotSent;
 
     const RetrySituation situation{.attempts_made = history.counted_attempts(),
                                    .retryable = call.retryable,
@@ -225,7 +220,7 @@ Step next_step(const CallHistory& history, const AttemptResult& result, const Ca
     // The next proxy reports "not executed", but knows only the attempt that it refused. Its response would
     // hide from the client that an earlier attempt may have been executed.
     if (step.action == Step::Action::kAccept && result.proxy_refusal && history.delivered > 1 &&
-        !call.read_only && !bug(Bug::kRefusalHidesEarlierAttempt))
+        !call.read_only)
         step.action = Step::Action::kFail;
     return step;
 }

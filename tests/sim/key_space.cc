@@ -4,14 +4,12 @@
 #include <algorithm>
 #include <utility>
 
-#include "control/store/bugs.h"
 #include "tests/sim/kv_client.h"
 #include "tests/sim/lease_client.h"
 #include "tests/sim/watch_client.h"
 
 namespace outrider::sim {
 using namespace std::chrono_literals;
-using store::Bug;
 
 // One attempt of a request. It lives as long as the caller waits for this node.
 class KeySpace::Attempt final : public node::Request {
@@ -178,7 +176,7 @@ void KeySpace::send(std::uint32_t id) {
         return;
     }
     const Request::Kind kind = call.request.kind;
-    const bool linearizable = kind == Request::Kind::kRead && !bug(Bug::kReadWithoutIndex);
+    const bool linearizable = kind == Request::Kind::kRead;
     if (kind == Request::Kind::kWrite) {
         write(id);
         return;

@@ -2,7 +2,6 @@
 
 #include <utility>
 
-#include "control/store/bugs.h"
 #include "tests/base/draw.h"
 #include "tests/sim/key_space.h"
 #include "tests/sim/linearizability.h"
@@ -38,9 +37,8 @@ bool LeaseClient::holds() const {
 // Sets the true time until which this client relies on its lease.
 void LeaseClient::extend(Instant asked, std::int64_t ttl_seconds) {
     const double u = space_.profile().clock_rate_error;
-    const Instant from = bug(store::Bug::kHolderCountsFromResponse) ? space_.now() : asked;
     const double seconds = static_cast<double>(ttl_seconds) * (1 - u) / (1 + u) / rate_;
-    valid_until_ = from + Duration(static_cast<std::int64_t>(seconds * 1e9));
+    valid_until_ = asked + Duration(static_cast<std::int64_t>(seconds * 1e9));
 }
 
 void LeaseClient::turn(std::uint64_t) {

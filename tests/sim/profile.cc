@@ -15,7 +15,7 @@ bool one_in(Random& random, std::uint64_t n) {
     return random.below(n) == 0;
 }
 
-// The seeds in bite.txt depend on the position of each draw, so a draw without a use keeps its place.
+// The seeds of the planted bugs depend on the position of each draw, so an unused draw keeps its place.
 void skip_draw(Random& random) {
     random.next();
 }

@@ -10,7 +10,6 @@
 
 #include <unistd.h>
 
-#include "base/deliberate_bug.h"
 #include "base/log.h"
 
 namespace outrider::sim {
@@ -119,15 +118,6 @@ int run(const Arguments& arguments, const char* program, const Mode& mode) {
     return failed > 0 ? 1 : 0;
 }
 
-bool set_bug([[maybe_unused]] int bug) {
-#if defined(OUTRIDER_BUGS)
-    active_bug = bug;
-    return true;
-#else
-    return false;
-#endif
-}
-
 bool parse(int argc, char** argv, Arguments& out) {
     for (int i = 1; i < argc; ++i) {
         const std::string word = argv[i];
@@ -149,8 +139,6 @@ bool parse(int argc, char** argv, Arguments& out) {
             out.last = std::strtoull(dots + 2, nullptr, 10);
         } else if (word == "--seconds" && value) {
             out.seconds = std::strtod(argv[++i], nullptr);
-        } else if (word == "--bug" && value) {
-            if (!set_bug(std::atoi(argv[++i]))) return false;
         } else {
             return false;
         }

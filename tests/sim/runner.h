@@ -7,7 +7,6 @@
 //   --keep-going     prints every failing seed instead of stopping at the first
 //   --calm           injects no faults, to measure the simulator's speed
 //   --twice          runs each seed twice, and fails if the two runs differ
-//   --bug N          switches a deliberate bug on; only the programs named *_bugs have this option
 //
 // At the end it prints the seeds per second, and the ratio of virtual time to real time.
 #pragma once

@@ -14,7 +14,6 @@
 #include <map>
 #include <set>
 
-#include "control/leadership/bugs.h"
 #include "control/leadership/key_election.h"
 #include "tests/sim/progress.h"
 
@@ -131,9 +130,7 @@ class Claimants final : public Progress<KeyElection> {
                 return
                     [round, yes](KeyElection& to, Instant now, WallTime) { to.on_leased(round, yes, now); };
             case Request::Kind::kTake:
-                yes =
-                    held && !keys_.leader &&
-                    (keys_.token_revision == request.token_revision || bug(leadership::Bug::kTakesAnyToken));
+                yes = held && !keys_.leader && keys_.token_revision == request.token_revision;
                 note(who, "takes token %llu with lease %llx: %d", number(request.leader.token), number(lease),
                      yes);
                 if (yes) change({request.leader, lease, request.leader.token, ++revision_});

@@ -11,7 +11,6 @@
 #include <set>
 #include <tuple>
 
-#include "control/leadership/bugs.h"
 #include "control/leadership/lease_election.h"
 #include "tests/base/draw.h"
 #include "tests/sim/progress.h"
@@ -110,8 +109,7 @@ class Holders final : public Progress<LeaseElection> {
     }
 
     Result put(std::size_t who, LeaseRecord record) {
-        const bool matches = (record.uid == stored_.uid && record.version == stored_.version) ||
-                             (stored_.uid.empty() && bug(leadership::Bug::kPutWithoutUid));
+        const bool matches = record.uid == stored_.uid && record.version == stored_.version;
         note(who, "writes holder '%s' and token %llu over version %s: %d", record.holder.c_str(),
              number(record.token), record.version.c_str(), matches);
         if (!matches) return std::nullopt;

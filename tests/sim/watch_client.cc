@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "control/store/bugs.h"
 #include "tests/base/draw.h"
 #include "tests/sim/key_space.h"
 #include "tests/sim/kv_client.h"
@@ -100,7 +99,6 @@ void WatchClient::open() {
         if (next_ != now + 1 || space_.one_in(2)) request.start = next_;
     } else {
         request.start = next_;
-        if (bug(store::Bug::kResumesAtRevision) && next_.value > 1) request.start = next_ + -1;
     }
     start_ = next_;
     skip_to(next_);

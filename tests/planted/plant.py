@@ -1,0 +1,129 @@
+#!/usr/bin/env python3
+"""Proves that the tests can fail: it plants the bugs of bugs.toml in a copy of the tree, and looks for each.
+
+The copy in build/planted is built once, with each bug behind a switch. A bug counts as found if a run fails
+with that switch, and passes without it. Exit code: 0 if each bug was found, and 1 otherwise.
+"""
+import argparse
+import collections
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+import tomllib
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+COPY = ROOT / "build/planted"
+BUILT = COPY / "build/release"
+TABLE = "tests/planted/bugs.toml"
+SEEDS_MAX = 30000
+NO_BUG = 0
+
+
+def planted_files(bugs):
+    """Maps each file with a bug to its new text. Ends the program if an edit no longer fits."""
+    places, errors = collections.defaultdict(list), []
+    for number, (name, bug) in enumerate(bugs.items(), 1):
+        for edit in bug["edit"]:
+            file, text = edit["file"], edit["text"]
+            source = (ROOT / file).read_text() if (ROOT / file).exists() else ""
+            if source.count(text) != 1:
+                errors.append(f"{name}: {text!r} occurs {source.count(text)} times in {file}, not once")
+                continue
+            begin = source.index(text)
+            end = begin + len(text)
+            if any(begin < other_end and other_begin < end for other_begin, other_end, _ in places[file]):
+                errors.append(f"{name}: {text!r} overlaps another edit in {file}")
+            replacement = re.sub(r"\bBUG\b", f"(kPlantedBug == {number})", edit["replacement"])
+            places[file].append((begin, end, replacement))
+    if errors:
+        sys.exit("\n".join([*errors, f"Adapt {TABLE} to the code, and run tests/planted/plant.py NAME."]))
+
+    files = {}
+    for file, edits in places.items():
+        source = (ROOT / file).read_text()
+        for begin, end, replacement in sorted(edits, reverse=True):
+            source = source[:begin] + replacement + source[end:]
+        files[file] = '#include "tests/planted/switch.h"\n' + source
+    return files
+
+
+def make_copy(planted):
+    """Starts from an empty folder. The compiler's cache keeps the build short."""
+    shutil.rmtree(COPY, ignore_errors=True)
+    listed = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"],
+                                     cwd=ROOT, text=True)
+    for file in listed.split("\0"):
+        if (ROOT / file).is_file():
+            (COPY / file).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / file, COPY / file)
+    if (ROOT / "build/llhttp").exists():
+        shutil.copytree(ROOT / "build/llhttp", COPY / "build/llhttp")
+    for file, text in planted.items():
+        (COPY / file).write_text(text)
+
+
+def run(number, *command):
+    variables = {**os.environ, "PLANTED_BUG": str(number), "OUTRIDER_BIN": str(BUILT / "cli/outrider")}
+    return subprocess.run(command, cwd=COPY, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True, errors="replace")
+
+
+def search_seeds(number, bug):
+    """Returns whether the simulator finds the bug, and a sentence about that."""
+    program = BUILT / "tests/sim" / bug["simulator"]
+    for seeds in f"{bug['seed']}..{bug['seed']}", f"1..{SEEDS_MAX}":
+        done = run(number, program, "--seeds", seeds)
+        if done.returncode == 0:
+            continue
+        failure = re.search(r"^seed (\d+): .*$", done.stdout, re.M)
+        if done.returncode != 1 or not failure:
+            return False, f"the simulator ended with {done.returncode}:\n{done.stdout}"
+        if run(NO_BUG, program, "--seed", failure[1]).returncode != 0:
+            return False, f"seed {failure[1]} also fails without the bug"
+        return True, failure[0]
+    return False, f"{SEEDS_MAX} seeds pass"
+
+
+def run_test(number, bug):
+    """Returns whether the integration test finds the bug, and a sentence about that."""
+    command = "scripts/lib/pytest", "--tb=line", bug["test"]
+    done = run(number, *command)
+    if done.returncode != 1 or bug["message"] not in done.stdout:
+        return False, f"the test does not fail with {bug['message']!r}:\n{done.stdout}"
+    done = run(NO_BUG, *command)
+    if done.returncode != 0:
+        return False, f"the test also fails without the bug:\n{done.stdout}"
+    return True, bug["message"]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--check", action="store_true", help="only checks that each edit fits the code")
+    parser.add_argument("names", nargs="*", help="the bugs to look for (all)")
+    options = parser.parse_args()
+    bugs = tomllib.loads((ROOT / TABLE).read_text())
+    if unknown := set(options.names) - set(bugs):
+        parser.error(f"{TABLE} has no bug named {min(unknown)}")
+    planted = planted_files(bugs)
+    if options.check:
+        return 0
+
+    names = options.names or list(bugs)
+    make_copy(planted)
+    targets = {bugs[name].get("simulator", "integration_programs") for name in names}
+    subprocess.run([COPY / "scripts/build", "release", *targets], check=True)
+    missed = 0
+    for name in names:
+        look_for = search_seeds if "simulator" in bugs[name] else run_test
+        found, sentence = look_for(list(bugs).index(name) + 1, bugs[name])
+        missed += not found
+        print(f"{name:32} {'found' if found else 'NOT FOUND'}: {sentence}", flush=True)
+    print(f"{len(names) - missed} of {len(names)} planted bugs were found")
+    return int(missed > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

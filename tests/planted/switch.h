@@ -1,0 +1,10 @@
+// Says which planted bug is switched on. Only the copy that plant.py makes includes this header.
+#pragma once
+
+#include <cstdlib>
+
+// The number counts the bugs of bugs.toml from 1. With 0, no bug is switched on.
+inline const int kPlantedBug = [] {
+    const char* const number = std::getenv("PLANTED_BUG");
+    return number != nullptr ? std::atoi(number) : 0;
+}();
