@@ -12,10 +12,12 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("guni
 
 
 class FencingWorld(World):
-    def start_shop(self):
-        self.postgres.sql("CREATE TABLE IF NOT EXISTS leader AS SELECT 0::bigint AS token;"
-                          "GRANT ALL ON leader TO app")
-        return self.run(audited_shop.Shop(["gunicorn", "--threads", "8", "fencing_shop_wsgi"], self.postgres))
+    def create_tables(self):
+        super().create_tables()
+        self.postgres.sql("CREATE TABLE leader AS SELECT 0::bigint AS token; GRANT ALL ON leader TO app")
+
+    def make_shop(self):
+        return audited_shop.Shop(["gunicorn", "--threads", "8", "fencing_shop_wsgi"], self.postgres)
 
 
 def vanish(world):
