@@ -6,6 +6,9 @@ For each payment:
   2. Its retries end with its own 2xx or planned decline, within 30 s of some replica being able to serve it.
   3. Or else it is listed for the operator, and has an excuse: a Cut met it when it was sent or next in line,
      or its own handler failed with a 5xx.
+  4. Where at most one execution is promised, its handler ran at most once, even if nothing was booked.
+     A run does not count if its status freed the key, or halved a batch.
+  5. A repetition after its result gets that result again, and another caller's copy of it gets no 2xx.
 
 A lock, a reload, a hand-over or an absent store is no excuse. `audit` is pure. harness/payers.py and
 harness/audited_shop.py make its records. All times are those of harness.clock.
@@ -17,13 +20,16 @@ import math
 
 SERVED_WITHIN = 30
 DECLINED = 402
+# These statuses free a key. They are the default of not_executed.
+NOT_EXECUTED = {307, 308, 401, 403, 404, 405, 421, 425, 429}
 # A response needs some time from its handler to the store. This is the default of operation_timeout.
 REPORT_SECONDS = 1
 
 # One request of a client. Without a response, the status is 0, and the body names the error.
 Try = collections.namedtuple("Try", "began ended where status body")
 # One run of a handler. A handler that never finished has the status 0, and ended at infinity.
-Execution = collections.namedtuple("Execution", "where began ended status", defaults=(math.inf, 0))
+# `items` counts the payments that shared the run.
+Execution = collections.namedtuple("Execution", "where began ended status items", defaults=(math.inf, 0, 1))
 
 
 @dataclasses.dataclass(eq=False)
@@ -32,6 +38,18 @@ class Payment:
     declined: bool = False  # as planned
     tries: list = dataclasses.field(default_factory=list)
     decline_status: int = DECLINED
+    caller: str = ""  # empty without credentials
+    # Callers choose their keys independently, so a payment may be sent with the key of another caller's.
+    colliding_key: str = ""
+    # These tries had the same bytes, but another caller's credentials.
+    copies: list = dataclasses.field(default_factory=list)
+
+    @property
+    def idempotency_key(self):
+        return self.colliding_key or self.key
+
+    def is_planned(self, status):
+        return status == self.decline_status if self.declined else status // 100 == 2
 
     @property
     def began(self):
@@ -40,8 +58,7 @@ class Payment:
     @property
     def served(self):
         """Returns when the client first got the planned result, or None."""
-        planned = [self.decline_status] if self.declined else range(200, 300)
-        return min((one.ended for one in self.tries if one.status in planned), default=None)
+        return min((one.ended for one in self.tries if self.is_planned(one.status)), default=None)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -95,6 +112,25 @@ def is_receipt(body, receipt):
         return False
 
 
+def execution_violations(executions):
+    """Checks rule 4."""
+    def halved_a_batch(execution):
+        return execution.items > 1 and execution.status // 100 == 4
+
+    count = sum(one.status not in NOT_EXECUTED and not halved_a_batch(one) for one in executions)
+    return [f"was executed {count} times"] if count > 1 else []
+
+
+def repetition_violations(payment):
+    """Checks rule 5."""
+    found = []
+    if payment.served is not None and not payment.is_planned(payment.tries[-1].status):
+        found.append("did not get its result again")
+    if any(one.status // 100 == 2 for one in payment.copies):
+        found.append("succeeded for another caller")
+    return found
+
+
 def deadline_of(payment, faults):
     servable = payment.began
     for fault in sorted(faults, key=lambda one: one.began):
@@ -126,22 +162,27 @@ def audit(payments, receipts, executions, faults, listed=(), exactly_once=False)
     """Returns a text for each payment that breaks a rule, with that payment's history.
 
     `receipts` and `executions` map keys to lists. `listed` has the keys that `outrider keys list` shows as
-    unknown, or with a stored 5xx. With `exactly_once`, rule 3 excuses nothing.
+    unknown, or with a stored 5xx. With `exactly_once`, rule 3 excuses nothing, and rule 4 does not apply.
     """
     unseen_left = {fault: fault.unseen_max for fault in faults if isinstance(fault, Cut)}
+    listed_left = collections.Counter(listed)
     violations = []
     for payment in payments:
-        found = booking_violations(payment, receipts.get(payment.key, []))
+        found = booking_violations(payment, receipts.get(payment.key, [])) + repetition_violations(payment)
         own = executions.get(payment.key, [])
+        if not exactly_once:
+            found += execution_violations(own)
         if payment.served is not None:
             if (late := payment.served - deadline_of(payment, faults)) > 0:
                 found.append(f"was served {late:.1f} s too late")
         elif exactly_once:
             found.append("never got its result")
-        elif payment.key not in listed:
+        elif not listed_left[payment.idempotency_key]:
             found.append("never got its result, and is not listed as unknown")
-        elif not take_excuse(payment, own, unseen_left):
-            found.append("is unknown without an excuse" if own else "is unknown, but was never received")
+        else:
+            listed_left[payment.idempotency_key] -= 1
+            if not take_excuse(payment, own, unseen_left):
+                found.append("is unknown without an excuse" if own else "is unknown, but was never received")
         if found:
             violations.append(describe(payment, found, faults, own))
     return violations

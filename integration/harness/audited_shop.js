@@ -40,6 +40,7 @@ async function commit(payments, claim) {
     db.release()
   }
   await sleep(20)
+  while (fs.existsSync('hold')) await sleep(20)
   return receipts
 }
 

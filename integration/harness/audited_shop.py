@@ -8,6 +8,7 @@ before its commit, and 20 ms after it. The shop books each request that it gets,
   * With the variable OWN_KEYS, it keeps a table of keys in its own transaction.
 
 POST /pay/bulk books a list of payments, or declines the whole list.
+While the file "hold" exists in its folder, a handler waits between its commit and its response.
 """
 import collections
 import pathlib
@@ -62,11 +63,11 @@ class Shop(Process):
 
 def executions_of(shops):
     """Reads the journals. A handler writes one line when it begins, and a longer one when it ends."""
-    latest = {(key, shop.where, began): end for shop in shops
+    latest = {(key, shop.where, began): Execution(shop.where, began, *end, items=len(keys)) for shop in shops
               for keys, began, *end in json_lines(shop.directory / "journal") for key in keys}
     found = collections.defaultdict(list)
-    for (key, where, began), end in latest.items():
-        found[key].append(Execution(where, began, *end))
+    for (key, *_), execution in latest.items():
+        found[key].append(execution)
     return found
 
 
@@ -76,4 +77,4 @@ def receipts_of(postgres):
 
 def listed_for_operator(sidecar):
     entries = listed(sidecar, "--state", "unknown") + listed(sidecar, "--status", "5xx")
-    return {entry["key"] for entry in entries}
+    return [entry["key"] for entry in entries]

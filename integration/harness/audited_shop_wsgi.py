@@ -43,6 +43,8 @@ def commit(payments, claim):
         if claim:
             cursor.execute("SELECT outrider.mark(%s, 201, %s)", [claim, json.dumps(receipts[0])])
     time.sleep(0.02)
+    while os.path.exists("hold"):
+        time.sleep(0.02)
     return receipts
 
 

@@ -1,6 +1,7 @@
 """Clients that retry each payment with its key until it ends, and record what they are told (audit.py)."""
 import asyncio
 import contextlib
+import dataclasses
 import http.client
 import io
 import itertools
@@ -16,12 +17,16 @@ from harness.keyed import post_bytes
 
 TIMEOUT = 15
 BACKOFF_MIN, BACKOFF_MAX = 0.25, 4
+ANN, BOB = "Bearer ann", "Bearer bob"
 
 
 def shop_request(payment):
     """Returns the request for audited_shop.py, which declines an amount of 0."""
     body = json.dumps({"payment": payment.key, "amount": 0 if payment.declined else 100}).encode()
-    return post_bytes(payment.key, "/pay", body, fields=[("Content-Type", "application/json")], last=True)
+    fields = [("Content-Type", "application/json")]
+    if payment.caller:
+        fields.append(("Authorization", payment.caller))
+    return post_bytes(payment.idempotency_key, "/pay", body, fields=fields, last=True)
 
 
 async def exchange(port, request):
@@ -39,12 +44,18 @@ class Payers:
 
     `declined` is the share of planned declines. `impatient` is the share of clients that abandon their first
     try within 100 ms. `request` returns a payment's bytes, which must ask to close the connection.
+
+    With `repeats`, each payment is sent again after its result: at once, or after all faults.
+    With `two_callers`, each fourth payment is Bob's, and has the key of one of Ann's. Each caller also sends
+    a copy of the other's successful payments. `request` must then use `caller` and `idempotency_key`.
     """
 
     def __init__(self, ports, rate, declined=0.1, impatient=0.2, request=shop_request,
-                 decline_status=DECLINED):
+                 decline_status=DECLINED, repeats=False, two_callers=False):
         self.ports, self.rate, self.request = ports, rate, request
         self.declined, self.impatient, self.decline_status = declined, impatient, decline_status
+        self.repeats, self.two_callers = repeats, two_callers
+        self._finishing = asyncio.Event()
         self.payments = []
         self._tasks = []
         self._give_up_at = math.inf
@@ -80,6 +91,7 @@ class Payers:
                 self._start()
                 due += rng.expovariate(self.rate)
             await asyncio.sleep(0.02)
+        self._finishing.set()
         await asyncio.gather(*self._tasks)
 
     async def _pay(self, number, delay):
@@ -87,8 +99,27 @@ class Payers:
         rng = random.Random(f"{SEED}:{number}")
         payment = Payment(f"payment-{number}", declined=rng.random() < self.declined,
                           decline_status=self.decline_status)
+        if self.two_callers and number % 4 == 3:
+            payment.caller, payment.colliding_key = BOB, f"payment-{number - 1}"
+        elif self.two_callers:
+            payment.caller = ANN
         self.payments.append(payment)
         timeout = rng.uniform(0.005, 0.1) if rng.random() < self.impatient else TIMEOUT
+        await self._retry_until_final(payment, rng, timeout)
+        if payment.served is None:
+            return
+
+        if self.two_callers and not payment.declined:
+            other = BOB if payment.caller == ANN else ANN
+            copy = dataclasses.replace(payment, caller=other, tries=payment.copies)
+            await self._try(copy, rng.choice(self.ports), TIMEOUT)
+        if self.repeats:
+            if rng.random() < 0.5:
+                await self._finishing.wait()
+                await asyncio.sleep(rng.random())
+            await self._retry_until_final(payment, rng, TIMEOUT)
+
+    async def _retry_until_final(self, payment, rng, timeout):
         backoff = BACKOFF_MIN
         for port in itertools.cycle(rng.sample(self.ports, len(self.ports))):
             if await self._try(payment, port, timeout) or clock.now() >= self._give_up_at:

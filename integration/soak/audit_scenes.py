@@ -113,7 +113,7 @@ class World(contextlib.ExitStack):
                 + toml_table("[store.keys]", self.store_settings()))
 
     def make_payers(self, ports):
-        return Payers(ports, RATE)
+        return Payers(ports, RATE, repeats=True, two_callers=True)
 
     def receipts(self):
         return audited_shop.receipts_of(self.postgres)
@@ -160,6 +160,21 @@ class World(contextlib.ExitStack):
             query(connection, "LOCK bookings")
             self.let_payments_queue()
             yield
+
+    @contextlib.contextmanager
+    def after_a_commit(self, shop):
+        """Holds the shop's handlers between their commits and their responses."""
+        def is_held():
+            booked = self.receipts()
+            return any(key in booked and one.status == 0 and one.began > last_kill
+                       for key, own in audited_shop.executions_of([shop]).items() for one in own)
+
+        last_kill = max((fault.ended for fault in self.faults if isinstance(fault, Cut)), default=0)
+        (shop.directory / "hold").touch()
+        self.let_payments_queue()
+        wait_until(is_held, what="a booking without a response", interval=0.1)
+        yield
+        (shop.directory / "hold").unlink()
 
     def unread(self, shop):
         return shop.unread_connections() * (BATCH_ITEMS if self.scene.feature == "batch" else 1)
@@ -252,6 +267,19 @@ def kill_replica(world):
         sidecar.start()
 
 
+def kill_after_commit(world):
+    """Kills an application, and then a whole replica, between a commit and its response."""
+    for whole_replica in False, True:
+        sidecar, shop = world.victim()
+        killed = (shop, sidecar) if whole_replica else (shop,)
+        with world.replica_down():
+            with world.after_a_commit(shop):
+                world.kill(shop, *killed)
+            for process in killed:
+                process.start()
+        clock.sleep(LEASE_SECONDS)
+
+
 def lock(world):
     end = clock.now() + LOCK_SECONDS
     with world.busy():
@@ -280,7 +308,8 @@ def quorum_away(world):
 
 
 FAULTS = {fault.__name__: fault for fault in
-          (no_fault, reload, sigterm, kill_application, kill_replica, lock, store_away, quorum_away)}
+          (no_fault, reload, sigterm, kill_application, kill_replica, kill_after_commit, lock, store_away,
+           quorum_away)}
 
 
 # ---- scenes ------------------------------------------------------------------------------------------------

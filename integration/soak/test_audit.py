@@ -26,6 +26,31 @@ def test_a_payment_is_booked_once_and_gets_its_own_result():
     assert "had to be declined" in verdict(told(402, declined=True), [RECEIPT])
 
 
+def test_a_second_execution_counts_although_it_booked_nothing():
+    booked = Execution("a", 8, 9, 201)
+    for first in (Execution("a", 6), Execution("a", 6, 7, 402), Execution("a", 6, 7, 500),
+                  Execution("a", 6, 7, 500, items=2)):
+        assert verdict(told(201), [RECEIPT], [first, booked]) == "was executed 2 times"
+        assert verdict(told(201), [RECEIPT], [first, booked], exactly_once=True) == "passes"
+    for refused in Execution("a", 6, 7, 429), Execution("a", 6, 7, 402, items=2):
+        assert verdict(told(201), [RECEIPT], [refused, booked]) == "passes"
+
+
+def test_a_result_is_repeated_for_its_own_caller_only():
+    forgotten, leaked = told(201), told(201)
+    forgotten.tries += told(409).tries
+    leaked.copies += told(201).tries
+    assert verdict(forgotten, [RECEIPT]) == "did not get its result again"
+    assert verdict(leaked, [RECEIPT]) == "succeeded for another caller"
+
+
+def test_two_unknown_payments_with_one_key_are_both_listed():
+    payments = [told(409), told(409, key="l")]
+    payments[1].colliding_key = "k"
+    assert len(audit(payments, {}, {}, [KILL], ["k"])) == 1
+    assert not audit(payments, {}, {}, [KILL], ["k", "k"])
+
+
 def test_only_an_outage_within_its_time_lets_a_payment_take_longer():
     late = told(201, ended=70)
     assert verdict(late, [RECEIPT], faults=[Outage("the store", 6, 45)]) == "passes"
@@ -57,7 +82,8 @@ def test_the_scenes_cover_each_valid_pair():
 @pytest.mark.realtime
 @pytest.mark.needs("gunicorn", "node")
 @pytest.mark.parametrize("scene", ["log reject plain sync kill_replica", "redis reject leader threads lock",
-                                   "log reject batch threads sigterm", "postgres fence http2 node sigterm"])
+                                   "log reject batch threads sigterm", "postgres fence http2 node sigterm",
+                                   "log reject plain threads kill_after_commit"])
 def test_a_scene_passes_the_audit(scene, report):
     summary, violations = play(Scene(*scene.split()))
     report.append(summary)

@@ -28,7 +28,7 @@ class RecipeWorld(World):
         def request(payment):
             return batch_recipe.booking(payment.key, 0 if payment.declined else 1, payment.key, last=True)
 
-        return Payers(ports, RATE, request=request, decline_status=400)
+        return Payers(ports, RATE, request=request, decline_status=400, repeats=True)
 
     def receipts(self):
         return dict(self.postgres.sql("SELECT guest, json_agg(bookings) FROM bookings GROUP BY guest"))
