@@ -98,6 +98,32 @@ def test_a_kill_strands_no_waiting_payment(stack, store, application):
     assert {state_of(queue.sidecar, key) for key in keys} == {"absent"}
 
 
+@on_redis
+def test_a_payment_that_was_sent_keeps_its_claim_during_a_backoff(stack, store):
+    (app,) = stack.enter_context(endpoints(status(500, fields=[(b"Retry-After", b"25")])))
+    retry = {"on": ["5xx"], "backoff": {"base": "25s", "max": "30s"}}
+    queue = Queue(stack, store, app.port, limits={}, safe=True, retry=retry)
+    stack.enter_context(posted(queue.sidecar, key := fresh_key()))
+    wait_until(lambda: app.requests)
+    # An unsent request would release its claim within this time.
+    clock.sleep(1.5)
+    stack.enter_context(posted(queue.sidecar, key))
+    wait_until(lambda: waiting(queue.sidecar) or len(app.requests) > 1)
+    assert len(app.requests) == 1, "the duplicate was sent"
+
+
+@on_redis
+def test_a_waiting_batch_goes_on_after_another_replica_has_served_its_last_item(stack, store):
+    queue = behind_a_gate(stack, store, **BATCH)
+    own, overtaken = queue.send(fresh_key()), queue.send(fresh_key())
+    other = Queue(stack, store, queue.app.port, **BATCH)
+    served = post(other.sidecar, overtaken, body=f'"{overtaken}"'.encode(), fields=JSON)
+    queue.gate.open()
+    _, first, last = queue.responses()
+    assert (first.status, first.body) == (200, f'"{own}"'.encode())
+    assert_replay(last, served)
+
+
 @pytest.mark.parametrize("route", [{}, BATCH], ids=["plain", "batch"])
 def test_duplicates_that_wait_together_are_executed_once(stack, store, route):
     queue = behind_a_gate(stack, store, second := Gate(), **route)

@@ -18,7 +18,7 @@ from harness.sidecar import wait_until
 SET_VERSION = "CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE sql AS 'SELECT %s'"
 NOTE_COMMIT_LEVEL = "INSERT INTO outrider.seen VALUES (TG_OP, current_setting('synchronous_commit'))"
 
-pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+pytestmark = [pytest.mark.skipif(bool(MISSING), reason=MISSING), pytest.mark.threads]
 ONE_BATCH_AT_A_TIME = {"max_connections": 2}
 
 

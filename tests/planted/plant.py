@@ -66,7 +66,7 @@ def make_copy(planted):
 
 
 def run(number, *command):
-    variables = {**os.environ, "PLANTED_BUG": str(number), "OUTRIDER_BIN": str(BUILT / "cli/outrider")}
+    variables = dict(os.environ, OUTRIDER_PLANTED_BUG=str(number), OUTRIDER_BIN=BUILT / "cli/outrider")
     return subprocess.run(command, cwd=COPY, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           text=True, errors="replace")
 

@@ -5,6 +5,6 @@
 
 // The number counts the bugs of bugs.toml from 1. With 0, no bug is switched on.
 inline const int kPlantedBug = [] {
-    const char* const number = std::getenv("PLANTED_BUG");
+    const char* const number = std::getenv("OUTRIDER_PLANTED_BUG");
     return number != nullptr ? std::atoi(number) : 0;
 }();
