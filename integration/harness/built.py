@@ -1,7 +1,20 @@
 """Where the program under test is. The libraries that tests preload are in the same build folder."""
+import contextlib
 import os
 import pathlib
+import shutil
+import tempfile
 
 SOURCE = pathlib.Path(__file__).resolve().parents[2]
 PROGRAM = os.path.abspath(os.environ.get("OUTRIDER_BIN") or SOURCE / "build/release/cli/outrider")
 BUILD = pathlib.Path(PROGRAM).parent.parent
+
+
+@contextlib.contextmanager
+def program_for_any_user():
+    """Yields a copy of the program. The clone and its build may be closed to other users."""
+    with tempfile.TemporaryDirectory() as folder:
+        copy = shutil.copy(PROGRAM, folder)
+        for each in folder, copy:
+            os.chmod(each, 0o755)
+        yield copy

@@ -15,7 +15,7 @@ import threading
 import time
 
 from harness import Process, clock, free_port, json_lines, toml_table
-from harness.built import PROGRAM
+from harness.built import PROGRAM, program_for_any_user
 from harness.clock import DEADLINE
 from harness.upstream import ScriptedUpstream
 from harness.wire import LISTENER_PORTS, ProtocolError, RawClient, Truncated
@@ -423,7 +423,5 @@ def run_unprivileged(*arguments):
     """Like `run`, but file permissions apply: root becomes the user `nobody`."""
     if os.geteuid() != 0:
         return run(*arguments)
-    # That user may be unable to enter the folder of the clone, so the program starts from an open descriptor.
-    with open(PROGRAM, "rb") as program:
-        return run(*arguments, executable=f"/proc/self/fd/{program.fileno()}", pass_fds=[program.fileno()],
-                   cwd="/", user=65534, group=65534, extra_groups=[])
+    with program_for_any_user() as program:
+        return run(*arguments, executable=program, cwd="/", user=65534, group=65534, extra_groups=[])

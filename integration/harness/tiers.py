@@ -29,6 +29,7 @@ def pytest_addoption(parser):
 
 
 def pytest_itemcollected(item):
+    item.user_properties.append(("nodeid", item.nodeid))  # for scripts/lib/summary
     if needs(item) & REALTIME_PROGRAMS:
         item.add_marker("realtime")
     if not is_marked(item, "nightly"):

@@ -15,7 +15,7 @@ import threading
 import pytest
 
 from harness import clock, free_port
-from harness.built import PROGRAM
+from harness.built import PROGRAM, program_for_any_user
 from harness.clock import DEADLINE
 from harness.sidecar import run, wait_until
 from harness.upstream import ScriptedUpstream
@@ -260,9 +260,8 @@ def test_a_killed_wrapper_takes_all_descendants_with_it_without_root(sidecar, ki
     unprivileged = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "--pdeathsig=KILL"]
     wrapper = shell(sidecar, STUBBORN_FAMILY, prefix=unprivileged if os.geteuid() == 0 else ())
     wrapper.directory.chmod(0o777)
-    # That user may be unable to enter the folder of the clone.
-    with open(PROGRAM, "rb") as program:
-        wrapper.outrider, wrapper.pass_fds = f"/proc/self/fd/{program.fileno()}", [program.fileno()]
+    with program_for_any_user() as program:
+        wrapper.outrider = program
         with ending(wrapper):
             family = [*family_of(wrapper), pid_of(wrapper, "supervisor")]
             kill(wrapper.child.pid, signal.SIGKILL)

@@ -2,9 +2,16 @@
 # shellcheck shell=sh
 cores=${OUTRIDER_TEST_JOBS:-$(nproc)}
 launcher=
+ctest_order=
+
+# OUTRIDER_SEED repeats the order of the integration tests. Each unit test has a process of its own.
+shuffle_tests() {
+    ctest_order=--schedule-random
+    export OUTRIDER_SEED="${OUTRIDER_SEED:-$(date +%s)}" PYTEST_ADDOPTS="--shuffle ${PYTEST_ADDOPTS:-}"
+}
 
 run_ctest() { # PRESET ARGUMENT…
-    $launcher ctest -j "$cores" --no-tests=error -E '^integration$' --preset "$@"
+    $launcher scripts/lib/isolate ctest -j "$cores" $ctest_order --no-tests=error -E '^integration$' --preset "$@"
 }
 
 run_pytest() { # PRESET ARGUMENT…
@@ -13,18 +20,23 @@ run_pytest() { # PRESET ARGUMENT…
     OUTRIDER_BIN=$program $launcher scripts/lib/pytest "$@"
 }
 
-first_tier() {
-    run_ctest release
-    run_pytest release integration -n auto -m first
-}
+# Both halves always run, so one failure hides no other.
+first_tier() (
+    reports=$PWD/build/release/Testing
+    rm -f "$reports/unit.xml" "$reports/integration.xml"
+    unit=0 integration=0
+    run_ctest release --output-junit "$reports/unit.xml" || unit=$?
+    run_pytest release integration -n auto -m first --junitxml="$reports/integration.xml" || integration=$?
+    scripts/lib/summary "$reports/unit.xml" $unit "$reports/integration.xml" $integration
+)
 
 # The integration tests often wait, and the simulators get the CPU time that they leave.
 # Tests on the machine's clock can starve, so fewer of them run at once.
 second_tier() (
-    run_ctest release -C all -L second -E '^sim_'
-    log=build/release/simulators.log
-    launcher='env --default-signal nice -n 19' run_ctest release -C all -L second -R '^sim_' >$log 2>&1 &
     status=0
+    run_ctest release -C all -L second -E '^sim_' || status=$?
+    log=build/release/simulators.log
+    launcher='nice -n 19' run_ctest release -C all -L second -R '^sim_' >$log 2>&1 &
     run_pytest release integration -n $((5 * cores)) -m 'second and not realtime' || status=$?
     run_pytest release integration -n $((2 * cores)) -m 'second and realtime' || status=$?
     wait $! || status=$?
@@ -33,8 +45,11 @@ second_tier() (
 )
 
 # Figures need a quiet machine, so one test runs at a time.
-nightly_tier() {
-    run_ctest release -C all -L nightly
-    run_pytest release integration --timeout 1800 -m 'nightly and not image and not whole_cluster'
-    (export OUTRIDER_CLIENT=http2 && run_pytest release integration -n "$cores" -m over_http2)
-}
+nightly_tier() (
+    status=0
+    run_ctest release -C all -L nightly || status=$?
+    run_pytest release integration --timeout 1800 -m 'nightly and not image and not whole_cluster' || status=$?
+    export OUTRIDER_CLIENT=http2
+    run_pytest release integration -n "$cores" -m over_http2 || status=$?
+    return $status
+)

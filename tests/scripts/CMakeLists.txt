@@ -1,10 +1,9 @@
-# These tests depend on Debian's own files and tools.
+# These test our scripts, not the product, so they are in the second tier. They depend on Debian's own files and tools.
 if(NOT EXISTS /usr/bin/dpkg)
   return()
 endif()
-add_test(NAME apt_mirror COMMAND sh ${CMAKE_CURRENT_SOURCE_DIR}/apt_mirror_test.sh ${CMAKE_SOURCE_DIR}/scripts/lib/apt-mirror)
-add_test(NAME setup_refusals COMMAND sh ${CMAKE_CURRENT_SOURCE_DIR}/setup_refusals_test.sh ${CMAKE_SOURCE_DIR}/scripts/setup)
-add_test(NAME container COMMAND sh ${CMAKE_CURRENT_SOURCE_DIR}/container_test.sh ${CMAKE_SOURCE_DIR} ${PROJECT_VERSION})
-add_test(NAME llhttp_source COMMAND sh ${CMAKE_CURRENT_SOURCE_DIR}/llhttp_test.sh ${CMAKE_SOURCE_DIR})
-set_tests_properties(apt_mirror container llhttp_source setup_refusals PROPERTIES TIMEOUT 600)
+outrider_add_test(apt_mirror second COMMAND sh tests/scripts/apt_mirror_test.sh ${CMAKE_SOURCE_DIR}/scripts/lib/apt-mirror)
+outrider_add_test(setup_refusals second COMMAND sh tests/scripts/setup_refusals_test.sh ${CMAKE_SOURCE_DIR}/scripts/setup)
+outrider_add_test(container second COMMAND sh tests/scripts/container_test.sh ${CMAKE_SOURCE_DIR} ${PROJECT_VERSION})
+outrider_add_test(llhttp_source second COMMAND sh tests/scripts/llhttp_test.sh ${CMAKE_SOURCE_DIR})
 set_tests_properties(llhttp_source PROPERTIES ENVIRONMENT "CMAKE_GENERATOR=${CMAKE_GENERATOR}")

@@ -58,8 +58,11 @@ export PKG_CONFIG="$dir/pkg-config" OUTRIDER_OS_RELEASE="$dir/os-release"
 unset OUTRIDER_LLHTTP_SOURCE
 
 configure() { cmake -B build/small; }
+# Two builds may fall within one second, so no step may compare the times of files.
 install_and_run() {
-    configure && cmake --build build/small && cmake --install build/small --prefix installed && installed/bin/small
+    rm -rf installed
+    configure && cmake --build build/small --clean-first && cmake --install build/small --prefix installed &&
+        installed/bin/small
 }
 
 printf 'ID=debian\nVERSION_ID="12"\n' >"$dir/os-release"
