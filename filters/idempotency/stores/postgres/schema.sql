@@ -21,6 +21,7 @@
 --   * A row that is done stays done. A new claim of its key is a new row, with a higher generation.
 --   * No state outlives a transaction, so PgBouncer's transaction mode works.
 --   * Sidecars since 0.5 work with this text, so no function changes its arguments or gains a result.
+--   * No string literal continues on the next line, because Spring's script runner joins the lines.
 
 DO $schema$ DECLARE
     callers_messages constant pg_catalog.text := pg_catalog.current_setting('client_min_messages');
@@ -52,9 +53,9 @@ DO $$ BEGIN
         IF outrider.version() > 3 THEN
             RAISE 'the schema outrider has version %, which is newer than this text', outrider.version();
         ELSIF outrider.version() < 3 THEN
-            RAISE 'the schema outrider has version %, which this text cannot convert. When its keys have '
-                  'expired, run "DROP SCHEMA outrider CASCADE", and apply this text again.',
-                  outrider.version();
+            RAISE USING MESSAGE = 'the schema outrider has version ' || outrider.version()
+                || ', which this text cannot convert. When its keys have expired, '
+                || 'run "DROP SCHEMA outrider CASCADE", and apply this text again.';
         END IF;
     END IF;
     IF to_regnamespace('outrider') IS NULL THEN CREATE SCHEMA outrider; END IF;
@@ -922,8 +923,8 @@ BEGIN
     PERFORM outrider.mark(claim);
     IF body IS NULL OR status IN (204, 304) THEN body := ''; END IF;
     IF (status BETWEEN 200 AND 599 AND length(body) <= 256 * 1024) IS NOT TRUE THEN
-        RAISE WARNING 'outrider.mark: the response is not stored; '
-                      'it needs a status from 200 to 599, and a body of at most 256 KiB';
+        RAISE WARNING USING MESSAGE = 'outrider.mark: the response is not stored; '
+            || 'it needs a status from 200 to 599, and a body of at most 256 KiB';
         RETURN;
     END IF;
     UPDATE outrider.keys k
@@ -952,8 +953,8 @@ BEGIN
             WHERE p.pronamespace = 'outrider'::regnamespace AND p.proname = 'claim' AND acl.grantee <> 0
     LOOP
         EXECUTE format('GRANT EXECUTE ON FUNCTION outrider.identity, outrider.resolve_with, outrider.settle('
-                       'bytea, bigint, bigint, varchar, integer, bytea, bytea, boolean, bytea, bytea, bytea, '
-                       'bytea, bytea, text, bigint) TO %s', sidecar);
+            || 'bytea, bigint, bigint, varchar, integer, bytea, bytea, boolean, bytea, bytea, bytea, '
+            || 'bytea, bytea, text, bigint) TO %s', sidecar);
     END LOOP;
 END $$;
 
