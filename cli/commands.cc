@@ -174,6 +174,8 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
         failed(text.error().message);
         return 2;
     }
+    if (options.fence.all)
+        std::fprintf(stderr, "outrider: warning: %s: --fence /pay\n", config::kFenceAllWarning);
     if (!print_only && options.command.empty()) {
         init_log();
         return serve(kShorthandName, *text);

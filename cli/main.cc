@@ -166,6 +166,24 @@ class CommandLine {
     cli::DemoOptions demo_options_;
 };
 
+CLI::Option* add_fence(CLI::App& command, outrider::config::FenceOption& fence) {
+    const auto read = [&fence](const CLI::results_t& words) {
+        const auto parsed = outrider::config::parse_fence_option(words);
+        if (!parsed) throw CLI::ValidationError("--fence", parsed.error().message);
+        fence = *parsed;
+        return true;
+    };
+    // CLI11 passes the default only for an option that is given without a value.
+    return command
+        .add_option(
+            "--fence", CLI::callback_t(read),
+            "Book exactly once at these paths, such as /orders/{id}/pay; their handlers call outrider.mark()")
+        ->expected(0, -1)
+        ->allow_extra_args()
+        ->default_str("true")
+        ->option_text("PATH ...");
+}
+
 void CommandLine::add_run() {
     auto* run = app_.add_subcommand(
         "run", "Run the sidecar: run --to 3000, or run -c FILE; add -- CMD ARG… to start the application");
@@ -182,9 +200,7 @@ void CommandLine::add_run() {
            "Keep idempotency keys in this directory, or at this postgres://, redis:// or rediss:// URL")
         ->needs(to)
         ->check(check_not_empty);
-    run->add_flag("--fence", shorthand_.fence,
-                  "Execute each POST and PATCH exactly once; each needs a key, and a call of outrider.mark()")
-        ->needs(to);
+    add_fence(*run, shorthand_.fence)->needs(to);
     run->add_option("--service", shorthand_.service,
                     "The service's name, the same for all replicas; required if --keys is a URL")
         ->needs(to)
@@ -259,11 +275,7 @@ void CommandLine::add_inject() {
     inject
         ->add_flag("--no-keys", inject_options_.no_keys, "Use no idempotency keys: a retry is executed again")
         ->excludes(keys_secret);
-    inject
-        ->add_flag(
-            "--fence", inject_options_.fence,
-            "Execute each POST and PATCH exactly once; each needs a key, and a call of outrider.mark()")
-        ->excludes("--no-keys");
+    add_fence(*inject, inject_options_.fence)->excludes("--no-keys");
     inject
         ->add_option("--service", inject_options_.service,
                      "The Service to which the keys belong, if the input has none or several")

@@ -184,10 +184,11 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     std::string text = "[[listener]]\nname   = \"inbound\"\n";
     text += "listen = " + string_literal(to_string(*listen)) + "\n";
     if (options.behind_proxy) text += "pass_forwarded = true\n";
+    text += fenced_routes(options.fence, "observe_duplicates = true\n");
     text += "\n[[route]]\nname     = \"app\"";
     text += "\nlistener = \"inbound\"\ncluster  = \"app\"\nobserve_duplicates = true\n";
     if (!options.keys.empty()) text += "\n[route.idempotency]\nstore = \"keys\"\n";
-    if (options.fence) text += "on_unknown = \"fence\"\n";
+    if (options.fence.all) text += "on_unknown = \"fence\"\n";
 
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
@@ -211,7 +212,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
         text += "\n[store.keys]\n" + store->lines;
     }
 
-    if (options.fence && !is_for_postgres(expand_environment(options.keys, env).text))
+    if (options.fence.any() && !is_for_postgres(expand_environment(options.keys, env).text))
         return Error{"--fence: --keys must be the URL of the application's own PostgreSQL"};
 
     if (!options.service.empty()) {

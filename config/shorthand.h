@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/result.h"
+#include "config/fence_option.h"
 #include "config/load.h"
 
 namespace outrider::config {
@@ -32,7 +33,7 @@ struct Shorthand {
     bool behind_proxy = false;
     // This command starts the application. With a command, `listen` defaults to $PORT on all addresses.
     std::vector<std::string> command{};
-    bool fence = false;  // on_unknown = "fence"
+    FenceOption fence{};
 };
 
 // Returns the text of the file, or an error that begins with the name of the wrong option. Relative paths are

@@ -9,6 +9,7 @@
 #include <set>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/result.h"
 #include "config/text/values.h"
@@ -32,8 +33,9 @@ struct SidecarFile {
     OptOuts opt_outs{};
 };
 
-// Both texts must be valid TOML. `application` is where the application listens.
+// Both texts must be valid TOML. `application` is where the application listens. The paths are fenced
+// after the merge, so the changes also apply to those paths. Throws InjectRefusal if a path cannot be fenced.
 SidecarFile with_changes(std::string_view file, std::string_view changes,
-                         const config::HostPort& application);
+                         const std::vector<std::string>& fenced_paths, const config::HostPort& application);
 
 }  // namespace outrider::cli

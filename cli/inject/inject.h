@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "base/result.h"
+#include "config/fence_option.h"
 
 namespace outrider::cli {
 
@@ -36,7 +37,7 @@ struct InjectOptions {
     bool no_keys = false;
     // Holds the text of --config-file, as canonical_changes() returns it.
     std::optional<std::string> changes{};
-    bool fence = false;  // on_unknown = "fence"
+    config::FenceOption fence{};
 };
 
 struct Injected {

@@ -1,12 +1,14 @@
 #include "cli/inject/plan.h"
 
 #include <algorithm>
+#include <sstream>
 #include <utility>
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
 #include "base/contains.h"
+#include "base/path_pattern.h"
 #include "cli/inject/control.h"
 #include "cli/inject/file_changes.h"
 #include "cli/inject/ports.h"
@@ -67,6 +69,21 @@ std::string key_in_secret(const Workload& workload, const std::string& name) {
     throw InjectRefusal{fmt::format("Secret {0} has no key url; name the key: --keys-secret {0}/KEY", name)};
 }
 
+config::FenceOption annotated_fence(const Workload& workload) {
+    const Json& annotation = at(workload.annotations(), kFenceAnnotation);
+    if (annotation.is_null()) return {};
+    std::vector<std::string> words;
+    std::istringstream list(workload.annotation(kFenceAnnotation));
+    for (std::string word; list >> word;)
+        words.push_back(word);
+    if (!annotation.is_string() || words.empty())
+        throw InjectRefusal{fmt::format(R"({} must be paths such as "/pay /refund", or "false", in quotes)",
+                                        kFenceAnnotation)};
+    const Result<config::FenceOption> fence = config::parse_fence_option(words);
+    if (!fence) throw InjectRefusal{fence.error().with_context(kFenceAnnotation).message};
+    return *fence;
+}
+
 InjectPlan earlier_options(const Workload& workload) {
     InjectPlan plan;
     const Json& volume = named(at(workload.pod(), "volumes"), "outrider");
@@ -75,7 +92,7 @@ InjectPlan earlier_options(const Workload& workload) {
     const Json& variable = named(at(workload.earlier_sidecar(), "env"), kKeysVariable);
     plan.keys_secret = text_of(at(variable, "valueFrom", "secretKeyRef", "name"));
     plan.keys_key = text_of(at(variable, "valueFrom", "secretKeyRef", "key"));
-    plan.fence = workload.annotation(kFenceAnnotation) == "true";
+    plan.fence = annotated_fence(workload);
     for (const auto& choice : config::kStandbys) {
         if (workload.annotation(kStandbyAnnotation) == choice.word) plan.standby = choice.value;
     }
@@ -134,14 +151,18 @@ void choose_keys(const Workload& workload, const InjectOptions& options, InjectP
 
 // The annotation comes first, because a folder may also have workloads whose handlers do not mark.
 void choose_fence(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
-    const Json& choice = at(workload.annotations(), kFenceAnnotation);
-    if (!choice.is_null() && choice != "true" && choice != "false")
-        throw InjectRefusal{fmt::format("{} must be \"true\" or \"false\", in quotes", kFenceAnnotation)};
-    if (choice.is_null()) plan.fence = options.fence;
-    if (!plan.fence || !plan.keys_secret.empty()) return;
+    const std::string annotation = workload.annotation(kFenceAnnotation);
+    if (annotation.empty()) {
+        plan.fence = options.fence;
+    } else if (options.fence.any() && options.fence != plan.fence) {
+        workload.warn(fmt::format(
+            "the pod annotation `{}: \"{}\"` overrides --fence; to fence other paths, change that annotation",
+            kFenceAnnotation, annotation));
+    }
+    if (!plan.fence.any() || !plan.keys_secret.empty()) return;
     if (!plan.no_keys)
         throw InjectRefusal{"--fence needs --keys-secret, with the URL of the application's own PostgreSQL"};
-    plan.fence = false;
+    plan.fence = {};
 }
 
 void require_choice_of_keys(const Workload& workload, const InjectPlan& plan) {
@@ -293,19 +314,32 @@ Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
     return {};
 }
 
+// Returns a path of --fence that no fenced route of the loaded file matches, or "".
+std::string unfenced_path(const InjectPlan& plan) {
+    for (const std::string& path : plan.fence.paths) {
+        const auto fences = [&path](const config::RouteSettings& route) {
+            return route.idempotency && route.idempotency->on_unknown == config::OnUnknown::kFence &&
+                   path_matches(route.match.path, route.match.path_prefix, path);
+        };
+        if (std::ranges::none_of(plan.settings->routes, fences)) return path;
+    }
+    return "";
+}
+
 // Says whether the user's own file, which has loaded, has the settings that the plan's options need.
 bool fulfils_options(const InjectPlan& plan) {
     const config::Settings& settings = *plan.settings;
     if (!plan.keys_secret.empty()) {
         const auto has_keys = [&plan](const config::RouteSettings& route) {
             return route.idempotency &&
-                   (!plan.fence || route.idempotency->on_unknown == config::OnUnknown::kFence);
+                   (!plan.fence.all || route.idempotency->on_unknown == config::OnUnknown::kFence);
         };
         // The dollar sign before the brace may be an escape sequence.
         if (plan.file.find(std::string("{") + kKeysVariable) == std::string::npos ||
             std::ranges::none_of(settings.routes, has_keys))
             return false;
     }
+    if (!unfenced_path(plan).empty()) return false;
     if (!plan.control.empty() && !has_control_settings(plan)) return false;
     if (!plan.standby) return true;
     const auto group = std::ranges::find(settings.leadership, plan.lease, &config::LeadershipSettings::name);
@@ -370,6 +404,8 @@ void write_and_load_file(const Workload& workload, InjectPlan& plan) {
         if (loaded.error().message.find(key) != std::string::npos)
             why += fmt::format(". A route for writes inherits `{0}`, unless it has `{0} = false`", key);
     }
+    if (!plan.fence.paths.empty() && loaded.error().message.find("on_unknown") != std::string::npos)
+        why += ". A path of --fence keeps the settings of its route, so give that path a route of its own";
     throw InjectRefusal{"with --config-file, the sidecar's file would be invalid: " + why};
 }
 
@@ -377,6 +413,11 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
     plan.inbound = plan.upstream.has_value();
     require_choice_of_keys(workload, plan);
     write_and_load_file(workload, plan);
+    if (const std::string path = unfenced_path(plan); plan.inbound && !path.empty()) {
+        throw InjectRefusal{"--fence " + path +
+                            ": with --config-file, no route with keys leads that path to the "
+                            "application; give the path a route of its own"};
+    }
 
     // A sidecar is not ready while it has a store's URL that no route uses.
     const auto has_keys = [](const config::RouteSettings& route) { return route.idempotency.has_value(); };
@@ -384,7 +425,7 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
                           (plan.inbound && std::ranges::any_of(plan.settings->routes, has_keys));
     if (!plan.keys_secret.empty() && !uses_url) {
         plan.keys_secret.clear();
-        plan.fence = false;
+        plan.fence = {};
         write_and_load_file(workload, plan);
     }
     if (plan.changes.empty()) return;

@@ -51,8 +51,8 @@ struct InjectPlan {
     std::string keys_key;
     // True if an option or the annotation has turned keys off.
     bool no_keys = false;
-    // True if the application's route has on_unknown = "fence". That requires a store.
-    bool fence = false;
+    // Without a store, no path is fenced.
+    config::FenceOption fence;
 
     // The standby is hot with --leader, and cold with --exec.
     std::optional<config::Standby> standby;

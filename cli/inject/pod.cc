@@ -158,7 +158,9 @@ void annotate(const Workload& workload, const InjectPlan& plan, Json& pod_templa
     if (plan.service_is_option) pod_template["metadata"]["annotations"][kServiceAnnotation] = plan.service;
     if (plan.standby)
         pod_template["metadata"]["annotations"][kStandbyAnnotation] = plan.cold() ? "cold" : "hot";
-    if (plan.fence) pod_template["metadata"]["annotations"][kFenceAnnotation] = "true";
+    if (plan.fence.any())
+        pod_template["metadata"]["annotations"][kFenceAnnotation] =
+            plan.fence.all ? "true" : fmt::to_string(fmt::join(plan.fence.paths, " "));
     if (!plan.lease_time.empty())
         pod_template["metadata"]["annotations"][kLeaseTimeAnnotation] = plan.lease_time;
     if (!plan.scrape_paths.empty())

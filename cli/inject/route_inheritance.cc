@@ -2,8 +2,11 @@
 
 #include <algorithm>
 #include <string>
+#include <utility>
 #include <vector>
 
+#include "base/path_pattern.h"
+#include "cli/inject/workload.h"
 #include "config/text/syntax.h"
 
 namespace outrider::cli {
@@ -31,6 +34,13 @@ const Value& get(const Value& table, std::string_view key) {
 Value& set_default(Value& table, const std::string& key, const Value& value) {
     if (!has(table, key)) table.members.push_back({.key = key, .at = {}, .value = value});
     return std::ranges::find(table.members, key, &Member::key)->value;
+}
+
+void set_string(Value& table, const std::string& key, const std::string& text) {
+    Value value;
+    value.kind = Value::Kind::kString;
+    value.string = text;
+    set_default(table, key, {}) = value;
 }
 
 // Returns whether the key was `false`.
@@ -153,6 +163,83 @@ OptOuts inherit(Value& merged, const Value& written, const config::HostPort& app
     return opt_outs;
 }
 
+// ---- The paths of --fence ----
+
+bool is_path_condition(const Member& condition) {
+    return condition.key == "path" || condition.key == "path_prefix";
+}
+
+// Returns the pattern of the paths that both `route` and `pattern` match, or "".
+std::string common_paths(const Value& route, const std::string& pattern) {
+    const std::string& path = get(get(route, "match"), "path").string;
+    const std::string& prefix = get(get(route, "match"), "path_prefix").string;
+    if (path_matches(path, prefix, pattern)) return pattern;
+    const std::string narrowed = with_ids_from(pattern, path.empty() ? prefix : path);
+    return path_matches(path, prefix, narrowed) ? narrowed : "";
+}
+
+// Says whether one of the `earlier` routes takes all requests for `path` away from `route`.
+bool is_taken(const std::vector<Value>& earlier, const Value& route, const std::string& path) {
+    return std::ranges::any_of(earlier, [&](const Value& other) {
+        return get(other, "listener").string == get(route, "listener").string &&
+               std::ranges::all_of(get(other, "match").members, is_path_condition) &&
+               common_paths(other, path) == path;
+    });
+}
+
+bool has_only_fenced_paths(const Value& route, const Words& patterns) {
+    const std::string& path = get(get(route, "match"), "path").string;
+    const auto covers = [&path](const std::string& pattern) { return path_matches(pattern, "", path); };
+    return !path.empty() && std::ranges::any_of(patterns, covers);
+}
+
+void turn_fence_on(Value& route) {
+    set_string(set_default(route, kKeys, {}), "on_unknown", "fence");
+}
+
+Value fenced_copy(Value route, const std::string& path, std::size_t number) {
+    // In the copy, that setting would replace the whole path.
+    if (has(get(route, "rewrite"), "prefix")) {
+        throw InjectRefusal{
+            "--fence " + path +
+            ": its route in --config-file has rewrite.prefix; give the path a route of its own"};
+    }
+    set_string(route, "name", "fence-" + std::to_string(number));
+    Value& match = set_default(route, "match", {});
+    std::erase_if(match.members, is_path_condition);
+    set_string(match, "path", path);
+    turn_fence_on(route);
+    return route;
+}
+
+void fence(Value& merged, OptOuts& opt_outs, const Words& patterns, const config::HostPort& application) {
+    if (!has(merged, "route")) return;
+    std::vector<Value>& routes = set_default(merged, "route", {}).elements;
+    std::vector<Value> originals = std::exchange(routes, {});
+    const OptOuts original_opt_outs = std::exchange(opt_outs, {});
+    std::size_t copies = 0;
+    for (std::size_t i = 0; i < originals.size(); ++i) {
+        const auto append = [&](Value route) {
+            if (original_opt_outs.keys.contains(i)) opt_outs.keys.insert(routes.size());
+            if (original_opt_outs.guard.contains(i)) opt_outs.guard.insert(routes.size());
+            routes.push_back(std::move(route));
+        };
+        Value& original = originals[i];
+        const bool can_fence = has(original, kKeys) && leads_to_application(merged, original, application);
+        if (can_fence && has_only_fenced_paths(original, patterns)) {
+            turn_fence_on(original);
+        } else if (can_fence) {
+            for (const std::string& pattern : patterns) {
+                const std::string path = common_paths(original, pattern);
+                if (path.empty() || is_taken(routes, original, path)) continue;
+                ++copies;
+                append(fenced_copy(original, path, copies));
+            }
+        }
+        append(std::move(original));
+    }
+}
+
 }  // namespace route_inheritance
 }  // namespace
 
@@ -169,6 +256,11 @@ bool covers_paths(const config::Value& route, const config::Value& other) {
 OptOuts inherit_protections(config::Value& merged, const config::Value& written,
                             const config::HostPort& application) {
     return route_inheritance::inherit(merged, written, application);
+}
+
+void fence_paths(config::Value& merged, OptOuts& opt_outs, const std::vector<std::string>& paths,
+                 const config::HostPort& application) {
+    route_inheritance::fence(merged, opt_outs, paths, application);
 }
 
 }  // namespace outrider::cli

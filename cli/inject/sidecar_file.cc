@@ -131,7 +131,7 @@ std::string forwarding_line(const Workload& workload) {
 }
 
 std::string idempotency_table(const InjectPlan& plan) {
-    return plan.fence ? R"({ store = "keys", on_unknown = "fence" })" : R"({ store = "keys" })";
+    return plan.fence.all ? R"({ store = "keys", on_unknown = "fence" })" : R"({ store = "keys" })";
 }
 
 std::string shared_store_table() {
@@ -219,8 +219,9 @@ SidecarFile write_sidecar_file(const Workload& workload, const InjectPlan& plan)
     if (plan.upstream) text += routing_tables(workload, plan);
 
     SidecarFile file{.text = protect_variables(text)};
-    if (!plan.changes.empty())
-        file = with_changes(file.text, plan.changes, plan.upstream.value_or(config::HostPort{}));
+    if (!plan.changes.empty() || !plan.fence.paths.empty())
+        file = with_changes(file.text, plan.changes, plan.fence.paths,
+                            plan.upstream.value_or(config::HostPort{}));
     file.text.insert(0, "# \\u0024 is a dollar sign that envsubst and Flux leave alone.\n");
     file.text.insert(0, first_line_for(file.text));
     return file;
@@ -239,8 +240,11 @@ std::string lines_for_options(const InjectPlan& plan) {
     if (joins_quorum) text += control_settings(plan);
     if (plan.standby) text += leadership_table(plan);
     if (!plan.keys_secret.empty()) text += shared_store_table();
-    if (plan.standby || !plan.keys_secret.empty()) text += "\n# In the application's [[route]]:\n";
-    if (plan.standby) text += "leader_guard = " + config::string_literal(plan.lease) + "\n";
+    const std::string guard =
+        plan.standby ? "leader_guard = " + config::string_literal(plan.lease) + "\n" : "";
+    if (!plan.fence.paths.empty())
+        text += "\n# Before the application's [[route]]:" + config::fenced_routes(plan.fence, guard);
+    if (plan.standby || !plan.keys_secret.empty()) text += "\n# In the application's [[route]]:\n" + guard;
     if (!plan.keys_secret.empty()) text += "idempotency = " + idempotency_table(plan) + "\n";
     if (plan.standby) text += "\n# In its [[cluster]]:\nhealth = { kind = \"tcp\" }\n";
     text.pop_back();

@@ -40,9 +40,14 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
         workload.note("the keys belong to the pod's namespace and the Service " + plan.service +
                       "; if you rename that Service, inject afterwards");
     }
-    if (plan.fence && plan.changes.empty())
+    if (plan.fence.all && !plan.own_file) {
+        workload.warn(fmt::format("{}: --fence /pay, or the pod annotation `{}: /pay`",
+                                  config::kFenceAllWarning, kFenceAnnotation));
+    }
+    if (plan.fence.any() && plan.changes.empty())
         workload.note(
-            "with --fence, the store must be the application's PostgreSQL, and each POST and PATCH needs a "
+            "with --fence, the store must be the application's PostgreSQL, and each fenced POST and PATCH "
+            "needs a "
             "key and outrider.mark()");
     const std::string pods = several_pods(workload);
     if (pods.empty() || !plan.settings) return;
@@ -86,7 +91,7 @@ void warn_about_uninherited_keys(const Workload& workload, const InjectPlan& pla
                             "name no `store`",
                             route.name, what));
         };
-        if (plan.fence && general.on_unknown == config::OnUnknown::kFence &&
+        if (plan.fence.all && general.on_unknown == config::OnUnknown::kFence &&
             route.idempotency->on_unknown != general.on_unknown)
             lacks("fence");
         const auto in_scope = [&](const config::Selector& one) {

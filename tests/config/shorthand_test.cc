@@ -31,12 +31,35 @@ TEST(ConfigShorthand, HoldIsADurationOrZero) {
 }
 
 TEST(ConfigShorthand, FenceNeedsPostgres) {
-    Shorthand options{.to = "3000", .keys = "postgres://db/shop", .service = "shop", .fence = true};
+    Shorthand options{.to = "3000", .keys = "postgres://db/shop", .service = "shop", .fence = {.all = true}};
     EXPECT_EQ(settings_for(options).routes.at(0).idempotency->on_unknown, OnUnknown::kFence);
     for (const char* keys : {"", "./keys", "redis://cache"}) {
         options.keys = keys;
         EXPECT_THAT(file_for(options, "/srv", shorthand_environment).error().message, HasSubstr("--fence: "));
     }
+}
+
+TEST(ConfigShorthand, OnlyTheNamedPathsAreFencedAndAllShareTheirKeys) {
+    Shorthand options{.to = "3000", .keys = "postgres://db/shop", .service = "shop"};
+    options.fence = parse_fence_option({"/pay", "/orders/{id}/refund", "/pay"}).value();
+    const std::vector<RouteSettings> routes = settings_for(options).routes;
+    ASSERT_EQ(routes.size(), 3U);
+    EXPECT_EQ(routes[0].match.path, "/pay");
+    EXPECT_EQ(routes[1].match.path, "/orders/{id}/refund");
+    for (const RouteSettings& route : routes) {
+        EXPECT_EQ(route.idempotency->on_unknown,
+                  route.name == "app" ? OnUnknown::kReject : OnUnknown::kFence);
+        EXPECT_EQ(route.idempotency->key_namespace, "shop");
+    }
+    options.keys = "./keys";
+    EXPECT_THAT(file_for(options, "/srv", shorthand_environment).error().message, HasSubstr("--fence: "));
+}
+
+TEST(ConfigShorthand, FenceRefusesAPathThatWouldMatchNoRequest) {
+    for (const char* path : {"", "pay", "/pay?a", "/a,/b", "/a /b", "/pay/*", "/orders/:id",
+                             "/orders/<int:id>", "/orders/[id]", "/orders/{id}.json", "/${STAGE}/pay"})
+        EXPECT_FALSE(parse_fence_option({path}).ok()) << path;
+    EXPECT_TRUE(parse_fence_option({"/", "/pay.json", "/v1/payments:capture"}).ok());
 }
 
 TEST(ConfigShorthand, TakesTheApplicationsAddressAsUsersTypeIt) {

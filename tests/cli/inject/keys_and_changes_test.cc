@@ -35,7 +35,7 @@ TEST(InjectKeys, TheAnnotationDecidesAndNoOptionRemovesAStore) {
 }
 
 TEST(InjectKeys, FenceNeedsAStoreAndStaysUnlessTheAnnotationRefusesIt) {
-    const InjectOptions fence{.keys_secret = "db", .fence = true};
+    const InjectOptions fence{.keys_secret = "db", .fence = {.all = true}};
     const auto is_fenced = [](const Output& out) {
         return out.settings.routes.at(0).idempotency->on_unknown == config::OnUnknown::kFence;
     };
@@ -43,7 +43,7 @@ TEST(InjectKeys, FenceNeedsAStoreAndStaysUnlessTheAnnotationRefusesIt) {
     EXPECT_TRUE(is_fenced(Output(Output(shop(), fence).text)));
     EXPECT_FALSE(is_fenced(Output(annotated(shop(), "outrider/fence: 'false'"), fence)));
     EXPECT_PART(refusal(annotated(shop(), "outrider/fence: false"), fence), "outrider/fence must be");
-    EXPECT_PART(error_message(inject(shop(), {.fence = true})), "--fence needs --keys-secret");
+    EXPECT_PART(error_message(inject(shop(), {.fence = {.all = true}})), "--fence needs --keys-secret");
 }
 
 TEST(InjectKeys, ThePasswordComesFromTheMountedSecret) {
@@ -81,7 +81,7 @@ std::string new_route(const std::string& name, const std::string& lines = "clust
 }
 
 InjectOptions with_fence_and_guard(const std::string& file) {
-    InjectOptions options{.keys_secret = "keys", .fence = true};
+    InjectOptions options{.keys_secret = "keys", .fence = {.all = true}};
     options.leader = true;
     return changing(file, options);
 }
@@ -129,6 +129,93 @@ TEST(InjectChanges, ChangedKeysOfAppAreInheritedWithinItsPaths) {
         EXPECT_EQ(out.settings.routes.at(0).idempotency.value().key_namespace, "n");
         EXPECT_EQ(out.settings.routes.at(0).idempotency.value().require, !match.ends_with("'/app'"));
     }
+}
+
+InjectOptions fencing(const std::vector<std::string>& paths) {
+    return {.keys_secret = "db", .fence = {.paths = paths}};
+}
+
+// Returns each route's name, with its path if the route is fenced.
+std::string fences_of(const Output& out) {
+    std::string text;
+    for (const config::RouteSettings& route : out.settings.routes) {
+        const bool is_fenced =
+            route.idempotency && route.idempotency->on_unknown == config::OnUnknown::kFence;
+        text += (text.empty() ? "" : " ") + route.name + (is_fenced ? "=" + route.match.path : "");
+    }
+    return text;
+}
+
+std::string api_route(const std::string& lines) {
+    return "[[route]]\nname = 'api'\nlistener = 'inbound'\ncluster = 'app'\n" + lines + "\n";
+}
+
+TEST(InjectFence, TheOptionAndTheAnnotationTakePaths) {
+    const std::string expected = "fence-1=/pay fence-2=/orders/{id} app";
+    EXPECT_EQ(fences_of(Output(shop(), fencing({"/pay", "/orders/{id}"}))), expected);
+    const Output out(annotated(shop(), "outrider/fence: '/pay /orders/{id}'"), fencing({"/other"}));
+    EXPECT_EQ(fences_of(out), expected);
+    EXPECT_PART(out.notes, "overrides --fence");
+    for (const config::RouteSettings& route : out.settings.routes)
+        EXPECT_EQ(route.idempotency.value().key_namespace, "prod.shop");
+    EXPECT_PART(refusal(annotated(shop(), "outrider/fence: '/a, /b'"), fencing({})), "has a comma");
+    EXPECT_PART(refusal(annotated(shop(), "outrider/fence: ''"), fencing({})), "must be paths");
+}
+
+TEST(InjectFence, OnlyAFenceWithoutPathsGetsAWarning) {
+    const Output out(annotated(shop(), "outrider/fence: 'true'"), fencing({}));
+    EXPECT_EQ(fences_of(out), "app=");
+    EXPECT_PART(out.notes, "a login form");
+    EXPECT_FALSE(Output(shop(), fencing({"/pay"})).says("a login form"));
+}
+
+TEST(InjectFence, APathKeepsTheSettingsOfItsRoute) {
+    InjectOptions options = fencing({"/api/pay", "/pay"});
+    options.leader = true;
+    const Output out(
+        shop(),
+        changing(api_route("match.path_prefix = '/api'\nleader_guard = false") +
+                     "[[route]]\nname = 'app'\nidempotency = { namespace = 'n', scope = ['header:X-User'] }",
+                 options));
+    ASSERT_EQ(fences_of(out), "fence-1=/api/pay api fence-2=/pay app");
+    for (const config::RouteSettings& route : out.settings.routes) {
+        EXPECT_EQ(route.idempotency.value().key_namespace, "n");
+        EXPECT_EQ(route.idempotency.value().scope.at(0).kind, config::Selector::Kind::kHeader);
+    }
+    EXPECT_EQ(out.settings.routes[0].leader_guard, "");
+    EXPECT_EQ(out.settings.routes[2].leader_guard, "shop");
+    EXPECT_FALSE(out.says("of any replica"));
+}
+
+TEST(InjectFence, EachRouteIsFencedOnlyWhereItMeetsThePath) {
+    const std::pair<const char*, const char*> cases[] = {
+        {"match.path = '/a/{order}/pay'", "api=/a/{order}/pay app"},
+        {"match.path = '/a/7/pay'", "api=/a/7/pay fence-1=/a/{id}/pay app"},
+        {"match.path = '/a/7/{verb}'", "fence-1=/a/7/pay api fence-2=/a/{id}/pay app"},
+        {"match.path_prefix = '/a/7'", "fence-1=/a/7/pay api fence-2=/a/{id}/pay app"},
+        {"match.path_prefix = '/a/{id}/pay'", "fence-1=/a/{id}/pay api app"},
+        {"match.headers.X-Beta = '1'", "fence-1=/a/{id}/pay api fence-2=/a/{id}/pay app"},
+        {"match.methods = ['GET']", "api fence-1=/a/{id}/pay app"},
+        {"match.path = '/a/{id}/pay/later'", "api fence-1=/a/{id}/pay app"}};
+    for (const auto& [match, expected] : cases)
+        EXPECT_EQ(fences_of(Output(shop(), changing(api_route(match), fencing({"/a/{id}/pay"})))), expected);
+}
+
+TEST(InjectFence, APathWhoseRouteCannotBeFencedNeedsItsOwn) {
+    for (const std::string line : {"idempotency = false", "rewrite.prefix = '/v2'", "retry.attempts = 2"}) {
+        const std::string file = api_route("match.path_prefix = '/pay'\n" + line);
+        EXPECT_PART(refusal(shop(), changing(file, fencing({"/pay"}))), "a route of its own");
+        EXPECT_EQ(fences_of(Output(shop(), changing(new_route("pay") + file, fencing({"/pay"})))),
+                  "pay=/pay api app");
+    }
+}
+
+TEST(InjectFence, AnEditedFileMustFenceEachPath) {
+    std::string text = Output(shop(), fencing({"/pay"})).text;
+    text.insert(text.find("fence-1"), "my-");
+    EXPECT_EQ(refusal_without_options(text), "");
+    text.insert(text.find("/pay", text.find("outrider/fence")), "/refund ");
+    EXPECT_PART(refusal_without_options(text), "match    = { path = \"/refund\" }");
 }
 
 TEST(InjectChanges, ARoutesOwnSourceOfKeysReplacesThatOfApp) {

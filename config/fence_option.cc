@@ -1,0 +1,59 @@
+#include "config/fence_option.h"
+
+#include <cstddef>
+
+#include "base/bytes.h"
+#include "base/contains.h"
+#include "base/path_pattern.h"
+#include "config/text/diagnostics.h"
+#include "config/text/field_printer.h"
+#include "config/text/syntax.h"
+
+namespace outrider::config {
+namespace {
+
+// A list or another router's pattern would match no request. A handler skips its mark without a claim, so
+// only a crash would show that mistake.
+Result<void> check_fenced_path(std::string_view path) {
+    if (const Result<std::string> valid = parse_path(path); !valid) return valid.error();
+    if (path.find(',') != std::string_view::npos)
+        return Error{in_quotes(path) + " has a comma; separate paths with spaces"};
+    for (std::string_view rest = path; !rest.empty();) {
+        const std::string_view segment = take_until(rest, '/');
+        if (is_id_segment(segment)) continue;
+        if (segment.starts_with(':') || segment.find_first_of("*<[{") != std::string_view::npos) {
+            return Error{in_quotes(path) +
+                         " would match only its own text; name each path, with {id} for one whole segment"};
+        }
+    }
+    return {};
+}
+
+}  // namespace
+
+Result<FenceOption> parse_fence_option(const std::vector<std::string>& words) {
+    FenceOption fence;
+    for (const std::string& word : words) {
+        if (word == "true" || word == "false") {
+            if (words.size() > 1) return Error{"give a path each time, such as /pay"};
+            return FenceOption{.all = word == "true"};
+        }
+        if (const Result<void> valid = check_fenced_path(word); !valid) return valid.error();
+        if (!contains(fence.paths, word)) fence.paths.push_back(word);
+    }
+    return fence;
+}
+
+std::string fenced_routes(const FenceOption& fence, std::string_view more_lines) {
+    std::string text;
+    for (std::size_t i = 0; i < fence.paths.size(); ++i) {
+        text += "\n[[route]]\nname     = \"fence-" + std::to_string(i + 1) + "\"\n";
+        text += "listener = \"inbound\"\ncluster  = \"app\"\n";
+        text += "match    = { path = " + string_literal(fence.paths[i]) + " }\n";
+        text += more_lines;
+        text += "idempotency = { store = \"keys\", on_unknown = \"fence\" }\n";
+    }
+    return text;
+}
+
+}  // namespace outrider::config

@@ -1,0 +1,35 @@
+// Reads the option --fence of `run` and `inject`, and the annotation that stands for that option.
+//
+// A fenced handler that does not call outrider.mark() can book twice. So a path is never a prefix, which
+// would also fence the handlers below that path.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/result.h"
+
+namespace outrider::config {
+
+// Says which paths get on_unknown = "fence". With `all`, `paths` is empty.
+struct FenceOption {
+    bool all = false;
+    std::vector<std::string> paths{};  // as in match.path
+
+    bool any() const { return all || !paths.empty(); }
+    bool operator==(const FenceOption&) const = default;
+};
+
+inline constexpr const char* kFenceAllWarning =
+    "every POST and PATCH is fenced: a login form without a key gets 400, and a handler without "
+    "outrider.mark() can book twice. Name the paths whose handlers mark";
+
+// Accepts any number of paths, or "true" or "false" alone. A bare --fence arrives as "true".
+Result<FenceOption> parse_fence_option(const std::vector<std::string>& words);
+
+// Returns a [[route]] for each path, for the listener `inbound`, the cluster `app` and the store `keys`.
+// Each route also gets `more_lines`.
+std::string fenced_routes(const FenceOption& fence, std::string_view more_lines);
+
+}  // namespace outrider::config
