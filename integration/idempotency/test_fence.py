@@ -1,5 +1,5 @@
 """on_unknown = "fence" with a real PostgreSQL, in front of scripts and the examples of
-docs/recipes/exactly-once.md."""
+docs/reference/marks.md."""
 import contextlib
 import json
 import pathlib
@@ -24,7 +24,7 @@ from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
-DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/recipes/exactly-once.md"
+DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs/reference/marks.md"
 FENCE = {"store": "db", "on_unknown": "fence"}
 FORGED = [(name, "forged") for name in ("Outrider-Claim", "outrider_claim", "OUTRIDER.CLAIM")]
 PAYMENT = b'{"amount": 5}'

@@ -1,12 +1,12 @@
-"""The middlewares, shops and migrations of docs/recipes/frameworks.md, in their real frameworks."""
+"""The shops, migrations and commands of docs/recipes/exactly-once.md, in their real frameworks."""
 import contextlib
 import json
 import os
 import re
 import shutil
-import socket
 import subprocess
 import sys
+import textwrap
 from importlib.util import find_spec
 
 import pytest
@@ -14,10 +14,10 @@ import pytest
 from harness import node_environment
 from harness.audit import audit
 from harness.built import SOURCE
-from harness.clock import DEADLINE
-from harness.frameworks import GO, JSON, Shop, create_tables, order, pay_under_kills
+from harness.frameworks import (EXAMPLES, GO, JSON, FencedSidecar, Shop, at_commit, create_tables, order,
+                                pay_under_kills, receipts_of)
 from harness.key_schema import Key
-from harness.keyed import fresh_key, post_bytes
+from harness.keyed import post, post_bytes, problem_of
 from harness.postgres import MISSING, SCHEMA, Postgres
 from harness.recipe_text import Section
 
@@ -34,8 +34,12 @@ FRAMEWORKS = [pytest.param("django", marks=NEEDS["django"]),
 @pytest.fixture(scope="module")
 def postgres():
     with Postgres() as server:
-        create_tables(server)
         yield server
+
+
+@pytest.fixture(autouse=True)
+def empty_tables(postgres):
+    create_tables(postgres)
 
 
 @pytest.fixture(scope="module", params=FRAMEWORKS)
@@ -51,203 +55,100 @@ def key(postgres):
         yield Key(connection, "fence")
 
 
-def send(shop, body, claim=None, target="/payments"):
+def send(shop, body, claim=None):
     fields = JSON + ([("Outrider-Claim", claim.fence)] if claim else [])
     with shop.client() as client:
-        return client.request(post_bytes(None, target, body, fields=fields))
+        return client.request(post_bytes(None, "/pay", body, fields=fields))
 
 
-def effects(postgres, shop, reference):
-    """Counts the orders, the payments, and the calls of the commit hook."""
-    rows = [len(postgres.sql(f"SELECT 1 FROM {table} WHERE reference = %s", reference))
-            for table in ("orders", "payments")]
-    return (*rows, shop.log(None).count(f"mailed {reference}\n"))
+def payments_and_jobs(postgres):
+    return postgres.sql("SELECT (SELECT count(*) FROM payments), (SELECT count(*) FROM mail_jobs)")[0]
 
 
-@pytest.mark.parametrize("claimed", [True, False], ids=["claim", "no claim"])
-@pytest.mark.parametrize("card, item, status, expected", [
-    ("valid", "book", 201, (1, 1, 1)), ("expired", "book", 402, (1, 0, 0)),
-    ("valid", "lamp", 409, (0, 0, 0)), ("valid", "sofa", 503, (0, 0, 0))])
-def test_the_status_decides_what_is_committed(postgres, shop, key, claimed, card, item, status, expected):
-    reference, claim = fresh_key(), key.claim(lease=0)
-    assert send(shop, order(reference, card, item), claimed and claim).status == status
-    assert effects(postgres, shop, reference) == expected
-    assert key.claim().status == (status if claimed and any(expected) else None)
+def blocks_of_tab(title):
+    """Returns the migration's step and the handler."""
+    text = Section("exactly-once", "Change the handler").text
+    (tab,) = re.findall(rf'^=== "{title}"\n(.*?)^\S', text, re.M | re.S)
+    return re.findall(r"```\w+\n(.*?)\n```", textwrap.dedent(tab), re.S)
 
 
-def test_an_exception_rolls_back_what_the_handler_has_committed(postgres, shop, key):
-    reference = fresh_key()
-    request = post_bytes(None, "/payments", order(reference, item="unicorn"), last=True,
-                         fields=[*JSON, ("Outrider-Claim", key.claim(lease=0).fence)])
-    with socket.create_connection(("127.0.0.1", shop.port), DEADLINE) as connection:
-        connection.sendall(request)
-        # After a panic, Go closes the connection.
-        assert connection.recv(12) == (b"" if shop.name == "go" else b"HTTP/1.1 500")
-    assert (effects(postgres, shop, reference), key.claim().result) == ((0, 0, 0), "claimed")
+def test_the_recipe_shows_the_text_of_the_shops():
+    for title, file in {"Django": "django/shop.py", "Rails": "rails/config.ru", "Go": "go/shop.go",
+                        "Sequelize": "express/shop.js", "SQLAlchemy": "fastapi/shop.py"}.items():
+        _, handler = blocks_of_tab(title)
+        assert handler in (EXAMPLES / file).read_text().expandtabs(4)
+    (view,) = Section("exactly-once", "Charge a card").blocks
+    assert view in (EXAMPLES / "django/shop.py").read_text()
+
+
+def test_without_a_claim_the_mark_is_skipped(postgres, shop):
+    assert send(shop, order("book")).status == 201
+    assert payments_and_jobs(postgres) == (1, 1)
 
 
 def test_the_mark_has_the_very_response(shop, key):
-    reference = "5 € \\x41 ' :claim $1 %s"
+    reference = "5 € \\x41 ' :claim $1 %s ?"
     response = send(shop, order(reference), key.claim(lease=0))
     assert json.loads(response.body)["reference"] == reference
     replay = key.claim()
-    assert replay.body == response.body
-    assert b"\nlocation: %s\r\n" % response.one("location") in replay.headers.lower()
-
-
-def test_a_refusal_that_wrote_nothing_is_not_marked(shop, key):
-    claim = key.claim()
-    assert send(shop, order(""), claim).status == 422
-    assert key.complete(claim, 422) == "stored"
+    assert (replay.status, replay.body) == (201, response.body)
 
 
 def test_a_revoked_attempt_has_no_effect(postgres, shop, key):
-    reference, revoked = fresh_key(), key.claim(lease=0)
+    revoked = key.claim(lease=0)
     key.claim()
-    assert send(shop, order(reference), revoked).status == 500
-    assert effects(postgres, shop, reference) == (0, 0, 0)
+    assert send(shop, order("book"), revoked).status == 500
+    assert payments_and_jobs(postgres) == (0, 0)
 
 
-def test_neither_the_response_nor_a_hook_precedes_the_commit(postgres, shop, key):
-    reference = fresh_key()
-    postgres.sql("CREATE OR REPLACE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql "
-                 "AS 'BEGIN RAISE serialization_failure; END';"
-                 f"CREATE CONSTRAINT TRIGGER {shop.name} AFTER INSERT ON payments INITIALLY DEFERRED "
-                 "FOR EACH ROW WHEN (NEW.reference = %s) EXECUTE FUNCTION fail()", reference)
-    assert send(shop, order(reference), key.claim()).status == 500
-    assert effects(postgres, shop, reference) == (0, 0, 0)
+def test_a_failed_commit_leaves_neither_a_2xx_nor_a_mark(postgres, shop, key):
+    at_commit(postgres, "RAISE serialization_failure")
+    assert send(shop, order("book"), key.claim(lease=0)).status == 500
+    assert (payments_and_jobs(postgres), key.claim().result) == ((0, 0), "claimed")
 
 
-@pytest.mark.parametrize("framework", FRAMEWORKS)
-def test_in_production_only_the_fenced_paths_need_a_claim(postgres, framework, key):
-    reference = fresh_key()
-    with Shop(framework, postgres, REQUIRE_CLAIM=1) as strict:
-        assert send(strict, b"{}", target="/ping").status == 200
-        assert send(strict, order(reference)).status == 500
-        assert send(strict, order(reference), key.claim()).status == 201
-        assert effects(postgres, strict, reference) == (1, 1, 1)
+@pytest.mark.needs("curl")
+def test_the_check_of_the_recipe(postgres, shop):
+    def output_of(command):
+        return subprocess.check_output(command.replace("8080", str(sidecar.port)), shell=True, text=True,
+                                       env={"PATH": os.environ["PATH"],
+                                            "DATABASE_URL": postgres.url("postgres")})
 
-
-def changed_shop(framework, postgres, old, new):
-    shop = Shop(framework, postgres)
-    (source,) = [path for path in shop.directory.iterdir() if path.stem in ("shop", "config")]
-    assert old in source.read_text()
-    source.write_text(source.read_text().replace(old, new))
-    return shop
-
-
-# Each case replaces one text of a shop: the framework, that text, its replacement, the status, the effects.
-RESPOND = "res.status(STATUS_OF_ITEM[item])"
-CHARGE = "await charge(card);"
-HABITS = {
-    "a raised 400": ("django", "    return JsonResponse(",
-                     "    import django; raise django.core.exceptions.BadRequest(); JsonResponse(",
-                     400, (0, 0, 0)),
-    "a thrown 400": ("express", RESPOND, "throw { status: 400 }; res", 400, (0, 0, 0)),
-    "a response in pieces": ("express", RESPOND, "res.writeHead(201).write('a'); return res.end('b'); res",
-                             201, (1, 1, 1)),
-    "nested savepoints": ("express", CHARGE,
-                          "await db.transaction({ transaction }, async () => {}); throw new Declined();",
-                          402, (1, 0, 0)),
-    "overlapping savepoints": ("express", CHARGE,
-                               "await db.transaction(async () => {}); throw new Declined();",
-                               500, (0, 0, 0)),
-    "a write beside a rollback": ("express", CHARGE,
-                                  "await Order.create({ reference }); throw new Declined();", 500, (0, 0, 0)),
-    "a read beside a rollback": ("express", CHARGE, "await Order.count(); throw new Declined();",
-                                 402, (1, 0, 0)),
-    "findOrCreate": ("express", CHARGE, "await Order.findOrCreate({ where: { reference }, transaction });",
-                     201, (1, 1, 1)),
-    "a retried deadlock": ("rails", "    Order.create!", """    begin
-      Order.transaction { Order.count && raise(ActiveRecord::Deadlocked) }
-    rescue ActiveRecord::Deadlocked
-    end
-    Order.create!""", 500, (0, 0, 0)),
-    "a quiet rollback": ("rails", "charge(params[:card])", "raise ActiveRecord::Rollback", 201, (1, 0, 0)),
-    "a failed flush": ("fastapi", "    response.status_code =", """    try:
-        db.add(Order())
-        db.commit()
-    except Exception:
-        db.rollback()
-    response.status_code =""", 201, (1, 1, 1)),
-    "an abandoned row": ("fastapi", "    with db.begin():",
-                         "    db.add(payment); return Response(status_code=402)\n    with db.begin():",
-                         402, (1, 0, 0)),
-    "an unflushed row": ("fastapi", "    return {",
-                         "    db.add(Order(reference=form['reference'])); return {",
-                         201, (2, 1, 1))}
+    keyless, keyed, query = Section("exactly-once", "Check it").commands
+    with FencedSidecar(shop, postgres) as sidecar:
+        assert output_of(keyless).startswith("HTTP/1.1 400")
+        assert output_of(keyed).startswith("HTTP/1.1 201")
+        assert "Idempotent-Replayed: true" in output_of(keyed)
+        assert re.search(r"t +\| f", output_of(query))
+    assert payments_and_jobs(postgres) == (1, 1)
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("habit", [pytest.param(one, marks=NEEDS[HABITS[one][0]]) for one in HABITS])
-def test_other_habits_of_handlers(postgres, key, habit):
-    framework, old, new, status, expected = HABITS[habit]
-    reference = fresh_key()
-    with changed_shop(framework, postgres, old, new) as changed:
-        assert send(changed, order(reference), key.claim()).status == status
-        assert effects(postgres, changed, reference) == expected
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("framework, route", [
-    pytest.param(name, route, marks=NEEDS[name])
-    for name, route in (("django", 'path("'), ("rails", 'post "'), ("express", 'post("/'))])
-def test_a_claim_is_marked_on_an_unlisted_path(postgres, key, framework, route):
-    with changed_shop(framework, postgres, route + "payments", route + "refunds") as shop:
-        assert send(shop, order(fresh_key()), key.claim(lease=0), "/refunds").status == 201
-        assert key.claim().status == 201
-
-
-@pytest.mark.nightly
-@NEEDS["express"]
-def test_express_cannot_write_after_its_client_has_left(postgres, key):
-    reference = fresh_key()
-    late = """console.log("charging");
-        while (!transaction.parent.finished) await sleep(5);
-        await Payment.create({ reference }, { transaction }).finally(() => console.log("write ended"));"""
-    with changed_shop("express", postgres, CHARGE, late) as shop:
-        with socket.create_connection(("127.0.0.1", shop.port), DEADLINE) as connection:
-            connection.sendall(post_bytes(None, "/payments", order(reference),
-                                          fields=[*JSON, ("Outrider-Claim", key.claim().fence)]))
-            shop.wait_for_log("charging")
-        shop.wait_for_log("write ended")
-        assert effects(postgres, shop, reference) == (0, 0, 0)
-
-
-# Each case adds three orders after the response.
-LATE_WORK = {
-    "express": (".json(payment);", """.json(payment);
-        await Promise.all([db.transaction((transaction) => Order.create({ reference }, { transaction })),
-                           Order.create({ reference }).then(() => Order.create({ reference }))]);
-        console.log("work ended");"""),
-    "fastapi": ("    return {", """    def task():
-        with db.begin():
-            db.add_all([Order(reference=payment.reference) for _ in range(3)])
-        print("work ended", flush=True)
-    from starlette.background import BackgroundTask
-    db.commit()
-    return Response(status_code=201, background=BackgroundTask(task))
-    return {""")}
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("framework", [pytest.param(name, marks=NEEDS[name]) for name in LATE_WORK])
-def test_work_after_the_response_is_committed(postgres, key, framework):
-    reference = fresh_key()
-    with changed_shop(framework, postgres, *LATE_WORK[framework]) as shop:
-        assert send(shop, order(reference), key.claim()).status == 201
-        shop.wait_for_log("work ended")
-        assert effects(postgres, shop, reference) == (4, 1, 1)
+@NEEDS["rails"]
+def test_a_format_of_rails_needs_its_own_entry(postgres):
+    with Shop("rails", postgres) as rails:
+        with FencedSidecar(rails, postgres) as sidecar:
+            assert post(sidecar, None, "/pay.json", order("book"), fields=JSON).status == 201
+        with FencedSidecar(rails, postgres, ["--fence", "/pay", "/pay.json"]) as sidecar:
+            problem_of(post(sidecar, None, "/pay.json", order("book"), fields=JSON), 400, "missing")
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("framework", FRAMEWORKS)
-def test_each_shop_passes_the_audit_under_kills(framework, report):
-    with Postgres() as server:
-        payments, receipts, faults = pay_under_kills(framework, server, fenced=True)
-        assert not audit(payments, receipts, {}, faults, exactly_once=True)
-        assert sorted(server.sql("SELECT reference FROM orders")) == sorted((one.key,) for one in payments)
+def test_each_shop_passes_the_audit_under_kills(postgres, framework, report):
+    payments, faults = pay_under_kills(Shop(framework, postgres), postgres)
+    receipts = receipts_of(postgres)
+    assert not audit(payments, receipts, {}, faults, exactly_once=True)
+    assert payments_and_jobs(postgres) == (len(receipts), len(receipts))
     report.append(f"{framework}: {len(payments)} payments and {len(faults)} kills pass the audit")
+
+
+@pytest.mark.nightly
+@NEEDS["django"]
+def test_a_shop_without_its_mark_fails_the_audit(postgres):
+    unmarked = Shop("django", postgres).changed("        mark(request, response)\n", "")
+    payments, faults = pay_under_kills(unmarked, postgres)
+    assert "took effect 2 times" in str(audit(payments, receipts_of(postgres), {}, faults, exactly_once=True))
 
 
 @pytest.mark.nightly
@@ -255,7 +156,7 @@ def test_each_shop_passes_the_audit_under_kills(framework, report):
 def test_the_demo_doubles_payments_only_without_outrider(report):
     output = subprocess.check_output([SOURCE / "scripts/lib/demo-crash"], text=True)
     report.append(output)
-    assert re.search(r"^nothing +\d+ +[1-9].*\noutrider run --fence +\d+ +0 +0 +0$", output, re.M)
+    assert re.search(r"^nothing +\d+ +[1-9].*\noutrider run --fence /pay +\d+ +0 +0 +0$", output, re.M)
 
 
 # Each program runs a migration of two steps: the recipe's STEP, and the SQL in the variable NEXT.
@@ -289,7 +190,7 @@ db.transaction(async (transaction) => {
   STEP;
   await db.query(process.env.NEXT, { transaction });
 }).then(() => db.close());"""),
-    "Alembic": ([sys.executable], "py", """
+    "SQLAlchemy": ([sys.executable], "py", """
 import alembic.migration, alembic.operations, os, sqlalchemy
 from pathlib import Path
 with sqlalchemy.create_engine("postgresql+psycopg2://").begin() as connection:
@@ -304,6 +205,7 @@ func main() {
     db, _ := sql.Open("postgres", "sslmode=disable")
     tx, _ := db.Begin()
     STEP
+    if err != nil { panic(err) }
     if _, err := tx.Exec(os.Getenv("NEXT")); err != nil { panic(err) }
     tx.Commit()
 }""")}
@@ -314,7 +216,7 @@ func main() {
                                   for tool, (command, _, _) in MIGRATIONS.items()])
 def test_the_schema_is_one_step_of_a_migration(postgres, tool, tmp_path):
     command, extension, program = MIGRATIONS[tool]
-    (step,) = re.findall(rf"^\| {tool} \| `(.*?)`", Section("frameworks", "1. Add a migration").text, re.M)
+    step, _ = blocks_of_tab(tool)
     (tmp_path / f"migrate.{extension}").write_text(program.replace("STEP", step))
     shutil.copy(SCHEMA, tmp_path / "outrider.sql")
     database = tool.lower()
@@ -328,3 +230,43 @@ def test_the_schema_is_one_step_of_a_migration(postgres, tool, tmp_path):
                              env={**environment, "NEXT": sql})
         assert run.returncode == 0 if expected else "division by zero" in run.stderr, run.stderr[-2000:]
         assert postgres.sql(functions, database=database) == expected
+
+
+SPRING = """
+import org.springframework.core.io.FileSystemResource;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.*;
+import org.springframework.jdbc.datasource.init.*;
+import org.springframework.transaction.support.TransactionTemplate;
+class Shop {
+    public static void main(String[] words) {
+        String claim = words[1], receipt = "paid";
+        var source = new DriverManagerDataSource(words[0]);
+        var script = new ResourceDatabasePopulator(new FileSystemResource(words[2]));
+        script.%s;
+        script.execute(source);
+        var jdbc = new JdbcTemplate(source);
+        new TransactionTemplate(new DataSourceTransactionManager(source)).execute(status -> {
+            jdbc.update("CREATE TABLE booking ()");
+            return jdbc.%s;
+        });
+    }
+}"""
+JARS = [f"/usr/share/java/{name}.jar" for name in
+        ("spring3-core", "spring3-beans", "spring3-jdbc", "spring3-transaction", "commons-logging",
+         "postgresql")]
+
+
+@pytest.mark.nightly
+@pytest.mark.needs("java")
+@pytest.mark.skipif(not all(map(os.path.exists, JARS)), reason="run scripts/setup nightly")
+def test_spring_applies_the_schema_and_marks(tmp_path):
+    text = Section("exactly-once", "Change the handler").text
+    mark, separator = re.findall(r"`((?:queryForList|setSeparator)\(.*?)`", text)
+    (tmp_path / "Shop.java").write_text(SPRING % (separator, mark))
+    with Postgres() as server, contextlib.closing(server.connect("sidecar")) as connection:
+        key = Key(connection, "fence")
+        url = f"jdbc:postgresql://127.0.0.1:{server.port}/shop?user=postgres"
+        subprocess.run(["java", "-cp", ":".join(JARS), tmp_path / "Shop.java", url, key.claim(lease=0).fence,
+                        SCHEMA], check=True)
+        assert key.claim().body == b"paid"

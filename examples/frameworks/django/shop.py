@@ -1,71 +1,121 @@
-"""A shop whose views know nothing of keys: gunicorn --threads 8 --bind 127.0.0.1:$PORT shop"""
+"""A shop that books each payment once: gunicorn --threads 8 --bind 127.0.0.1:$PORT shop"""
 import json
 import os
-import time
+import urllib.error
 import urllib.parse
+import urllib.request
+import uuid
+from datetime import timedelta
 
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
-from django.db import models, transaction
-from django.http import HttpResponse, JsonResponse
+from django.db import connection, models, transaction
+from django.http import JsonResponse
 from django.urls import path
+from django.utils import timezone
 
 url = urllib.parse.urlsplit(os.environ["DATABASE_URL"])
 settings.configure(
-    ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"], SECRET_KEY="only for this example",
-    MIDDLEWARE=["fence.Fence"],
+    ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"], SECRET_KEY="only for this example", USE_TZ=True,
+    LOGGING_CONFIG=None,  # errors go to stderr
     DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": url.path[1:],
                            "USER": url.username, "PASSWORD": url.password, "HOST": url.hostname,
-                           "PORT": url.port, "CONN_MAX_AGE": 60}})
+                           "PORT": url.port, "CONN_MAX_AGE": 60, "ATOMIC_REQUESTS": True}})
 application = get_wsgi_application()
-
-# The lamp is sold out, and the sofa's warehouse is down. Any other item raises an exception.
-STATUS_OF_ITEM = {"book": 201, "lamp": 409, "sofa": 503}
-
-
-class Order(models.Model):
-    reference = models.TextField()
-
-    class Meta:
-        app_label, db_table = "shop", "orders"
 
 
 class Payment(models.Model):
     reference = models.TextField()
+    amount = models.IntegerField()
 
     class Meta:
         app_label, db_table = "shop", "payments"
 
 
-class Declined(Exception):
-    pass
+class MailJob(models.Model):
+    payment = models.ForeignKey(Payment, models.CASCADE)
+
+    class Meta:
+        app_label, db_table = "shop", "mail_jobs"
 
 
-def charge(card):
-    time.sleep(0.02)
-    if card == "expired":
-        raise Declined
-
-
-def mail_receipt(reference):
-    time.sleep(0.02)
-    print(f"mailed {reference}", flush=True)
+def mark(request, response):
+    if claim := request.headers.get("Outrider-Claim"):
+        with connection.cursor() as cursor:
+            cursor.execute("SELECT outrider.mark(%s, %s, %s)",
+                           [claim, response.status_code, response.content.decode()])
 
 
 def pay(request):
     form = json.loads(request.body)
-    if not form.get("reference"):
-        return HttpResponse(status=422)
-    Order.objects.create(reference=form["reference"])
+    if form["amount"] <= 0:
+        return JsonResponse({"error": "the amount must be positive"}, status=422)
+    with transaction.atomic():
+        payment = Payment.objects.create(reference=form["reference"], amount=form["amount"])
+        MailJob.objects.create(payment=payment)
+        response = JsonResponse({"id": payment.id, "reference": payment.reference}, status=201)
+        mark(request, response)
+    return response
+
+
+def account_of(request):
+    """Stands for your login, such as request.user. A real shop must not trust this field."""
+    return request.headers["X-Account-Id"]
+
+
+def charge(card, amount, idempotency_key):
+    """Stands for your card network's library. Returns False for a decline, and raises each other failure."""
+    call = urllib.request.Request(
+        os.environ["CARD_NETWORK_URL"], json.dumps({"card": card, "amount": amount}).encode(),
+        {"Content-Type": "application/json", "Idempotency-Key": idempotency_key})
     try:
-        with transaction.atomic():
-            payment = Payment.objects.create(reference=form["reference"])
-            transaction.on_commit(lambda: mail_receipt(payment.reference))
-            charge(form["card"])
-    except Declined:
-        return HttpResponse(status=402)
-    return JsonResponse({"id": payment.id, "reference": payment.reference},
-                        status=STATUS_OF_ITEM[form["item"]], headers={"Location": f"/payments/{payment.id}"})
+        with urllib.request.urlopen(call, timeout=10):
+            return True
+    except urllib.error.HTTPError as error:
+        if error.code == 402:
+            return False
+        raise
 
 
-urlpatterns = [path("payments", pay), path("ping", lambda request: HttpResponse())]
+class Intent(models.Model):
+    id = models.UUIDField(primary_key=True, default=uuid.uuid4)
+    account = models.TextField()
+    key = models.TextField()
+    amount = models.IntegerField()
+    state = models.TextField(default="open")
+    created = models.DateTimeField(auto_now_add=True)
+
+    class Meta:
+        app_label, db_table = "shop", "intents"
+        unique_together = [("account", "key")]
+
+
+@transaction.non_atomic_requests
+def pay_by_card(request):
+    form = json.loads(request.body)
+    intent, _ = Intent.objects.get_or_create(
+        account=account_of(request), key=request.headers["Idempotency-Key"],
+        defaults={"amount": form["amount"]})
+    if intent.amount != form["amount"]:
+        # Outrider would store a 422, and then refuse the retry with the right amount.
+        return JsonResponse({"error": "this key belongs to another amount"}, status=409)
+
+    if intent.state == "open":
+        # This card network forgets a key after 24 hours, and would then charge again.
+        if timezone.now() - intent.created > timedelta(hours=23):
+            return JsonResponse({"error": "this payment needs a review"}, status=409)
+        if not charge(form["card"], intent.amount, idempotency_key=str(intent.id)):
+            return JsonResponse({"error": "the card was declined"}, status=402)
+
+    with transaction.atomic():
+        intent = Intent.objects.select_for_update().get(id=intent.id)
+        if intent.state == "open":
+            intent.state = "paid"
+            intent.save()
+            Payment.objects.create(reference=str(intent.id), amount=intent.amount)
+        response = JsonResponse({"reference": intent.id}, status=201)
+        mark(request, response)
+    return response
+
+
+urlpatterns = [path("pay", pay), path("pay-by-card", pay_by_card)]

@@ -1,63 +1,45 @@
-"""A shop whose handlers know nothing of keys: uvicorn --port $PORT shop:app"""
+"""A shop that books each payment once: uvicorn --port $PORT shop:app"""
 import os
-import time
 
-from fastapi import APIRouter, Body, Depends, FastAPI, HTTPException, Response
-from sqlalchemy import Column, Integer, Text, create_engine, event
-from sqlalchemy.orm import declarative_base, sessionmaker
+from fastapi import FastAPI, Header
+from fastapi.responses import JSONResponse
+from pydantic import BaseModel, PositiveInt
+from sqlalchemy import Column, ForeignKey, Integer, Text, create_engine, func, select
+from sqlalchemy.engine import make_url
+from sqlalchemy.orm import declarative_base, relationship, sessionmaker
 
-from fence import fenced_route, transaction
-
-Session = sessionmaker(create_engine(os.environ["DATABASE_URL"].replace("://", "+psycopg2://", 1)))
+url = make_url(os.environ["DATABASE_URL"]).set(drivername="postgresql+psycopg2")
+Session = sessionmaker(create_engine(url))
 Model = declarative_base()
-payments = APIRouter(route_class=fenced_route(Session))
-
-# The lamp is sold out, and the sofa's warehouse is down. Any other item raises an exception.
-STATUS_OF_ITEM = {"book": 201, "lamp": 409, "sofa": 503}
-
-
-class Order(Model):
-    __tablename__ = "orders"
-    id = Column(Integer, primary_key=True)
-    reference = Column(Text)
+app = FastAPI()
 
 
 class Payment(Model):
     __tablename__ = "payments"
     id = Column(Integer, primary_key=True)
     reference = Column(Text)
+    amount = Column(Integer)
 
 
-def charge(card):
-    time.sleep(0.02)
-    if card == "expired":
-        raise HTTPException(402)
+class MailJob(Model):
+    __tablename__ = "mail_jobs"
+    id = Column(Integer, primary_key=True)
+    payment_id = Column(ForeignKey("payments.id"))
+    payment = relationship(Payment)
 
 
-@event.listens_for(Session, "after_commit")
-def mail_receipt(db):
-    if reference := db.info.pop("paid", None):
-        time.sleep(0.02)
-        print(f"mailed {reference}", flush=True)
+class Order(BaseModel):
+    reference: str
+    amount: PositiveInt
 
 
-@payments.post("/payments")
-def pay(response: Response, form: dict = Body(), db=Depends(transaction)):
-    if not form.get("reference"):
-        raise HTTPException(422)
-    db.add(Order(reference=form["reference"]))
-    db.commit()
-    payment = Payment(reference=form["reference"])
-    with db.begin():
-        db.add(payment)
+@app.post("/pay")
+def pay(order: Order, outrider_claim: str | None = Header(None)):
+    with Session.begin() as db:
+        payment = Payment(reference=order.reference, amount=order.amount)
+        db.add_all([payment, MailJob(payment=payment)])
         db.flush()
-        charge(form["card"])
-        db.info["paid"] = payment.reference
-    response.status_code = STATUS_OF_ITEM[form["item"]]
-    response.headers["Location"] = f"/payments/{payment.id}"
-    return {"id": payment.id, "reference": payment.reference}
-
-
-app = FastAPI()
-app.include_router(payments)
-app.add_api_route("/ping", lambda: None, methods=["POST"])
+        response = JSONResponse({"id": payment.id, "reference": payment.reference}, 201)
+        if outrider_claim:
+            db.execute(select(func.outrider.mark(outrider_claim, 201, response.body.decode())))
+    return response

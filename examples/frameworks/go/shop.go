@@ -1,67 +1,65 @@
-// A shop whose handlers know nothing of keys: go mod init shop && go mod tidy && go run .
+// A shop that books each payment once: go mod init shop && go mod tidy && go run .
 package main
 
 import (
 	"database/sql"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"log"
 	"net/http"
 	"os"
-	"time"
 
 	_ "github.com/lib/pq"
 )
 
-// The lamp is sold out, and the sofa's warehouse is down. Any other item causes a panic.
-var statusOfItem = map[string]int{"book": 201, "lamp": 409, "sofa": 503}
-var errDeclined = errors.New("the card was declined")
-
-func charge(card string) error {
-	time.Sleep(20 * time.Millisecond)
-	if card == "expired" {
-		return errDeclined
-	}
-	return nil
+type Payment struct {
+	ID        int    `json:"id"`
+	Reference string `json:"reference"`
+	Amount    int    `json:"amount"`
 }
 
-func mailReceipt(reference string) {
-	time.Sleep(20 * time.Millisecond)
-	log.Print("mailed ", reference)
-}
+type Shop struct{ db *sql.DB }
 
-func pay(w http.ResponseWriter, r *http.Request) {
-	var form struct{ Reference, Card, Item string }
-	if json.NewDecoder(r.Body).Decode(&form) != nil || form.Reference == "" {
-		w.WriteHeader(422)
-		return
+func (s Shop) book(r *http.Request, p Payment) ([]byte, error) {
+	tx, err := s.db.BeginTx(r.Context(), nil)
+	if err != nil {
+		return nil, err
 	}
-	tx, ctx := TxOf(r), r.Context()
-	if _, err := tx.ExecContext(ctx, "INSERT INTO orders (reference) VALUES ($1)", form.Reference); err != nil {
-		w.WriteHeader(500)
-		return
+	defer tx.Rollback()
+
+	const insert = "INSERT INTO payments (reference, amount) VALUES ($1, $2) RETURNING id"
+	if err := tx.QueryRow(insert, p.Reference, p.Amount).Scan(&p.ID); err != nil {
+		return nil, err
 	}
-	var id int
-	err := tx.Transaction(ctx, func() error {
-		const insert = "INSERT INTO payments (reference) VALUES ($1) RETURNING id"
-		if err := tx.QueryRowContext(ctx, insert, form.Reference).Scan(&id); err != nil {
-			return err
+	if _, err := tx.Exec("INSERT INTO mail_jobs (payment_id) VALUES ($1)", p.ID); err != nil {
+		return nil, err
+	}
+	receipt, err := json.Marshal(p)
+	if err != nil {
+		return nil, err
+	}
+	if claim := r.Header.Get("Outrider-Claim"); claim != "" {
+		if _, err := tx.Exec("SELECT outrider.mark($1, 201, $2)", claim, string(receipt)); err != nil {
+			return nil, err
 		}
-		tx.AfterCommit(func() { mailReceipt(form.Reference) })
-		return charge(form.Card)
-	})
-	switch err {
-	case nil:
-		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Location", fmt.Sprint("/payments/", id))
-		w.WriteHeader(statusOfItem[form.Item])
-		json.NewEncoder(w).Encode(map[string]any{"id": id, "reference": form.Reference})
-	case errDeclined:
-		w.WriteHeader(402)
-	default:
-		w.WriteHeader(500)
 	}
+	return receipt, tx.Commit()
+}
+
+func (s Shop) pay(w http.ResponseWriter, r *http.Request) {
+	var p Payment
+	if json.NewDecoder(r.Body).Decode(&p) != nil || p.Amount <= 0 {
+		http.Error(w, "the amount must be positive", http.StatusUnprocessableEntity)
+		return
+	}
+	receipt, err := s.book(r, p)
+	if err != nil {
+		log.Print(err)
+		http.Error(w, "try again", http.StatusInternalServerError)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusCreated)
+	w.Write(receipt)
 }
 
 func main() {
@@ -71,7 +69,6 @@ func main() {
 	}
 	db.SetMaxOpenConns(10)
 	db.SetMaxIdleConns(10)
-	http.Handle("/payments", Fence(db, http.HandlerFunc(pay)))
-	http.HandleFunc("/ping", func(http.ResponseWriter, *http.Request) {})
+	http.HandleFunc("/pay", Shop{db}.pay)
 	log.Fatal(http.ListenAndServe("127.0.0.1:"+os.Getenv("PORT"), nil))
 }

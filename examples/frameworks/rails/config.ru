@@ -1,9 +1,8 @@
-# A shop whose actions know nothing of keys: puma --bind tcp://127.0.0.1:$PORT
+# A shop that books each payment once: puma --bind tcp://127.0.0.1:$PORT
 require "logger"
 require "rails"
 require "active_record/railtie"
 require "action_controller/railtie"
-require_relative "fence"
 
 class Shop < Rails::Application
   config.api_only = true
@@ -13,49 +12,38 @@ class Shop < Rails::Application
   config.secret_key_base = "only for this example"
   config.logger = Logger.new($stderr)
   config.log_level = :error
-  config.middleware.use Fence
 end
 Shop.initialize!
-Shop.routes.draw do
-  post "payments" => "payments#create"
-  post "ping" => proc { [200, {}, []] }
-end
+Shop.routes.draw { post "pay" => "payments#create" }
 
-class Order < ActiveRecord::Base; end
+class MailJob < ActiveRecord::Base; end
 
 class Payment < ActiveRecord::Base
-  after_commit :mail_receipt
-
-  def mail_receipt
-    sleep 0.02
-    warn "mailed #{reference}"
-  end
+  has_many :mail_jobs
+  validates :amount, numericality: { greater_than: 0 }
 end
 
 class PaymentsController < ActionController::API
-  # The lamp is sold out, and the sofa's warehouse is down. Any other item raises an exception.
-  STATUS_OF_ITEM = { "book" => 201, "lamp" => 409, "sofa" => 503 }.freeze
-  Declined = Class.new(StandardError)
-
   def create
-    return head 422 if params[:reference].blank?
+    payment = Payment.new(params.permit(:reference, :amount))
+    return render json: payment.errors, status: 422 if payment.invalid?
 
-    Order.create!(reference: params[:reference])
-    payment = Payment.new(reference: params[:reference])
     Payment.transaction do
       payment.save!
-      charge(params[:card])
+      payment.mail_jobs.create!
+      mark 201, payment.to_json
     end
-    render json: payment, status: STATUS_OF_ITEM.fetch(params[:item]), location: "/payments/#{payment.id}"
-  rescue Declined
-    head 402
+    render json: payment, status: 201
   end
 
   private
 
-  def charge(card)
-    sleep 0.02
-    raise Declined if card == "expired"
+  def mark(status, body)
+    claim = request.headers["Outrider-Claim"]
+    return unless claim
+
+    sql = Payment.sanitize_sql(["SELECT outrider.mark(?, ?, ?)", claim, status, body])
+    Payment.connection.execute(sql)
   end
 end
 

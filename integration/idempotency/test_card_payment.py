@@ -1,0 +1,160 @@
+"""The view of docs/recipes/exactly-once.md, "Charge a card", before a card network that keeps keys."""
+import collections
+import concurrent.futures
+import contextlib
+import json
+import threading
+
+import pytest
+
+from harness.audit import audit
+from harness.clock import DEADLINE
+from harness.frameworks import JSON, FencedSidecar, Shop, create_tables, pay_under_kills
+from harness.keyed import post_bytes
+from harness.postgres import MISSING, Postgres
+from harness.upstream import ScriptedUpstream
+
+pytestmark = [pytest.mark.realtime, pytest.mark.unsanitized, pytest.mark.needs("gunicorn"),
+              pytest.mark.skipif(bool(MISSING), reason=MISSING)]
+
+
+class CardNetwork(ScriptedUpstream):
+    """Charges once for each key. `respond` follows the charge, and a test may replace it."""
+
+    def __init__(self):
+        super().__init__(self.charge)
+        self.card_of_key = {}
+        self.respond = lambda exchange: exchange.reply(200)
+
+    def charge(self, exchange):
+        exchange.read_body()
+        card = json.loads(exchange.request.body)["card"]
+        if card == "expired":
+            return exchange.reply(402)
+        self.card_of_key[exchange.request.one("idempotency-key")] = card
+        self.respond(exchange)
+
+    @contextlib.contextmanager
+    def timing_out(self):
+        usual, self.respond = self.respond, lambda exchange: exchange.reply(504)
+        yield
+        self.respond = usual
+
+
+@pytest.fixture(scope="module")
+def postgres():
+    with Postgres() as server:
+        yield server
+
+
+@pytest.fixture
+def network():
+    with CardNetwork() as started:
+        yield started
+
+
+@pytest.fixture
+def shop(postgres, network):
+    """The shop is not started yet."""
+    create_tables(postgres)
+    return Shop("django", postgres, CARD_NETWORK_URL=f"http://127.0.0.1:{network.port}/", no_proxy="*")
+
+
+@pytest.fixture
+def sidecar(postgres, shop):
+    with shop, FencedSidecar(shop, postgres) as started:
+        yield started
+
+
+def card_request(key="first", account="ann", card="visa", amount=5):
+    return post_bytes(key, "/pay-by-card", json.dumps({"card": card, "amount": amount}).encode(),
+                      fields=[*JSON, ("X-Account-Id", account)], last=True)
+
+
+def pay(server, **details):
+    with server.client() as client:
+        return client.request(card_request(**details))
+
+
+def charges_and_bookings(network, postgres):
+    return len(network.card_of_key), len(postgres.sql("SELECT 1 FROM payments"))
+
+
+def expire_keys(postgres):
+    postgres.sql("UPDATE outrider.keys SET expires = now()")
+
+
+def test_after_a_timeout_only_the_same_amount_is_booked(postgres, network, sidecar):
+    with network.timing_out():
+        assert pay(sidecar).status == 500
+    assert b"another amount" in pay(sidecar, amount=500).body
+    assert pay(sidecar).status == 201
+    assert charges_and_bookings(network, postgres) == (1, 1)
+
+
+def test_an_atomic_request_charges_twice(postgres, network, shop):
+    with shop.changed("@transaction.non_atomic_requests\n", ""):
+        with network.timing_out():
+            assert pay(shop).status == 500
+        assert pay(shop).status == 201
+    assert charges_and_bookings(network, postgres) == (2, 1)
+
+
+def test_a_paid_intent_outlives_its_key(postgres, network, sidecar):
+    first = pay(sidecar)
+    expire_keys(postgres)
+    again = pay(sidecar)
+    assert (again.status, again.body) == (201, first.body)
+    assert postgres.sql("SELECT marked, early FROM outrider.keys WHERE expires > now()") == [(True, False)]
+    assert (len(network.requests), charges_and_bookings(network, postgres)) == (1, (1, 1))
+
+
+def test_an_intent_that_the_network_may_have_forgotten_is_not_charged_again(postgres, network, sidecar):
+    with network.timing_out():
+        assert pay(sidecar).status == 500
+    postgres.sql("UPDATE intents SET created = created - interval '1 day'")
+    assert (pay(sidecar).status, len(network.requests)) == (409, 1)
+
+
+def test_two_accounts_may_choose_the_same_key(postgres, network, sidecar):
+    assert pay(sidecar).body != pay(sidecar, account="bob", card="amex").body
+    assert charges_and_bookings(network, postgres) == (2, 2)
+
+
+def test_overlapping_attempts_book_once(postgres, network, shop):
+    both_charged = threading.Barrier(2, timeout=DEADLINE)
+
+    def respond_together(exchange):
+        both_charged.wait()
+        exchange.reply(200)
+
+    network.respond = respond_together
+    with shop.changed("timeout=10", f"timeout={DEADLINE}"), concurrent.futures.ThreadPoolExecutor(2) as pool:
+        assert [one.status for one in pool.map(pay, [shop, shop])] == [201, 201]
+    assert charges_and_bookings(network, postgres) == (1, 1)
+
+
+@pytest.mark.nightly
+def test_each_payment_is_charged_and_booked_once_under_kills_and_timeouts(postgres, network, shop, report):
+    calls = collections.Counter()
+
+    def time_out_at_first(exchange):
+        card = json.loads(exchange.request.body)["card"]
+        calls[card] += 1
+        if calls[card] == 1 and card.endswith("0"):
+            exchange.connection.wait_closed()
+        else:
+            exchange.reply(504 if calls[card] == 1 and card.endswith("5") else 200)
+
+    def request(payment):
+        return card_request(payment.key, card="expired" if payment.declined else payment.key)
+
+    network.respond = time_out_at_first
+    payments, faults = pay_under_kills(shop.changed("timeout=10", "timeout=1"), postgres, request=request,
+                                       decline_status=402)
+    receipts = collections.defaultdict(list)
+    for (reference,) in postgres.sql("SELECT reference FROM payments"):
+        receipts[network.card_of_key[reference.encode()]].append({"reference": reference})
+    assert not audit(payments, receipts, {}, faults, exactly_once=True)
+    assert sorted(network.card_of_key.values()) == sorted(one.key for one in payments if not one.declined)
+    report.append(f"cards: {len(receipts)} payments were charged and booked once, in {calls.total()} calls")
