@@ -94,7 +94,8 @@ def order(reference, amount=5):
 
 def request_for(payment):
     body = order(payment.key, 0 if payment.declined else 5)
-    return post_bytes(payment.key, "/pay", body, fields=JSON, last=True)
+    fields = JSON + ([("Authorization", payment.caller)] if payment.caller else [])
+    return post_bytes(payment.idempotency_key, "/pay", body, fields=fields, last=True)
 
 
 def at_commit(postgres, statement):
@@ -105,8 +106,8 @@ def at_commit(postgres, statement):
                  "FOR EACH ROW EXECUTE FUNCTION at_commit()")
 
 
-def pay_under_kills(shop, postgres, fenced=True, kills=6, request=request_for, decline_status=422):
-    """Starts the shop. Returns the payments and the faults, as audit() takes them."""
+def pay_under_kills(shop, postgres, fenced=True, kills=6, request=request_for, decline_status=422, **habits):
+    """Starts the shop. Returns the payments and the faults, as audit() takes them. Payers gets `habits`."""
     def is_committing():
         return postgres.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
 
@@ -122,7 +123,7 @@ def pay_under_kills(shop, postgres, fenced=True, kills=6, request=request_for, d
         if fenced:
             replica.append(stack.enter_context(FencedSidecar(replica[0], postgres)))
         payers = stack.enter_context(Payers([replica[-1].port], rate=10, impatient=0, request=request,
-                                            decline_status=decline_status))
+                                            decline_status=decline_status, **habits))
         for number in range(kills):
             goal = booked() + rng.randint(5, 20)
             payers.burst(30)

@@ -147,11 +147,12 @@ def test_each_payment_is_charged_and_booked_once_under_kills_and_timeouts(postgr
             exchange.reply(504 if calls[card] == 1 and card.endswith("5") else 200)
 
     def request(payment):
-        return card_request(payment.key, card="expired" if payment.declined else payment.key)
+        card = "expired" if payment.declined else payment.key
+        return card_request(payment.idempotency_key, payment.caller, card)
 
     network.respond = time_out_at_first
     payments, faults = pay_under_kills(shop.changed("timeout=10", "timeout=1"), postgres, request=request,
-                                       decline_status=402)
+                                       decline_status=402, repeats=True, two_callers=True)
     receipts = collections.defaultdict(list)
     for (reference,) in postgres.sql("SELECT reference FROM payments"):
         receipts[network.card_of_key[reference.encode()]].append({"reference": reference})

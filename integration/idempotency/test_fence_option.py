@@ -8,7 +8,7 @@ from harness.keyed import assert_replay, fresh_key, post, problem_of
 from harness.postgres import MISSING, Postgres
 from harness.resilience import closes
 from harness.sidecar import run
-from harness.upstream import ScriptedUpstream
+from harness.upstream import ScriptedUpstream, respond_ok
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
 
@@ -56,8 +56,13 @@ def test_the_neighbours_of_a_fenced_path_keep_at_most_once(postgres):
 
 
 def test_a_key_is_found_through_each_step_of_a_switch(postgres):
+    def book(exchange):
+        claim = exchange.request.one("outrider-claim").decode()
+        postgres.sql("CREATE TABLE booking (); SELECT outrider.mark(%s)", claim)
+        respond_ok(exchange)
+
     key, responses = fresh_key(), []
-    with ScriptedUpstream() as app:
+    with ScriptedUpstream(book) as app:
         for options in ["--fence"], [], ["--fence", "/pay"]:
             with FencedSidecar(app, postgres, options) as sidecar:
                 responses.append(post(sidecar, key))

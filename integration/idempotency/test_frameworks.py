@@ -136,7 +136,7 @@ def test_a_format_of_rails_needs_its_own_entry(postgres):
 @pytest.mark.nightly
 @pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_each_shop_passes_the_audit_under_kills(postgres, framework, report):
-    payments, faults = pay_under_kills(Shop(framework, postgres), postgres)
+    payments, faults = pay_under_kills(Shop(framework, postgres), postgres, repeats=True, two_callers=True)
     receipts = receipts_of(postgres)
     assert not audit(payments, receipts, {}, faults, exactly_once=True)
     assert payments_and_jobs(postgres) == (len(receipts), len(receipts))

@@ -27,7 +27,7 @@ def entries(text):
         name, *kind = found[2].split(" ", 2)
         if len(found[1]) == 2 and not re.match(r"[a-z-]", name) or name in ("-h,--help", "Options:"):
             continue
-        takes_value = name.startswith("-") and kind and re.match(r"TEXT|U?INT|FLOAT", kind[0])
+        takes_value = name.startswith("-") and kind and re.match(r"TEXT|U?INT|FLOAT|PATH", kind[0])
         description = (found[3] or found[2][HELP_COLUMN:]).strip()
         yield name.replace(",", ", ") + (" VALUE" if takes_value else ""), description
 

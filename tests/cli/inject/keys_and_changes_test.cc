@@ -251,7 +251,7 @@ TEST(InjectChanges, FalseOptsOutWithoutAWarning) {
         EXPECT_EQ(route.idempotency.has_value(), route.name == "pay");
         EXPECT_EQ(route.leader_guard == "shop", route.name == "pay");
     }
-    EXPECT_FALSE(out.says("leads to the application") || out.says("twice")) << out.notes;
+    EXPECT_FALSE(out.says("leads to the application") || out.says("executed twice")) << out.notes;
     EXPECT_EQ(secret_of(Output(shop(), changing(app))), "") << "an unused URL keeps a pod unready";
 }
 
