@@ -6,6 +6,7 @@ import os
 import random
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 
@@ -86,6 +87,13 @@ class FencedSidecar(Sidecar):
     def command(self):
         return ["env", f"DATABASE_URL={self.url}", self.program, *self.words, "--listen", str(self.port),
                 "--admin", str(self.admin_port)]
+
+    def stop(self):
+        # SIGTERM alone would wait for the default drain.delay.
+        if self.alive():
+            self.signal(signal.SIGINT)
+            self.wait()
+        super().stop()
 
 
 def order(reference, amount=5):

@@ -14,7 +14,7 @@ from harness.keyed import post_bytes
 from harness.postgres import MISSING, Postgres
 from harness.upstream import ScriptedUpstream
 
-pytestmark = [pytest.mark.realtime, pytest.mark.unsanitized, pytest.mark.needs("gunicorn"),
+pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("gunicorn"),
               pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 
 
@@ -135,6 +135,7 @@ def test_overlapping_attempts_book_once(postgres, network, shop):
 
 
 @pytest.mark.nightly
+@pytest.mark.realtime
 def test_each_payment_is_charged_and_booked_once_under_kills_and_timeouts(postgres, network, shop, report):
     calls = collections.Counter()
 

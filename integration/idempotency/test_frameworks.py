@@ -21,13 +21,12 @@ from harness.keyed import post, post_bytes, problem_of
 from harness.postgres import MISSING, SCHEMA, Postgres
 from harness.recipe_text import Section
 
-pytestmark = [pytest.mark.realtime, pytest.mark.unsanitized,
-              pytest.mark.skipif(bool(MISSING), reason=MISSING)]
+pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 NEEDS = {"django": pytest.mark.needs("gunicorn"), "rails": pytest.mark.needs("puma"),
          "express": pytest.mark.needs("node"), "go": pytest.mark.needs("go"),
          "fastapi": pytest.mark.skipif(not find_spec("fastapi"), reason="run scripts/setup nightly")}
 FRAMEWORKS = [pytest.param("django", marks=NEEDS["django"]),
-              *(pytest.param(name, marks=[pytest.mark.nightly, NEEDS[name]])
+              *(pytest.param(name, marks=[pytest.mark.nightly, pytest.mark.realtime, NEEDS[name]])
                 for name in ("rails", "express", "fastapi", "go"))]
 
 
@@ -124,6 +123,7 @@ def test_the_check_of_the_recipe(postgres, shop):
 
 
 @pytest.mark.nightly
+@pytest.mark.realtime
 @NEEDS["rails"]
 def test_a_format_of_rails_needs_its_own_entry(postgres):
     with Shop("rails", postgres) as rails:
@@ -134,6 +134,7 @@ def test_a_format_of_rails_needs_its_own_entry(postgres):
 
 
 @pytest.mark.nightly
+@pytest.mark.realtime
 @pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_each_shop_passes_the_audit_under_kills(postgres, framework, report):
     payments, faults = pay_under_kills(Shop(framework, postgres), postgres, repeats=True, two_callers=True)
@@ -144,6 +145,7 @@ def test_each_shop_passes_the_audit_under_kills(postgres, framework, report):
 
 
 @pytest.mark.nightly
+@pytest.mark.realtime
 @NEEDS["django"]
 def test_a_shop_without_its_mark_fails_the_audit(postgres):
     unmarked = Shop("django", postgres).changed("        mark(request, response)\n", "")
@@ -152,6 +154,7 @@ def test_a_shop_without_its_mark_fails_the_audit(postgres):
 
 
 @pytest.mark.nightly
+@pytest.mark.realtime
 @NEEDS["django"]
 def test_the_demo_doubles_payments_only_without_outrider(report):
     output = subprocess.check_output([SOURCE / "scripts/lib/demo-crash"], text=True)
@@ -212,6 +215,7 @@ func main() {
 
 
 @pytest.mark.nightly
+@pytest.mark.realtime
 @pytest.mark.parametrize("tool", [pytest.param(tool, marks=pytest.mark.needs(command[0]))
                                   for tool, (command, _, _) in MIGRATIONS.items()])
 def test_the_schema_is_one_step_of_a_migration(postgres, tool, tmp_path):
@@ -258,6 +262,7 @@ JARS = [f"/usr/share/java/{name}.jar" for name in
 
 
 @pytest.mark.nightly
+@pytest.mark.realtime
 @pytest.mark.needs("java")
 @pytest.mark.skipif(not all(map(os.path.exists, JARS)), reason="run scripts/setup nightly")
 def test_spring_applies_the_schema_and_marks(tmp_path):
