@@ -9,7 +9,7 @@
 //   unknown                     409                            503, retry         409, retry
 //   not available (the store)   as on_store_error says         the same           forward unprotected
 //
-// kDeduplicated is like kAtMostOnce, but the store grants its unknown keys.
+// kReexecute and kDeduplicated are like kAtMostOnce, but the store grants their unknown keys.
 //
 // Invariant: a refusal tells the client not to retry only if no response can be stored any more.
 #pragma once

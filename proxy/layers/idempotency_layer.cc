@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/debug_log.h"
 #include "base/log.h"
 #include "base/overloaded.h"
@@ -12,6 +13,7 @@
 #include "filters/request_identity.h"
 #include "filters/selector.h"
 #include "proxy/layers/idempotent_request.h"
+#include "proxy/layers/request_policy.h"
 #include "proxy/layers/stored_response.h"
 #include "proxy/request/cors.h"
 #include "proxy/request/worker_context.h"
@@ -24,16 +26,6 @@ namespace {
 
 // A key needs the whole request, which the client of a duplex stream ends only after it has got responses.
 constexpr Duration kGrpcSilenceMax = std::chrono::seconds(10);
-
-KeyPolicy key_policy_of(const Request& request) {
-    if (request.context.key->from_content) return KeyPolicy::kContent;
-    if (request.route->settings->idempotency->webhook()) return KeyPolicy::kWebhook;
-    const config::OnUnknown on_unknown = request.route->settings->idempotency->on_unknown;
-    if (on_unknown == config::OnUnknown::kFence) return KeyPolicy::kFence;
-    // The route's setting is not enough, because a filter may keep the key from the upstream.
-    if (on_unknown == config::OnUnknown::kReexecute && request.deduplicated) return KeyPolicy::kDeduplicated;
-    return KeyPolicy::kAtMostOnce;
-}
 
 // gRPC-Web counts too.
 bool speaks_grpc(const Request& request) {
@@ -120,21 +112,56 @@ ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSin
 IdempotentRequest::IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink)
     : Relay(request, sink),
       layer_(layer),
-      policy_(key_policy_of(*request)),
+      policy_(key_policy_of(*request->route->settings, {.from_content = request->context.key->from_content,
+                                                        .deduplicated = request->deduplicated})),
       request_body_(*this, request, sink, whole_body_max(request->context), WholeBody::WhenFull::kWait) {}
 
 void IdempotentRequest::start() {
-    enter(Stage::kBody);
+    set_needs_application(true);
     if (request_->context.grpc) loop().schedule(grpc_silence_timer_, kGrpcSilenceMax);
     request_body_.collect();
 }
 
-void IdempotentRequest::enter(Stage stage) {
-    if (stage_ == Stage::kOwner) layer_.owners_.erase(owners_entry_);
-    if (stage == Stage::kOwner) owners_entry_ = layer_.owners_.emplace(keyed_.key, this);
-    stage_ = stage;
-    if (stage != Stage::kBody) loop().cancel(grpc_silence_timer_);
-    set_needs_application(stage < Stage::kReport);
+void IdempotentRequest::advance(ClaimEvent event, idempotency::Report report) {
+    require(claim_.phase == ClaimPhase::kHeld || std::holds_alternative<idempotency::Released>(report),
+            "a request is sent only with its claim");
+    const auto [next, effect] = next_claim_state(claim_, event);
+    if (claim_.is_owner() && !next.is_owner()) layer_.owners_.erase(owners_entry_);
+    if (!claim_.is_owner() && next.is_owner()) owners_entry_ = layer_.owners_.emplace(keyed_.key, this);
+    claim_ = next;
+    if (claim_.phase != ClaimPhase::kNew) loop().cancel(grpc_silence_timer_);
+    if (claim_.phase != ClaimPhase::kHeld || claim_.may_send()) loop().cancel(hold_deadline_);
+    if (claim_.has_outcome()) set_needs_application(false);
+
+    switch (effect) {
+        case ClaimEffect::kNone:
+            break;
+        case ClaimEffect::kClaim:
+            ask_store();
+            break;
+        case ClaimEffect::kClaimAgain: {
+            idempotency::IdempotencyPolicy terms = claim_terms(*request_->route->settings, policy_);
+            terms.in_flight = InFlightPolicy::kConflict;
+            store().arrive(*this, keyed_, terms, now());
+            break;
+        }
+        case ClaimEffect::kCancelClaim:
+            store().cancel_request(*this);
+            break;
+        case ClaimEffect::kLimitHold:
+            loop().timers().schedule(
+                hold_deadline_, std::min(hold_deadline_.deadline(), now() + idempotency::kUnsentHoldMax));
+            break;
+        case ClaimEffect::kExtendHold:
+            loop().schedule(hold_deadline_, idempotency::kEarlyHoldMax);
+            break;
+        case ClaimEffect::kSettle:
+            store().settle(*this, keyed_.key, owner_, std::move(report));
+            break;
+        case ClaimEffect::kConfirmRelease:
+            loop().schedule(confirm_timer_, Duration(0));
+            break;
+    }
 }
 
 void IdempotentRequest::set_needs_application(bool needs) {
@@ -166,11 +193,11 @@ void IdempotentRequest::claim() {
               .operation = idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
               .shared_key = key.shared,
               .label = key_label_of(*request_)};
-    ask_store();
+    advance(ClaimEvent::kAsk);
 }
 
 void IdempotentRequest::ask_store() {
-    enter(Stage::kClaiming);
+    set_needs_application(true);
     request_->claims_key = true;
     request_->waits_for = WaitsFor::kKey;
     if (debug_log_enabled()) {
@@ -178,22 +205,17 @@ void IdempotentRequest::ask_store() {
                   request_->context.request_id);
     }
 
-    const RouteIdempotency& route = *request_->route->idempotency;
-    if (policy_ != KeyPolicy::kContent) {
-        store().arrive(*this, keyed_,
-                       policy_ == KeyPolicy::kDeduplicated ? route.deduplicated_policy : route.policy, now());
-        return;
+    idempotency::IdempotencyPolicy terms = claim_terms(*request_->route->settings, policy_);
+    if (policy_ == KeyPolicy::kContent) {
+        const filters::IdempotencyKey& key = *request_->context.key;
+        keyed_.person = key.person;
+        keyed_.label.key = key.person.hex();
+        // A stored response must not be replayed after execute_copy() has rejected it. Nor may it be replayed
+        // if the sender has since made a write that the store has missed.
+        const auto& missed_writes = request_->route->idempotency->store->missed_writes;
+        terms.stale_after = key.cookie_changed ? Duration(0) : missed_writes.time_since(key.person, now());
     }
-
-    const filters::IdempotencyKey& key = *request_->context.key;
-    keyed_.person = key.person;
-    keyed_.label.key = key.person.hex();
-    idempotency::IdempotencyPolicy policy = route.content_policy;
-    // A stored response must not be replayed after execute_copy() has rejected it. Nor may it be replayed if
-    // the sender has since made a write that the store has missed.
-    policy.stale_after =
-        key.cookie_changed ? Duration(0) : route.store->missed_writes.time_since(key.person, now());
-    store().arrive(*this, keyed_, policy, now());
+    store().arrive(*this, keyed_, terms, now());
 }
 
 // Executes a duplicate because the stored response may belong to another guest. The request claims the key
@@ -218,18 +240,28 @@ void IdempotentRequest::on_body_refused(bool too_large) {
 }
 
 void IdempotentRequest::on_claim_result(const idempotency::ClaimResult& result) {
-    if (!std::holds_alternative<idempotency::Forward>(result)) enter(Stage::kDone);
+    const auto* const granted = std::get_if<idempotency::Forward>(&result);
+    if (granted != nullptr) owner_ = granted->owner;
+    if (claim_.phase == ClaimPhase::kReclaiming) {
+        on_second_claim(result);
+        return;
+    }
+
+    waited_for_duplicate_ = waited;
+    advance(granted != nullptr ? ClaimEvent::kGranted : ClaimEvent::kRefused);
+    if (claim_.phase != ClaimPhase::kReporting) take_result(result);
+}
+
+void IdempotentRequest::take_result(const idempotency::ClaimResult& result) {
     if (debug_log_enabled())
         log_debug("request {}: idempotency key: {}", request_->context.request_id, claim_text(result));
     if (!has_sink()) {
         // The client has left during the claim. If the store has granted the key, the key must be released.
-        const auto* const unused = std::get_if<idempotency::Forward>(&result);
-        if (unused == nullptr) {
+        if (claim_.is_owner()) {
+            decide(OwnerEvent::kNotSent);
+        } else {
             end_without_client();
-            return;
         }
-        claim_.hold(unused->owner);
-        decide(OwnerEvent::kNotSent);
         return;
     }
 
@@ -255,8 +287,6 @@ void IdempotentRequest::act_on(const idempotency::ClaimResult& result) {
 
 void IdempotentRequest::forward(const idempotency::Forward& allowed) {
     drop_abandoned_copies();
-    enter(Stage::kOwner);
-    claim_.hold(allowed.owner);
     request_->context.key_outcome = KeyOutcome::kFirst;
     request_->claim = request_->arena.copy(allowed.fence);
     request_->attempt_end = allowed.attempt_end;
@@ -265,25 +295,25 @@ void IdempotentRequest::forward(const idempotency::Forward& allowed) {
 }
 
 // A route that forwards after a store's error keeps its claims, because all waiting duplicates of a released
-// key would be executed if the store failed. With kFence and kDeduplicated, a crash strands no key anyway.
+// key would be executed if the store failed.
 bool IdempotentRequest::prepare_to_send(SendTime when) {
-    const bool keeps_claim = policy_ == KeyPolicy::kContent || policy_ == KeyPolicy::kFence ||
-                             policy_ == KeyPolicy::kDeduplicated ||
-                             settings().on_store_error == config::OnStoreError::kForward || was_displaced_ ||
-                             request_->late;
-    return claim_.prepare_to_send(keeps_claim ? SendTime::kNow : when);
+    const bool keeps_claim = rules_of(policy_).on_wait == PolicyRules::kKeepClaim ||
+                             settings().on_store_error == config::OnStoreError::kForward || request_->late;
+    const ClaimEvent wait = when == SendTime::kSoon ? ClaimEvent::kSendSoon : ClaimEvent::kSendLater;
+    advance(keeps_claim || when == SendTime::kNow ? ClaimEvent::kSendNow : wait);
+    return claim_.may_send();
 }
 
 // A client that keeps timing out would otherwise fill the queue with copies of one request. The oldest copy
 // stays, because it has the best place.
 void IdempotentRequest::drop_abandoned_copies() {
-    const auto [oldest, end] = layer_.owners_.equal_range(keyed_.key);
-    if (oldest == end) return;
+    const auto oldest = layer_.owners_.lower_bound(keyed_.key);
+    if (oldest == owners_entry_) return;
     std::vector<IdempotentRequest*> copies;
-    for (auto entry = std::next(oldest); entry != end; ++entry)
+    for (auto entry = std::next(oldest); entry != owners_entry_; ++entry)
         copies.push_back(entry->second);
     for (IdempotentRequest* const copy : copies) {
-        if (copy->stage_ != Stage::kOwner || !copy->client_left() || !copy->claim_.is_waiting()) continue;
+        if (!copy->claim_.is_waiting() || !copy->buffer_.client_left()) continue;
         copy->inner_.reset();
         copy->request_->context.key_outcome = KeyOutcome::kConflict;
         copy->on_failed({Failure::kKeyInFlight});
@@ -292,6 +322,7 @@ void IdempotentRequest::drop_abandoned_copies() {
 
 void IdempotentRequest::on_second_claim(const idempotency::ClaimResult& result) {
     if (const auto* const granted = std::get_if<idempotency::Forward>(&result)) {
+        advance(ClaimEvent::kGranted);
         request_->attempt_end = granted->attempt_end;
         inner_->resume_sending();
         return;
@@ -303,11 +334,11 @@ void IdempotentRequest::on_second_claim(const idempotency::ClaimResult& result) 
     request_->context.key_outcome = KeyOutcome::kConflict;
     const auto* const conflict = std::get_if<idempotency::Conflict>(&result);
     if (has_sink() && conflict != nullptr && conflict->why == idempotency::ConflictReason::kInFlight) {
-        was_displaced_ = true;
-        ask_store();
+        advance(ClaimEvent::kDisplaced);
         return;
     }
-    on_claim_result(result);
+    advance(ClaimEvent::kRefused);
+    take_result(result);
 }
 
 void IdempotentRequest::decode_and_replay(const idempotency::Replay& stored) {
@@ -357,17 +388,17 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
         allow_origin(request_->context);
 
     if (changes_cookie(stored.head())) {
-        if (!filters::take_recipient(request_->context, stored.head(), waited)) {
+        if (!filters::take_recipient(request_->context, stored.head(), waited_for_duplicate_)) {
             execute_copy();
             return;
         }
         // This guest now has the new cookie, so a later request with the old cookie is no copy.
-        if (!client_left()) overtake_own_person();
+        if (!buffer_.client_left()) overtake_own_person();
     }
 
     // An owner that gets the response of its mark still counts as executed.
     if (!response_of_mark)
-        request_->context.key_outcome = waited ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
+        request_->context.key_outcome = waited_for_duplicate_ ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
     request_->context.flags.set(filters::Flag::kReplayed);
     request_->context.response_fields.add("Idempotent-Replayed", "true");
 
@@ -402,7 +433,7 @@ void IdempotentRequest::forward_unprotected() {
 }
 
 void IdempotentRequest::refuse(const RefuseKey& refusal) {
-    enter(Stage::kDone);
+    advance(ClaimEvent::kEnd);
     request_->context.key_outcome = refusal.outcome;
     if (refusal.outcome == KeyOutcome::kOtherCredentials) {
         const RouteEntry& route = *request_->route;

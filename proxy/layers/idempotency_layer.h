@@ -5,12 +5,10 @@
 //     body -> claim --granted--> upstream -> report to the store -> response
 //                   \--not granted--> replay or error
 //
-// claim_step.h decides what follows a claim, and key_fate.h decides the report. owner_claim.h releases the
-// claim of an owner that waits unsent.
+// Pure functions decide. key_policy.h says what the settings promise, claim_state.h when the store is called,
+// claim_step.h what follows a claim, and key_fate.h what is reported.
 //
-// The layer buffers the owner's response until the store has recorded it. These cases differ:
-//   * A response streams if it exceeds max_response, or has no length and lasts 100 ms. Only its end waits
-//     for the store.
+// The owner's response waits in response_buffer.h until the store has recorded it. These cases differ:
 //   * A response that frees the key, such as a refusal, is reported at its head. So a slow body cannot
 //     hold the key.
 //   * If the owner's client disconnects, the request continues and is reported. Only a stream of events,

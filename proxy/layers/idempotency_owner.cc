@@ -1,5 +1,5 @@
-// Follows a request that owns its idempotency key: buffers or streams the response, reports the outcome to
-// the store, and goes on if the client leaves. idempotency_layer.h has the rules.
+// Follows a request that owns its idempotency key: reports the outcome to the store, and goes on if the
+// client leaves. idempotency_layer.h has the rules.
 #include <algorithm>
 
 #include <fmt/format.h>
@@ -13,9 +13,6 @@
 namespace outrider::proxy {
 
 namespace {
-
-// A response of unknown length that ends within this time is sent whole, after its record.
-constexpr Duration kStreamAfter = std::chrono::milliseconds(100);
 
 // A stream that has no client and cannot be stored gets this long to end by itself. A large unary gRPC
 // response looks like a stream, and its result comes only with its end.
@@ -73,124 +70,46 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
     if (response_.is_stream && http::is_media_type(type, http::kEventStreamType))
         set_needs_application(false);
     decide(OwnerEvent::kHead);
-
-    for (http::FieldRef& field : head.all())
-        field.dropped |= field.id == http::FieldId::kTrailer;  // only gRPC trailers are recorded
-    if (head.framing == http::Framing::kLength) {
-        length_ = head.content_length;
-        if (head.content_length <= settings().max_response.value) body_.reserve(head.content_length);
-    }
-
-    head_ = http::serialize_head(head);
-    response_.too_large =
-        exceeds_max_response() || !request_->reserve_bytes(http::large_head_bytes(head_.size()));
+    buffer_.add_head(head);
 
     // A response without a body is only its head, so the head waits for the record as a last byte would.
-    if (response_.grpc_status || has_no_body(*request_, head.status) || length_ == 0U) return;
-    if (response_.too_large) {
-        begin_streaming();
-        return;
-    }
+    if (response_.grpc_status || !buffer_.expects_body()) return;
 
     // The response of a mark can replace only an error that has not begun to stream.
-    if (policy_ == KeyPolicy::kFence && head.status >= 500 && !response_.is_stream) return;
-    if (!length_ && has_sink()) loop().schedule(buffering_deadline_, kStreamAfter);
+    const bool mark_may_overrule = head.status >= 500 && !response_.is_stream &&
+                                   rules_of(policy_).on_server_error == PolicyRules::kAskMark;
+    if (buffer_.too_large()) {
+        buffer_.begin_streaming();
+    } else if (!mark_may_overrule) {
+        buffer_.stream_if_slow();
+    }
+    if (!has_sink()) limit_unused_stream();
 }
 
 void IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceLifetime) {
-    std::size_t added_bytes = 0;
-    for (const std::string_view slice : slices)
-        added_bytes += slice.size();
-    body_bytes_ += added_bytes;
-    response_.too_large =
-        response_.too_large || exceeds_max_response() || !request_->reserve_bytes(added_bytes);
-    if (response_.too_large) {
-        begin_streaming();
-        request_->release_bytes(body_.size());
-        std::string().swap(body_);  // frees the memory
-    } else {
-        for (const std::string_view slice : slices)
-            body_.append(slice);
-    }
-
-    if (streaming_) stream_body(slices);
-}
-
-// Passes the head and the buffered bytes to the sink, unless the response already streams.
-void IdempotentRequest::begin_streaming() {
-    const bool head_passed = streaming_;
-    streaming_ = true;
-    if (!has_sink()) {
-        limit_unused_stream();
-        return;
-    }
-
-    if (head_passed) return;
-    http::StoredHead stored;
-    if (!stored.parse(head_, response_.status)) {
-        fail_sink(unstorable_head());
-        return;
-    }
-
-    stored.head().framing = length_ ? http::Framing::kLength : http::Framing::kUntilClose;
-    stored.head().content_length = length_.value_or(0);
-    client_has_head_ = !client_left();
-    sink().on_head(stored.head());
-    const std::string_view piece = body_;
-    stream_body({&piece, 1});
-}
-
-// The last byte would end a response of known length, so that byte waits for the record.
-void IdempotentRequest::stream_body(std::span<const std::string_view> slices) {
-    for (const std::string_view slice : slices) {
-        if (slice.empty()) continue;
-        if (!length_) {
-            sink().on_body({&slice, 1}, SliceLifetime::kReturn);
-            continue;
-        }
-        const char before = withheld_byte_.value_or('\0');
-        const std::string_view pieces[] = {{&before, withheld_byte_ ? 1U : 0U},
-                                           slice.substr(0, slice.size() - 1)};
-        withheld_byte_ = slice.back();
-        sink().on_body(pieces, SliceLifetime::kReturn);
-    }
-}
-
-void IdempotentRequest::send_last_byte() {
-    if (!withheld_byte_) return;
-    const char last = *withheld_byte_;
-    withheld_byte_.reset();
-    const std::string_view piece(&last, 1);
-    sink().on_body({&piece, 1}, SliceLifetime::kReturn);
+    buffer_.add_body(slices);
+    if (!has_sink()) limit_unused_stream();
 }
 
 // The application has accepted an upload before its end. The client may wait for this response before it goes
 // on. The record waits for on_end(), because the upload may still break off.
 bool IdempotentRequest::on_early_end(std::span<const http::Field> trailers) {
     if (request_->body.complete()) return false;
-    begin_streaming();
-    send_last_byte();
+    buffer_.begin_streaming();
+    buffer_.send_last_byte();
     return sink().on_early_end(trailers);
 }
 
 void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
     if (request_->context.grpc && !response_.grpc_status) {
         take_grpc_code(grpc::code_of(trailers));
-        http::append_trailers(head_, trailers);
-        response_.too_large |= exceeds_max_response();
+        buffer_.store_trailers(trailers);
     }
-    if (!grpc_web_type_.empty()) take_grpc_code(grpc::web_code_of(grpc_web_type_, body_));
+    if (!grpc_web_type_.empty()) take_grpc_code(grpc::web_code_of(grpc_web_type_, buffer_.body()));
 
-    if (streaming_) {
-        for (const http::Field& field : trailers)
-            trailers_.push_back({request_->arena.copy(field.name), request_->arena.copy(field.value)});
-    }
-
-    if (!length_) body_.shrink_to_fit();  // stored for the key's window
-    record_ = std::make_shared<const idempotency::StoredResponse>(
-        idempotency::StoredResponse{std::move(head_), std::move(body_)});
+    buffer_.end(trailers);
     ended_ = true;
-    if (stage_ == Stage::kOwner) decide(OwnerEvent::kEnd);
+    if (claim_.is_owner()) decide(OwnerEvent::kEnd);
     finish_if_ready();
 }
 
@@ -199,12 +118,12 @@ void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
 void IdempotentRequest::on_failed(const Failed& failed) {
     failed_ = failed;
     ended_ = true;
+    buffer_.cancel_timer();
 
     // An unsent upload may yet go to another leader, so the bytes that arrive during the report must be kept.
     if (!request_->body.complete()) release_inner();
-    if (stage_ == Stage::kOwner)
-        decide(failed.may_have_executed ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
-    if (streaming_) {
+    if (claim_.is_owner()) decide(failed.may_have_executed ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
+    if (buffer_.streaming()) {
         fail_sink(failed);
         return;
     }
@@ -215,9 +134,9 @@ void IdempotentRequest::on_failed(const Failed& failed) {
 // ---- the report -------------------------------------------------------------------------------------------
 
 std::shared_ptr<const idempotency::StoredResponse> IdempotentRequest::response_to_store() const {
-    if (!response_.changes_cookie) return record_;
-    auto addressed = std::make_shared<idempotency::StoredResponse>(*record_);
-    addressed->headers += filters::recipient_line(request_->context, client_left() && !client_has_head_);
+    if (!response_.changes_cookie) return buffer_.record();
+    auto addressed = std::make_shared<idempotency::StoredResponse>(*buffer_.record());
+    addressed->headers += filters::recipient_line(request_->context, buffer_.client_missed_head());
     return addressed;
 }
 
@@ -243,19 +162,24 @@ idempotency::Report IdempotentRequest::report_of(const KeyFate& fate) const {
 }
 
 void IdempotentRequest::decide(OwnerEvent event) {
+    response_.too_large = buffer_.too_large();
     const std::optional<KeyFate> fate = fate_of(event, response_, policy_);
     if (!fate) return;
     if (request_->late && event != OwnerEvent::kBrokenOff && event != OwnerEvent::kNotSent)
         request_->route->idempotency->late_responses[layer_.worker_.index()]->add();
 
-    enter(Stage::kReport);
     loop().cancel(unused_stream_timer_);
     request_->waits_for = WaitsFor::kStore;
-    claim_.settle(report_of(*fate));
+    advance(ClaimEvent::kReport, report_of(*fate));
 }
 
 void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
-    enter(Stage::kDone);
+    advance(ClaimEvent::kSettled);
+    if (claim_.is_owner()) {
+        release_is_durable_ = durable;
+        return;
+    }
+
     request_->waits_for = WaitsFor::kResponseBody;
     if (!durable) request_->context.flags.set(filters::Flag::kStoreError);
     const bool early = settled == idempotency::Settled::kEarlyMark;
@@ -280,22 +204,14 @@ void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
 
 // Sends what was withheld from the client, once the response has ended and the store has the report.
 void IdempotentRequest::finish_if_ready() {
-    if (!ended_ || stage_ != Stage::kDone || !has_sink()) return;
+    if (!ended_ || claim_.phase != ClaimPhase::kDone || !has_sink()) return;
     const bool mark_overrules = response_of_mark && (failed_ || response_of_mark->status != response_.status);
-    if (mark_overrules && !streaming_) {
+    if (mark_overrules && !buffer_.streaming()) {
         replay_response(*response_of_mark);
     } else if (failed_) {
         fail_sink(*failed_);
-    } else if (streaming_) {
-        send_last_byte();
-        take_sink().on_end(trailers_);
     } else {
-        http::StoredHead stored;
-        if (!stored.parse(record_->headers, response_.status)) {
-            fail_sink(unstorable_head());
-            return;
-        }
-        deliver_stored(*this, stored, record_->body, has_no_body(*request_, response_.status));
+        buffer_.deliver();
     }
 }
 
@@ -308,9 +224,8 @@ bool IdempotentRequest::outlasts_timeout() const {
     if (request_->route->settings->timeout.has_value() ||
         request_->context.time_left != request_->route->settings->timeout_or_default())
         return false;
-    if (request_->body.complete()) return streaming_;
-    return request_->sent &&
-           request_->route->idempotency->policy.on_unknown == idempotency::OnUnknown::kReject;
+    if (request_->body.complete()) return buffer_.streaming();
+    return request_->sent && rules_of(policy_).on_lost_owner == idempotency::OnLostOwner::kReject;
 }
 
 void IdempotentRequest::expire() {
@@ -319,13 +234,13 @@ void IdempotentRequest::expire() {
         inner_->expire();
         return;
     }
-    abandon_claim();
+    advance(ClaimEvent::kClientLeft);
     fail_sink({.failure = Failure::kRouteTimeout, .may_have_executed = false});
 }
 
 void IdempotentRequest::on_overdue(const Failed& failed) {
     // The head has decided the report, so the rest of the response is of no use.
-    if (stage_ != Stage::kOwner) {
+    if (!claim_.is_owner()) {
         inner_.reset();
         on_failed(failed);
         return;
@@ -337,8 +252,8 @@ void IdempotentRequest::on_overdue(const Failed& failed) {
 }
 
 void IdempotentRequest::cancel() {
-    if (stage_ == Stage::kBody || stage_ == Stage::kDone) {
-        enter(Stage::kDone);
+    if (claim_.phase == ClaimPhase::kNew || claim_.phase == ClaimPhase::kDone) {
+        advance(ClaimEvent::kEnd);
         Relay::cancel();
         return;
     }
@@ -346,8 +261,8 @@ void IdempotentRequest::cancel() {
     // The operation continues without its client.
     request_->outlives_client = true;
     layer_.worker_.detached_requests().push_back(owner_link());
-    if (stage_ != Stage::kOwner) {
-        abandon_claim();
+    if (!claim_.is_owner()) {
+        advance(ClaimEvent::kClientLeft);
         return;
     }
 
@@ -359,12 +274,6 @@ void IdempotentRequest::cancel() {
     // The upload has broken off. An application may act on the part that it got.
     Relay::cancel();
     decide(request_->sent ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
-}
-
-void IdempotentRequest::abandon_claim() {
-    if (stage_ != Stage::kClaiming || claim_abandoned_) return;
-    claim_abandoned_ = true;
-    store().cancel_request(*this);
 }
 
 // Lets the owner go on until the request's timeout, or until attempt_end if the request is late.
@@ -387,7 +296,7 @@ void IdempotentRequest::continue_without_client() {
 // A response without a client is of no use once it exceeds max_response. A full budget alone is no reason to
 // interrupt the application.
 void IdempotentRequest::limit_unused_stream() {
-    if (stage_ != Stage::kOwner || !exceeds_max_response() || unused_stream_timer_.scheduled()) return;
+    if (!claim_.is_owner() || !buffer_.exceeds_max() || unused_stream_timer_.scheduled()) return;
     if (fate_of(OwnerEvent::kUnwanted, response_, policy_))
         loop().schedule(unused_stream_timer_, kUnusedStreamGrace);
 }
@@ -403,31 +312,27 @@ void IdempotentRequest::stop_waiting() {
 }
 
 void IdempotentRequest::cancel_response_timers() {
-    loop().cancel(buffering_deadline_);
+    buffer_.cancel_timer();
     loop().cancel(request_deadline_);
     loop().cancel(attempt_deadline_);
 }
 
-void IdempotentRequest::on_buffering_deadline() {
-    if (!ended_ && has_sink()) begin_streaming();
-}
-
 void IdempotentRequest::on_request_deadline() {
-    if (!ended_ && stage_ == Stage::kOwner) inner_->expire();
+    if (!ended_ && claim_.is_owner()) inner_->expire();
 }
 
 void IdempotentRequest::on_attempt_deadline() {
-    if (ended_ || stage_ != Stage::kOwner) return;
+    if (ended_ || !claim_.is_owner()) return;
     inner_.reset();
     decide(OwnerEvent::kBrokenOff);
 }
 
 // The timeout fails an unsent request, which frees its key. A sent request would go on as a late one.
 void IdempotentRequest::give_up() {
-    if (stage_ == Stage::kOwner && !request_->late) inner_->expire();
-    if (stage_ != Stage::kOwner) return;
-    enter(Stage::kDone);
-    end_without_client();
+    if (claim_.is_owner() && !request_->late) inner_->expire();
+    if (!claim_.is_owner()) return;
+    advance(ClaimEvent::kEnd);
+    if (claim_.phase == ClaimPhase::kDone) end_without_client();
 }
 
 void give_up_detached_requests(WorkerContext& worker) {

@@ -5,31 +5,32 @@
 // request owns its key.
 #pragma once
 
-#include <cstdint>
 #include <memory>
 #include <optional>
-#include <string>
-#include <vector>
 
 #include "base/member_timer.h"
 #include "filters/idempotency/content_copies.h"
+#include "filters/idempotency/rules/claim_state.h"
 #include "filters/idempotency/rules/key_fate.h"
 #include "proxy/layers/claim_step.h"
 #include "proxy/layers/idempotency_layer.h"
-#include "proxy/layers/owner_claim.h"
 #include "proxy/layers/relay.h"
+#include "proxy/layers/response_buffer.h"
 #include "proxy/layers/whole_body.h"
 
 namespace outrider::proxy {
 
+using idempotency::ClaimEffect;
+using idempotency::ClaimEvent;
+using idempotency::ClaimPhase;
 using idempotency::KeyFate;
-using idempotency::KeyPolicy;
 using idempotency::OwnerEvent;
 using idempotency::OwnerResponse;
+using idempotency::PolicyRules;
 
 // The sink may cancel the request while the store still needs it. WorkerContext::detached_requests() then
 // owns the object until the store's last callback.
-class IdempotentRequest final : public Relay, private WholeBody::Owner, private OwnerClaim::Listener {
+class IdempotentRequest final : public Relay, private WholeBody::Owner, private idempotency::Claimant {
   public:
     // `request` must have a key.
     IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink);
@@ -38,7 +39,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void read_disable() override {
         // A response that will be stored is buffered anyway, so it ignores backpressure. Otherwise a slow
         // client would keep the key in flight.
-        if (has_sink() && !ended_ && (response_.too_large || response_.status == 0)) Relay::read_disable();
+        if (has_sink() && !ended_ && (buffer_.too_large() || response_.status == 0)) Relay::read_disable();
     }
     void expire() override;
 
@@ -46,19 +47,13 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void give_up();
 
   private:
-    enum class Stage : std::uint8_t {
-        kBody,      // receiving the request body
-        kClaiming,  // awaiting the claim result
-        kOwner,     // forwarding; must report the outcome
-        kReport,    // the store records the report
-        kDone,      // finished with the store
-    };
-
     const config::IdempotencySettings& settings() const { return *request_->route->settings->idempotency; }
     idempotency::StoreClient& store() const { return *layer_.store_; }
     Instant now() const { return loop().now(); }
-    void enter(Stage stage);
     void set_needs_application(bool needs);
+
+    // Takes one step of claim_state.h, and carries out its effect. Only ClaimEvent::kReport has a `report`.
+    void advance(ClaimEvent event, idempotency::Report report = idempotency::Released{});
 
     // These claim the key, and act on the store's result.
     void on_whole_body() override { claim(); }
@@ -67,6 +62,7 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void claim();
     void ask_store();
     void on_claim_result(const idempotency::ClaimResult& result) override;
+    void take_result(const idempotency::ClaimResult& result);
     void act_on(const idempotency::ClaimResult& result);
     // Sends the request upstream as the owner of its key.
     void forward(const idempotency::Forward& allowed);
@@ -78,9 +74,11 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     // Sends the request upstream without a claim. The response goes straight to the sink, and is not stored.
     void forward_unprotected();
 
-    // These release the claim while the owner waits unsent (owner_claim.h).
+    // These release the claim while the owner waits unsent (claim_state.h).
     bool prepare_to_send(SendTime when) override;
-    void on_second_claim(const idempotency::ClaimResult& result) override;
+    void on_hold_deadline() { advance(ClaimEvent::kHoldExpired); }
+    void on_second_claim(const idempotency::ClaimResult& result);
+    void confirm_release() { on_settled(idempotency::Settled::kReleased, release_is_durable_); }
     void drop_abandoned_copies();
 
     // These serve content mode (filters/idempotency/content_copies.h).
@@ -88,7 +86,6 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
         return policy_ == KeyPolicy::kContent &&
                filters::changes_cookie(request_->context, settings().cookies, head);
     }
-    bool client_left() const { return !has_sink() || request_->client || request_->client_ended; }
     // Tells the store that this sender's earlier requests must no longer be replayed (overtake_layer.h).
     void overtake_own_person() {
         store().overtake(request_->context.key->person, [](bool) {});
@@ -97,19 +94,15 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     // Returns the record. If the response changes the sender's cookie, an added line says who may get it.
     std::shared_ptr<const idempotency::StoredResponse> response_to_store() const;
 
-    // These receive the owner's response, and buffer or stream it.
+    // These receive the owner's response.
     void on_progress(Progress) override {}
     bool on_early_end(std::span<const http::Field> trailers) override;
     void on_head(http::ResponseHead& head) override;
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
-    bool blocked() const override { return response_.too_large && sink().blocked(); }
+    bool blocked() const override { return buffer_.too_large() && sink().blocked(); }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
-    bool exceeds_max_response() const { return head_.size() + body_bytes_ > settings().max_response.value; }
-    void begin_streaming();
-    void stream_body(std::span<const std::string_view> slices);
-    void send_last_byte();
 
     // These report the owner's outcome to the store.
     void take_grpc_code(std::optional<grpc::Code> code);
@@ -125,12 +118,9 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void cancel() override;
     void stop_waiting() override;
     void cancel_response_timers();
-    // Asks the store to cancel a pending claim. on_claim_result() still follows.
-    void abandon_claim();
     void continue_without_client();
     void limit_unused_stream();
     void close_unused_stream();
-    void on_buffering_deadline();
     void on_request_deadline();
     void on_attempt_deadline();
     void end_without_client();
@@ -138,15 +128,14 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     IdempotencyLayer& layer_;
     const KeyPolicy policy_;
     WholeBody request_body_;
-    Stage stage_ = Stage::kBody;
     idempotency::KeyedRequest keyed_;
-    OwnerClaim claim_{loop(), store(), keyed_, request_->route->idempotency->policy, *this};
-    IdempotencyLayer::Owners::iterator owners_entry_;  // only in Stage::kOwner
-    bool claim_abandoned_ = false;
+    idempotency::ClaimState claim_;
+    idempotency::Owner owner_;                         // of the latest claim
+    IdempotencyLayer::Owners::iterator owners_entry_;  // only for an owner
+    bool release_is_durable_ = true;
 
-    // True once a duplicate has cost this request its place in a queue. The request then keeps its next
-    // claim, or two duplicates could displace each other for ever.
-    bool was_displaced_ = false;
+    // Keeps Claimant::waited, which a second claim would clear.
+    bool waited_for_duplicate_ = false;
 
     // True while this request counts in WorkerContext::keyed_requests().
     bool needs_application_ = false;
@@ -154,11 +143,11 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     // A retry may spell the path in another way, so the fingerprint has the route's spelling.
     std::string_view spelling_ = request_->context.route_spelling;
 
-    // Refuses a gRPC call whose request does not end. This timer runs only in Stage::kBody.
+    // Refuses a gRPC call whose request does not end. This timer runs only before the claim.
     MemberTimer<&IdempotentRequest::on_grpc_silence> grpc_silence_timer_{*this};
 
-    // Starts to stream a response of unknown length that has not ended quickly.
-    MemberTimer<&IdempotentRequest::on_buffering_deadline> buffering_deadline_{*this};
+    MemberTimer<&IdempotentRequest::on_hold_deadline> hold_deadline_{*this};
+    MemberTimer<&IdempotentRequest::confirm_release> confirm_timer_{*this};
 
     // Enforces the request's timeout after the client has left, in place of the exchange.
     MemberTimer<&IdempotentRequest::on_request_deadline> request_deadline_{*this};
@@ -166,34 +155,14 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     // Aborts a late attempt at attempt_end.
     MemberTimer<&IdempotentRequest::on_attempt_deadline> attempt_deadline_{*this};
 
-    // Closes a stream that has no client, and is too large to store. This timer runs only in Stage::kOwner.
+    // Closes a stream that has no client, and is too large to store. This timer runs only for an owner.
     MemberTimer<&IdempotentRequest::close_unused_stream> unused_stream_timer_{*this};
 
-    // These hold the response until it has ended and the store has the report.
     OwnerResponse response_;
-    std::optional<std::uint64_t> length_;  // Content-Length, if known
-    std::string head_;                     // http::serialize_head()
-    std::string body_;
-    std::shared_ptr<const idempotency::StoredResponse> record_;  // head and body, once complete
-
-    std::uint64_t body_bytes_ = 0;  // received so far
+    ResponseBuffer buffer_{*this, *request_, settings().max_response};
 
     // This is the Content-Type of a gRPC-Web response, in the request's arena. It is empty for any other.
     std::string_view grpc_web_type_;
-
-    // True once the head is passed on. The body follows as it comes, except for the last byte of
-    // a known length.
-    bool streaming_ = false;
-
-    // True if the client was still connected when the response began to stream.
-    bool client_has_head_ = false;
-
-    // Holds the latest byte of a streamed body of known length, so that the response cannot end
-    // before its record.
-    std::optional<char> withheld_byte_;
-
-    // The trailers of a streamed response live in the request's arena.
-    std::vector<http::Field> trailers_;
 
     // True once the response is complete or has failed.
     bool ended_ = false;

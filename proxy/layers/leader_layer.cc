@@ -14,6 +14,7 @@
 #include "filters/routing/balancer.h"
 #include "filters/selector.h"
 #include "proxy/layers/relay.h"
+#include "proxy/layers/request_policy.h"
 #include "proxy/request/call_hooks.h"
 #include "proxy/request/members.h"
 #include "proxy/request/worker_context.h"
@@ -47,9 +48,9 @@ bool has_key(const Request& request) {
 // True if an abort would leave the request's key to a person, or would let a retry take effect again.
 bool has_key_at_stake(const Request& request) {
     if (!may_bring_key(request)) return false;
-    const config::OnUnknown on_unknown = request.context.idempotency_settings()->on_unknown;
-    if (on_unknown == config::OnUnknown::kReexecute) return !request.route->settings->upstream_deduplicates;
-    return on_unknown != config::OnUnknown::kFence;
+    const config::RouteSettings& route = *request.route->settings;
+    const idempotency::KeyPolicy policy = key_policy_of(route, {.deduplicated = route.upstream_deduplicates});
+    return policy != idempotency::KeyPolicy::kFence && policy != idempotency::KeyPolicy::kDeduplicated;
 }
 
 // Lets calls reach the application while the lease lasts. A follower read has an empty guard,

@@ -87,7 +87,7 @@ class ResponseSink {
     // direct sink at its start, and whenever it leaves the cluster's queue.
     virtual std::optional<Failed> check_admission() { return {}; }
 
-    // Lets a layer claim or release the request's idempotency key (proxy/layers/owner_claim.h). A source must
+    // Lets a layer claim or release the request's idempotency key (see claim_state.h). A source must
     // not call this once the request may have been executed. With kNow, the result says whether the request
     // may be written. After false, the source gets resume_sending(), or is cancelled.
     virtual bool prepare_to_send(SendTime) { return true; }

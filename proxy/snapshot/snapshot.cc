@@ -45,45 +45,13 @@ filters::RetryLimits retry_limits(const config::RetrySettings& s) {
     return out;
 }
 
-// A request that owns an idempotency key awaits its response for this long after the route's timeout.
-constexpr Duration kLateResponseTime = std::chrono::seconds(60);
-
-// A lease is this short where two attempts may overlap. A retry then outwaits a killed sidecar within the
-// default wait_timeout, and gets no 409, at which most clients give up. schema.sql repeats this value.
-constexpr Duration kShortLease = std::chrono::seconds(5);
-
-idempotency::IdempotencyPolicy idempotency_policy(const config::RouteSettings& route) {
-    const config::IdempotencySettings& s = *route.idempotency;
-    idempotency::IdempotencyPolicy out;
-    out.window = s.key_window();
-    out.attempt = route.timeout_or_default() + kLateResponseTime;
-    out.in_flight = s.in_flight;
-    out.wait_timeout = std::min(s.wait_timeout, route.timeout_or_default());
-    out.on_unknown = s.on_unknown == config::OnUnknown::kReject ? idempotency::OnUnknown::kReject
-                                                                : idempotency::OnUnknown::kReexecute;
-    if (s.on_unknown == config::OnUnknown::kFence) {
-        out.on_unknown = idempotency::OnUnknown::kFence;
-        out.lease = kShortLease;
-    }
-    if (s.webhook()) out.on_unknown = idempotency::OnUnknown::kRelease;
-    return out;
-}
-
 std::shared_ptr<const RouteIdempotency> route_idempotency(const config::RouteSettings& route,
                                                           const std::vector<config::StoreSettings>& stores,
                                                           const SnapshotParts& parts) {
     auto out = std::make_shared<RouteIdempotency>();
-    out->policy = idempotency_policy(route);
-    out->content_policy = out->policy;
-    out->content_policy.window = route.idempotency->window;
-    out->content_policy.window_from_response = true;
-    out->content_policy.on_unknown = idempotency::OnUnknown::kRelease;
-    out->deduplicated_policy = out->policy;
-    out->deduplicated_policy.on_unknown = idempotency::OnUnknown::kDeduplicated;
-    out->deduplicated_policy.lease = kShortLease;
-
     out->store = parts.store(route.idempotency->store);
-    if (out->store) out->store->longest_window = std::max(out->store->longest_window, out->policy.window);
+    if (out->store)
+        out->store->longest_window = std::max(out->store->longest_window, route.idempotency->key_window());
     const auto store = std::ranges::find(stores, route.idempotency->store, &config::StoreSettings::name);
     require(store != stores.end(), "a route's store is in the settings");
     out->store_is_shared = config::is_shared(store->kind);

@@ -52,9 +52,6 @@ struct ConcurrencyView {
 
 // Holds a route's [route.idempotency] state.
 struct RouteIdempotency {
-    idempotency::IdempotencyPolicy policy;
-    idempotency::IdempotencyPolicy content_policy;       // see IdempotencyKey::from_content
-    idempotency::IdempotencyPolicy deduplicated_policy;  // see KeyPolicy::kDeduplicated
     std::shared_ptr<idempotency::Store> store;
     bool store_is_shared = false;  // Redis or PostgreSQL
     idempotency::ResponseCodec codec;

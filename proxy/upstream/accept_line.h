@@ -15,7 +15,7 @@
 namespace outrider::proxy {
 
 // When a queue moves, this many requests at its front claim their idempotency keys early. Otherwise a busy
-// application would stand idle during each claim (proxy/layers/owner_claim.h).
+// application would stand idle during each claim (filters/idempotency/rules/claim_state.h).
 inline constexpr int kNextInLine = 2;
 
 class AcceptLine {

@@ -45,7 +45,7 @@ KeyFate after_end(const OwnerResponse& response, KeyPolicy policy) {
     // The store would take the status 200 of a failed gRPC call for a success, so the mark alone decides.
     if (fenced && result != response.status && !rejected) return kUnknown;
 
-    if (policy == KeyPolicy::kDeduplicated && result >= 500) return kUnknown;
+    if (result >= 500 && rules_of(policy).on_server_error == PolicyRules::kLeaveUnknown) return kUnknown;
 
     KeyFate done{.state = KeyFate::State::kDone,
                  .replay = KeyFate::Replay::kResponse,

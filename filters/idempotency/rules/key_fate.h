@@ -18,23 +18,14 @@
 // Invariants:
 //   * A key is freed only by proof that nothing was executed, or by a setting.
 //   * A key is done only by the application's own word.
-//
-// This code is pure: it reads no clock and touches no socket.
 #pragma once
 
 #include <cstdint>
 #include <optional>
 
-namespace outrider::idempotency {
+#include "filters/idempotency/rules/key_policy.h"
 
-// Names the promise for one request's key. It follows from the route's settings, and from the key's source.
-enum class KeyPolicy : std::uint8_t {
-    kAtMostOnce,    // the default
-    kFence,         // on_unknown = "fence"
-    kDeduplicated,  // "reexecute", and Request::deduplicated
-    kWebhook,       // mode = "webhook"
-    kContent,       // the request is the key
-};
+namespace outrider::idempotency {
 
 // Holds what is known so far about the response to a key's owner.
 struct OwnerResponse {

@@ -30,7 +30,7 @@ ClaimResult evaluate(const KeyState& key, KeyPhase phase, const Arrival& arrival
     if (phase == KeyPhase::kInFlight) return evaluate_in_flight(arrival, policy);
     if (phase == KeyPhase::kUnknown) {
         // The re-execution waits for the end of the earlier attempt.
-        if (policy.on_unknown == OnUnknown::kReexecute)
+        if (policy.on_lost_owner == OnLostOwner::kReexecute)
             return evaluate_in_flight(arrival, policy, key.attempt_end);
         return OutcomeUnknown{.why = why_unknown(key),
                               .until = key.expires,
@@ -99,8 +99,8 @@ bool would_forward(const KeyState& key, const Arrival& arrival, const Idempotenc
     const KeyPhase phase = phase_at(key, arrival.now);
     if (phase == KeyPhase::kAbsent) return true;
     if (phase != KeyPhase::kUnknown || !same_request(key, arrival.request)) return false;
-    return policy.on_unknown == OnUnknown::kDeduplicated ||
-           (policy.on_unknown == OnUnknown::kReexecute && arrival.now >= key.attempt_end);
+    return policy.on_lost_owner == OnLostOwner::kDeduplicated ||
+           (policy.on_lost_owner == OnLostOwner::kReexecute && arrival.now >= key.attempt_end);
 }
 
 ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy, Generation next) {
@@ -114,12 +114,13 @@ ArrivalStep arrive(KeyState& key, const Arrival& arrival, const IdempotencyPolic
     const Instant attempt_end = arrival.now + policy.attempt;
     const Instant window_start = policy.window_from_response ? attempt_end : arrival.now;
     const Instant window_end = std::max(window_start + policy.window, attempt_end);
-    const bool ends_with_attempt = policy.on_unknown == OnUnknown::kRelease || policy.window_from_response;
+    const bool ends_with_attempt =
+        policy.on_lost_owner == OnLostOwner::kRelease || policy.window_from_response;
 
     key = KeyState{.phase = KeyPhase::kInFlight,
                    .why = reexecution ? why_unknown(key) : UnknownReason{},
                    .reexecution = reexecution,
-                   .overlaps = policy.on_unknown == OnUnknown::kDeduplicated,
+                   .overlaps = policy.on_lost_owner == OnLostOwner::kDeduplicated,
                    .reported = false,
                    .rejected = false,
                    .of_person = arrival.request.person.has_value(),

@@ -19,7 +19,7 @@
 //   attempt_end  says how long the application may be at work, even if the owner is lost. It is fixed with
 //                the claim; only a release, or a response with window_from_response, brings it forward.
 //   expires      ends the window, which counts from the claim: "remembered for `window` after the first
-//                request". With OnUnknown::kRelease a key expires at attempt_end, unless it is done.
+//                request". With OnLostOwner::kRelease a key expires at attempt_end, unless it is done.
 //                With window_from_response the same holds, and the window counts from the response.
 //
 // The generation says whether another request has taken over. So a response after the lease is still recorded
@@ -64,7 +64,7 @@ namespace outrider::idempotency {
 // ---- Policy of a route ------------------------------------------------------------------------------------
 
 // Says what becomes of a key whose owner reported no response.
-enum class OnUnknown : std::uint8_t {
+enum class OnLostOwner : std::uint8_t {
     // Duplicates get OutcomeUnknown until the key expires, or an operator resolves it.
     kReject,
     // The first duplicate from attempt_end on is executed again.
@@ -93,7 +93,7 @@ struct IdempotencyPolicy {
     InFlightPolicy in_flight = InFlightPolicy::kWait;
     Duration wait_timeout = std::chrono::seconds(10);
 
-    OnUnknown on_unknown = OnUnknown::kReject;
+    OnLostOwner on_lost_owner = OnLostOwner::kReject;
 
     // If true, the window counts from the recorded response. A key that is not done expires at attempt_end.
     bool window_from_response = false;
@@ -240,7 +240,7 @@ struct Forward {
     // An earlier execution may have taken effect.
     bool reexecution = false;
 
-    // With OnUnknown::kFence, this is the value of the Outrider-Claim field. Otherwise it is empty.
+    // With OnLostOwner::kFence, this is the value of the Outrider-Claim field. Otherwise it is empty.
     std::string fence{};
 };
 

@@ -15,7 +15,7 @@ using enum OwnerEvent;
 using enum KeyPolicy;
 using State = KeyFate::State;
 
-constexpr KeyPolicy kPolicies[] = {kAtMostOnce, kFence, kDeduplicated, kWebhook, kContent};
+constexpr KeyPolicy kPolicies[] = {kAtMostOnce, kReexecute, kFence, kDeduplicated, kWebhook, kContent};
 
 struct Case {
     OwnerEvent event;
@@ -106,6 +106,15 @@ TEST(KeyFate, ARedirectBindsOnlyItsOwnCredentialsIfAMarkCanOverruleThat) {
     EXPECT_TRUE(fate_of(kEnd, {.status = 302}, kFence)->rejected);
     EXPECT_EQ(fate_of(kEnd, {.status = 302}, kAtMostOnce),
               (KeyFate{.state = State::kDone, .replay = KeyFate::Replay::kResponse, .status = 302}));
+}
+
+TEST(KeyFate, AServerErrorEndsAsTheTableOfPoliciesSays) {
+    for (const KeyPolicy policy : kPolicies) {
+        // Request::not_executed() is true for each error of a webhook.
+        const State state = fate_of(kEnd, {.status = 500, .not_executed = policy == kWebhook}, policy)->state;
+        EXPECT_EQ(state == State::kFreed, rules_of(policy).on_server_error == PolicyRules::kFreeKey);
+        EXPECT_EQ(state == State::kUnknown, rules_of(policy).on_server_error == PolicyRules::kLeaveUnknown);
+    }
 }
 
 TEST(KeyFate, NoServerErrorOfADeduplicatingUpstreamIsStored) {

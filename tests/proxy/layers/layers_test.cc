@@ -15,9 +15,9 @@
 
 #include "base/metrics/metrics.h"
 #include "base/random.h"
+#include "filters/idempotency/rules/claim_state.h"
 #include "proxy/layers/batch_layer.h"
 #include "proxy/layers/idempotency_layer.h"
-#include "proxy/layers/owner_claim.h"
 #include "proxy/server/worker.h"
 #include "tests/base/draw.h"
 
@@ -41,7 +41,7 @@ class Upstream::Response final : public ResponseSource {
         : ResponseSource(from->loop(), to), request(from), upstream_(upstream) {}
     void start() override {
         ++upstream_.started;
-        if (upstream_.started % 8 == 0) waits_until = loop().now() + OwnerClaim::kUnsentHoldMax;
+        if (upstream_.started % 8 == 0) waits_until = loop().now() + idempotency::kUnsentHoldMax;
         upstream_.running.push_back(this);
     }
     void resume_sending() override { awaits_claim = false; }

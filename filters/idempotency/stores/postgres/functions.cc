@@ -74,17 +74,17 @@ constexpr const char* kSettleFencedSql =
     "AS settled (result) WHERE CASE WHEN result = 'flushed' THEN true ELSE set_config('synchronous_commit', "
     "coalesce(nullif(set_config('synchronous_commit', NULL, true), 'off'), 'on'), true) IS NOT NULL END";
 
-std::string_view sql_name_of(OnUnknown policy) {
+std::string_view sql_name_of(OnLostOwner policy) {
     switch (policy) {
-        case OnUnknown::kReject:
+        case OnLostOwner::kReject:
             return "reject";
-        case OnUnknown::kReexecute:
+        case OnLostOwner::kReexecute:
             return "reexecute";
-        case OnUnknown::kDeduplicated:
+        case OnLostOwner::kDeduplicated:
             return "deduplicated";
-        case OnUnknown::kRelease:
+        case OnLostOwner::kRelease:
             return "release";
-        case OnUnknown::kFence:
+        case OnLostOwner::kFence:
             return "fence";
     }
     return {};
@@ -132,11 +132,11 @@ Statement call_claim(const Claim& claim) {
     // outrider.mark() fails, and so does its transaction. If that transaction commits, it flushes the claim
     // too.
     Statement statement(request.person ? kClaimContentSql : kClaimSql,
-                        claim.policy.on_unknown == OnUnknown::kFence ? Flush::kNo : Flush::kYes);
+                        claim.policy.on_lost_owner == OnLostOwner::kFence ? Flush::kNo : Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value).about(request.label.key);
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
-    statement.bytes(sql_name_of(claim.policy.on_unknown));
+    statement.bytes(sql_name_of(claim.policy.on_lost_owner));
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
     statement.boolean(claim.policy.window_from_response).go_last();
     if (request.person) statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
@@ -193,8 +193,8 @@ Statement call_settle(const Settlement& settlement) {
     const auto* const completed = std::get_if<Completed>(&settlement.report);
     const Completion completion = completed != nullptr ? completed->completion : Completion{};
 
-    Statement statement = policy.on_unknown == OnUnknown::kFence ? Statement(kSettleFencedSql)
-                                                                 : Statement(kSettleSql, Flush::kYes);
+    Statement statement = policy.on_lost_owner == OnLostOwner::kFence ? Statement(kSettleFencedSql)
+                                                                      : Statement(kSettleSql, Flush::kYes);
     statement.bytes(request.key.raw())
         .bigint(settlement.claim.token.value)
         .bigint(settlement.generation.value);
@@ -211,7 +211,8 @@ Statement call_settle(const Settlement& settlement) {
                                      ? policy.window
                                      : std::max(policy.window, policy.attempt) - settlement.age;
     // A NULL for on_unknown keeps the server from restoring a person's lost claim.
-    statement.optional_bytes(request.person ? std::nullopt : std::optional(sql_name_of(policy.on_unknown)));
+    statement.optional_bytes(request.person ? std::nullopt
+                                            : std::optional(sql_name_of(policy.on_lost_owner)));
     statement.micros(window_left).about(request.label.key);
     return statement;
 }

@@ -237,7 +237,7 @@ RedisTransaction::Step RedisTransaction::release() {
     const bool was_absent = key_is_absent();
     // A renewal that is in doubt must not restore the claim afterwards.
     if (input_.again) write(kVoid, std::string(kVoidRemoved), claimed_key().window_end + age_);
-    key_.overlaps = input_.claim.policy.on_unknown == OnUnknown::kDeduplicated;
+    key_.overlaps = input_.claim.policy.on_lost_owner == OnLostOwner::kDeduplicated;
     const Settled settled = released(key_, owner(), kRedisNow).settled;
     if (settled != Settled::kTooLate) return write_key(SettleReply(settled));
     if (!input_.again) return SettleReply(settled);

@@ -184,7 +184,7 @@ void WaitingDuplicates::on_poll_reply(const PendingClaimRef& pending, const Clai
         std::vector<PendingClaimRef> all;
         for (const PendingClaimRef& each : queue->waiters) {
             if (each->request.duplicates(pending->request) &&
-                each->policy.on_unknown == pending->policy.on_unknown)
+                each->policy.on_lost_owner == pending->policy.on_lost_owner)
                 all.push_back(each);
         }
         for (const PendingClaimRef& each : all)

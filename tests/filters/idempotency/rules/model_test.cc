@@ -142,13 +142,14 @@ class World {
     };
 
     static IdempotencyPolicy policy_of(std::uint64_t key) {
-        constexpr OnUnknown kOnUnknown[] = {OnUnknown::kReject, OnUnknown::kReexecute, OnUnknown::kRelease};
+        constexpr OnLostOwner kOnLostOwner[] = {OnLostOwner::kReject, OnLostOwner::kReexecute,
+                                                OnLostOwner::kRelease};
         return {.window = 60s,
                 .attempt = 12s,
                 .lease = 5s,
                 .in_flight = (key & 1) != 0 ? InFlightPolicy::kConflict : InFlightPolicy::kWait,
                 .wait_timeout = 8s,
-                .on_unknown = kOnUnknown[key % 3]};
+                .on_lost_owner = kOnLostOwner[key % 3]};
     }
 
     // A process has its own monotonic clock, the wall clock is common.
@@ -205,7 +206,7 @@ class World {
         Pending pending{std::move(effects.persist), id, std::nullopt, client.key, 0};
         if (const Forward* forward = std::get_if<Forward>(&effects.result)) {
             EXPECT_TRUE(pending.persist.has_value());
-            EXPECT_TRUE(!forward->reexecution || key.policy.on_unknown == OnUnknown::kReexecute);
+            EXPECT_TRUE(!forward->reexecution || key.policy.on_lost_owner == OnLostOwner::kReexecute);
             pending.forward = *forward;
             claimed_[forward->owner.generation.value] = Instant{time_};
         } else if (const Wait* wait = std::get_if<Wait>(&effects.result)) {
@@ -341,7 +342,7 @@ class World {
         key.attempt_end = claimed + key.policy.attempt;
         // With kRelease, only a durable response binds the key for its window.
         key.window_end =
-            key.policy.on_unknown == OnUnknown::kRelease ? key.attempt_end : claimed + key.policy.window;
+            key.policy.on_lost_owner == OnLostOwner::kRelease ? key.attempt_end : claimed + key.policy.window;
         exchange.body = std::to_string(key.number) + "#" + std::to_string(seen_.executed);
     }
 

@@ -99,7 +99,7 @@ TEST_F(Operations, ARejectionBindsOnlyItsOwnCredentials) {
 }
 
 TEST_F(Operations, OnlyItsOwnCredentialsExecuteAnUnknownKeyAgain) {
-    policy_.on_unknown = OnUnknown::kReexecute;
+    policy_.on_lost_owner = OnLostOwner::kReexecute;
     ASSERT_TRUE(gets<Forward>(from("alice")));
     restart();
     now_ += 30s;

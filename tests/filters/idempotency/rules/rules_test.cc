@@ -67,7 +67,7 @@ struct IdempotencyCase : testing::Test {
                              .lease = 30s,
                              .in_flight = InFlightPolicy::kWait,
                              .wait_timeout = 10s,
-                             .on_unknown = OnUnknown::kReject};
+                             .on_lost_owner = OnLostOwner::kReject};
     KeyState key;
     std::uint64_t arrivals = 0;
     Owner owner;  // of the last Forward
@@ -168,8 +168,8 @@ TEST_F(IdempotencyCase, AnotherPayloadIsAMismatchInEveryState) {
     complete_too_large(owner, 2s, 200);
     EXPECT_EQ(arrive_at(3s, 2), "422");
 
-    for (const OnUnknown on_unknown : {OnUnknown::kReject, OnUnknown::kReexecute}) {
-        policy.on_unknown = on_unknown;
+    for (const OnLostOwner on_lost_owner : {OnLostOwner::kReject, OnLostOwner::kReexecute}) {
+        policy.on_lost_owner = on_lost_owner;
         key = in_flight;
         EXPECT_EQ(arrive_at(31s, 2), "422");
         abort_at(owner, 2s);
@@ -286,7 +286,7 @@ TEST_F(IdempotencyCase, NotExecutedWaitsForTheEndOfTheAttempt) {
 
 TEST_F(IdempotencyCase, ExecutedMakesAKeyDoneAtOnceAndOnlyALateResponseChangesIt) {
     policy.lease = 5s;
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     arrive_at(0s);
     EXPECT_EQ(executed(5s), Resolved::kResolved);
     EXPECT_FALSE(renew(owner, 6s));
@@ -302,7 +302,7 @@ TEST_F(IdempotencyCase, ExecutedMakesAKeyDoneAtOnceAndOnlyALateResponseChangesIt
 
 // "… reexecute = the next duplicate runs"
 TEST_F(IdempotencyCase, WithReexecuteTheNextDuplicateRunsAtTheEndOfTheAttempt) {
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     arrive_at(0s);
     abort_at(owner, 1s);
     EXPECT_EQ(arrive_at(2s), "wait 12000");
@@ -318,7 +318,7 @@ TEST_F(IdempotencyCase, WithReexecuteTheNextDuplicateRunsAtTheEndOfTheAttempt) {
 }
 
 TEST_F(IdempotencyCase, AReexecutionThatNeverLeftIsUnknownAgainAndDelaysNoOther) {
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     arrive_at(0s);
     abort_at(owner, 1s);
     arrive_at(32s);
@@ -326,12 +326,12 @@ TEST_F(IdempotencyCase, AReexecutionThatNeverLeftIsUnknownAgainAndDelaysNoOther)
     EXPECT_EQ(written, Write::kState);
     EXPECT_EQ(arrive_at(34s), "reexecute 3");
     release(owner, 35s);
-    policy.on_unknown = OnUnknown::kReject;
+    policy.on_lost_owner = OnLostOwner::kReject;
     EXPECT_EQ(arrive_at(36s), "409 unknown: cut");
 }
 
 TEST_F(IdempotencyCase, OnlyADeduplicatedRetryRunsBeforeTheEndOfTheAttempt) {
-    policy.on_unknown = OnUnknown::kDeduplicated;
+    policy.on_lost_owner = OnLostOwner::kDeduplicated;
     arrive_at(0s);
     EXPECT_EQ(arrive_at(1s), "wait 11000");
     abort_at(owner, 1s);
@@ -340,12 +340,12 @@ TEST_F(IdempotencyCase, OnlyADeduplicatedRetryRunsBeforeTheEndOfTheAttempt) {
     // The first attempt may still run, although the second was never sent.
     EXPECT_EQ(release(owner, 3s), "released");
     EXPECT_EQ(resolve(key, Resolution::kNotExecuted, t0 + 4s), Resolved::kTooEarly);
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     EXPECT_EQ(arrive_at(4s), "wait 14000");
 }
 
 TEST_F(IdempotencyCase, WithReleaseOnlyADoneKeyOutlivesItsAttempt) {
-    policy.on_unknown = OnUnknown::kRelease;
+    policy.on_lost_owner = OnLostOwner::kRelease;
     arrive_at(0s);
     const KeyState in_flight = key;
     EXPECT_EQ(arrive_at(30s), "forward 2");
@@ -411,13 +411,13 @@ TEST_F(IdempotencyCase, WhenItsLeaseHasPassedAKeyIsUnknown) {
     EXPECT_FALSE(lapse(key, t0 + 30s));
     EXPECT_EQ(key.phase, KeyPhase::kUnknown);
     EXPECT_EQ(arrive_at(30s), "409 unknown: lease");
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     EXPECT_EQ(arrive_at(30s), "reexecute 5");
 }
 
 // "a late owner whose lease has passed cannot overwrite (generation compare)"
 TEST_F(IdempotencyCase, ALateOwnerCannotOverwrite) {
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     arrive_at(0s);
     const Owner late = owner;
     EXPECT_EQ(arrive_at(30s), "reexecute 2");
@@ -485,7 +485,7 @@ TEST_F(IdempotencyCase, AResponseThatIsTooLargeIsDoneButNotReplayable) {
     EXPECT_EQ(complete_too_large(owner, 1s, 207), "recorded without response");
     EXPECT_EQ(written, Write::kState);
     EXPECT_EQ(arrive_at(2s), "409 done 207");
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     EXPECT_EQ(arrive_at(1h - 1ns), "409 done 207");
     EXPECT_EQ(arrive_at(1h), "forward 4");
 }

@@ -242,7 +242,7 @@ TEST_F(IdempotencyTableCase, AResponseWithoutRoomIsNotKeptButItsKeyIs) {
 }
 
 TEST_F(IdempotencyTableCase, AReexecutionNeedsRoomForItsResponseToo) {
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     IdempotencyTable table(limits_for(2, 1000), kAnchor, 1);
     table.aborted(digest_of(1), claim(table, 1, t0), t0);
     finish(table, 2, claim(table, 2, t0), 1500, t0);
@@ -309,7 +309,7 @@ TEST_F(IdempotencyTableCase, BytesStayWithinTheBoundWhateverComes) {
         const std::uint64_t key = random.below(200);
         label.key.assign(random.below(300), 'k');
         policy.lease = std::chrono::seconds(1 + random.below(30));
-        policy.on_unknown = random.below(2) == 0 ? OnUnknown::kReject : OnUnknown::kReexecute;
+        policy.on_lost_owner = random.below(2) == 0 ? OnLostOwner::kReject : OnLostOwner::kReexecute;
         const ArrivalEffects effects = arrive(table, key, now);
         if (const Forward* forward = std::get_if<Forward>(&effects.result)) {
             owners.emplace_back(key, forward->owner);
@@ -363,7 +363,7 @@ TEST_F(IdempotencyTableCase, TheIndexOfUnknownKeysFollowsEveryChange) {
     finish(table, 2, owners[2], 1, t0 + 25s);
     table.resolve(digest_of(3), Resolution::kExecuted, t0 + 25s);
     free_key(table, 4, t0 + 30s);
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     claim(table, 5, t0 + 30s);
     EXPECT_THAT(unknown(), ElementsAre(digest_of(0)));
     table.advance(t0 + 2h, 100);
@@ -438,7 +438,7 @@ TEST_F(IdempotencyTableCase, KeysAreVisitedFromTheOldestPositionOn) {
 }
 
 TEST_F(IdempotencyTableCase, OfAReexecutedKeyTheOldRecordIsNeededUntilTheNewClaimIsDurable) {
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     IdempotencyTable table({}, kAnchor, 1);
     const Owner first = claim(table, 1, t0);
     table.located(digest_of(1), first.generation, 10);
@@ -451,7 +451,7 @@ TEST_F(IdempotencyTableCase, OfAReexecutedKeyTheOldRecordIsNeededUntilTheNewClai
 }
 
 TEST_F(IdempotencyTableCase, ARestartRebuildsTheTableFromTheLog) {
-    policy.on_unknown = OnUnknown::kReexecute;
+    policy.on_lost_owner = OnLostOwner::kReexecute;
     IdempotencyTable before({}, kAnchor, 1);
     std::vector<Record> log;
     const auto keep = [&](const auto& effects) {
@@ -483,7 +483,7 @@ TEST_F(IdempotencyTableCase, ARestartRebuildsTheTableFromTheLog) {
     EXPECT_EQ(after.oldest()->position, 105u);  // the claim of 6
     EXPECT_EQ(std::get<Replay>(arrive(after, 1, later).result).response->body, "xxxxx");
     EXPECT_EQ(std::get<Conflict>(arrive(after, 2, later).result).status, 202);
-    policy.on_unknown = OnUnknown::kReject;
+    policy.on_lost_owner = OnLostOwner::kReject;
     EXPECT_EQ(std::get<OutcomeUnknown>(arrive(after, 4, later).result).why, UnknownReason::kRestart);
     EXPECT_EQ(std::get<OutcomeUnknown>(arrive(after, 6, later).result).why, UnknownReason::kRestart);
     const Forward fresh = std::get<Forward>(arrive(after, 3, later).result);

@@ -299,7 +299,7 @@ TEST_F(LocalEngineTest, AMillionExpiriesDoNotStopService) {
 }
 
 TEST_F(LocalEngineTest, TheEndOfAnAttemptHoldsAfterAPowerFailure) {
-    store_.policy.on_unknown = OnUnknown::kReexecute;
+    store_.policy.on_lost_owner = OnLostOwner::kReexecute;
     store_.policy.in_flight = InFlightPolicy::kConflict;
     start();
     claim(1);
@@ -322,7 +322,7 @@ TEST_F(LocalEngineTest, TheEndOfAnAttemptHoldsAfterAPowerFailure) {
 TEST_F(LocalEngineTest, ResolutionsSurviveAPowerFailure) {
     start();
     claim(1);
-    store_.policy.on_unknown = OnUnknown::kRelease;
+    store_.policy.on_lost_owner = OnLostOwner::kRelease;
     claim(2);
     restart();
     EXPECT_EQ(resolve(2, Resolution::kExecuted).value(), Resolved::kResolved);

@@ -329,7 +329,7 @@ TEST_F(LocalRoundsTest, InspectReportsTheKeyState) {
 }
 
 TEST_F(LocalRoundsTest, AReexecutionIsParkedUntilTheEndOfTheAttempt) {
-    policy_.on_unknown = OnUnknown::kReexecute;
+    policy_.on_lost_owner = OnLostOwner::kReexecute;
     tell(0, 1, claim(0, 1), Aborted{});
     ask(1, 1);
     commit();
@@ -343,7 +343,7 @@ TEST_F(LocalRoundsTest, AReexecutionIsParkedUntilTheEndOfTheAttempt) {
 }
 
 TEST_F(LocalRoundsTest, AResolutionWakesAParkedReexecution) {
-    policy_.on_unknown = OnUnknown::kReexecute;
+    policy_.on_lost_owner = OnLostOwner::kReexecute;
     tell(0, 1, claim(0, 1), Aborted{});
     ask(1, 1);
     commit();

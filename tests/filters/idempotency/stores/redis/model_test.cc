@@ -164,8 +164,8 @@ class Comparison {
             .lease = std::chrono::seconds(random_.below(4) == 0 ? 30 : 5),
             .in_flight = InFlightPolicy::kWait,
             .wait_timeout = std::chrono::hours(1),
-            .on_unknown = std::array{OnUnknown::kReject, OnUnknown::kReexecute, OnUnknown::kRelease,
-                                     OnUnknown::kDeduplicated}[random_.below(4)],
+            .on_lost_owner = std::array{OnLostOwner::kReject, OnLostOwner::kReexecute, OnLostOwner::kRelease,
+                                        OnLostOwner::kDeduplicated}[random_.below(4)],
             .window_from_response = random_.below(4) == 0};
         const OwnerToken token{random_.next()};
         const ArrivalEffects expected = table_.arrive({request, token, now_, now_}, policy);

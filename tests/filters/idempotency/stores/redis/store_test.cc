@@ -68,7 +68,7 @@ TEST(RedisStore, WhatWasReleasedRunsAgainAndWhatWasCutIsUnknown) {
     worker.settle(b, "k", Aborted{});
     EXPECT_EQ(b.settled, Settled::kUnknown);
     EXPECT_NE(worker.asked(c, "k").as<OutcomeUnknown>(), nullptr);
-    worker.asked(d, "k", {.in_flight = InFlightPolicy::kConflict, .on_unknown = OnUnknown::kReexecute});
+    worker.asked(d, "k", {.in_flight = InFlightPolicy::kConflict, .on_lost_owner = OnLostOwner::kReexecute});
     EXPECT_NE(d.as<Conflict>(), nullptr) << "the application may still be at work";
 }
 
@@ -78,7 +78,7 @@ TEST(RedisStore, AReexecutionWaitsForTheEndOfTheAttempt) {
     TestCall cut, retry;
     const std::string key = own_briefly(worker, cut, {.attempt = 200ms});
     worker.settle(cut, key, Aborted{});
-    const auto* again = worker.asked(retry, key, {.on_unknown = OnUnknown::kReexecute}).as<Forward>();
+    const auto* again = worker.asked(retry, key, {.on_lost_owner = OnLostOwner::kReexecute}).as<Forward>();
     ASSERT_NE(again, nullptr);
     EXPECT_TRUE(again->reexecution);
     EXPECT_GE(uv::read_clock(), cut.as<Forward>()->attempt_end);
@@ -87,7 +87,7 @@ TEST(RedisStore, AReexecutionWaitsForTheEndOfTheAttempt) {
 TEST(RedisStore, AFormerOwnerChangesNothing) {
     const RedisServer server;
     Worker worker(settings_for(server));
-    const IdempotencyPolicy brief{.attempt = 5ms, .on_unknown = OnUnknown::kReexecute};
+    const IdempotencyPolicy brief{.attempt = 5ms, .on_lost_owner = OnLostOwner::kReexecute};
     TestCall a, b, c;
     const std::string key = own_briefly(worker, a, brief);
     while (b.as<Forward>() == nullptr) {

@@ -1,0 +1,42 @@
+// Derives what a route's settings mean for one request's idempotency key. The route must have keys.
+#pragma once
+
+#include <algorithm>
+
+#include "config/settings/route.h"
+#include "filters/idempotency/rules/key_policy.h"
+
+namespace outrider::proxy {
+
+struct KeyTraits {
+    bool from_content = false;  // the request is the key
+    bool deduplicated = false;  // see Request::deduplicated
+};
+
+inline idempotency::KeyPolicy key_policy_of(const config::RouteSettings& route, KeyTraits key) {
+    using enum idempotency::KeyPolicy;
+    const config::IdempotencySettings& keys = *route.idempotency;
+    if (key.from_content) return kContent;
+    if (keys.webhook()) return kWebhook;
+    if (keys.on_unknown == config::OnUnknown::kFence) return kFence;
+    if (keys.on_unknown == config::OnUnknown::kReject) return kAtMostOnce;
+    return key.deduplicated ? kDeduplicated : kReexecute;
+}
+
+// Joins the rules of `policy` with the route's times, for the store.
+inline idempotency::IdempotencyPolicy claim_terms(const config::RouteSettings& route,
+                                                  idempotency::KeyPolicy policy) {
+    // An owner awaits its response for this long after the route's timeout.
+    constexpr Duration kLateResponseTime = std::chrono::seconds(60);
+    const config::IdempotencySettings& keys = *route.idempotency;
+    const bool from_content = policy == idempotency::KeyPolicy::kContent;
+    return {.window = from_content ? keys.window : keys.key_window(),
+            .attempt = route.timeout_or_default() + kLateResponseTime,
+            .lease = rules_of(policy).lease,
+            .in_flight = keys.in_flight,
+            .wait_timeout = std::min(keys.wait_timeout, route.timeout_or_default()),
+            .on_lost_owner = rules_of(policy).on_lost_owner,
+            .window_from_response = from_content};
+}
+
+}  // namespace outrider::proxy
