@@ -16,6 +16,7 @@ using Words = std::vector<std::string>;
 
 constexpr const char* kKeys = "idempotency";
 constexpr const char* kGuard = "leader_guard";
+constexpr const char* kDeduplicates = "upstream_deduplicates";
 
 bool has(const Value& table, std::string_view key) {
     return config::member_named(table, key) != nullptr;
@@ -106,17 +107,24 @@ std::string mode_of(const Value& keys) {
 
 // A table that names its store is complete. A route with its own mode could not use a setting such as
 // `fence`.
-void inherit_keys(Value& route, const Value& keys) {
+void inherit_keys(Value& route, const Value& keys, const Value& app) {
     const bool needs_keys = has(route, kKeys) || (takes_writes(route) && takes_keyed_methods(route, keys));
     if (!needs_keys || !has(keys, "store") || has(get(route, kKeys), "store")) return;
     Value& own = set_default(route, kKeys, {});
     const bool has_own_mode = has(own, "mode") && mode_of(own) != mode_of(keys);
     const bool has_own_source = has(own, "header") || has(own, "key");
+    const bool inherits_reexecute =
+        !has_own_mode && !has(own, "on_unknown") && get(keys, "on_unknown").string == "reexecute";
     for (const Member& setting : keys.members) {
         if (has_own_source && (setting.key == "header" || setting.key == "key")) continue;
         if (!has_own_mode || setting.key == "store" || setting.key == "namespace")
             set_default(own, setting.key, setting.value);
     }
+
+    // Together, these two settings describe a unique index. That index may not cover a key from another
+    // source.
+    if (inherits_reexecute && !has_own_source && has(app, kDeduplicates))
+        set_default(route, kDeduplicates, get(app, kDeduplicates));
 }
 
 // Routes that differ in listener, clusters or match.headers must each name a namespace. The empty name means
@@ -141,7 +149,7 @@ OptOuts inherit(Value& merged, const Value& written, const config::HostPort& app
         if (erase_if_false(route, kGuard)) opt_outs.guard.insert(i);
         if (!leads_to_application(merged, route, application)) continue;
 
-        if (!opt_outs.keys.contains(i)) inherit_keys(route, keys_to_inherit(route, app, written_app));
+        if (!opt_outs.keys.contains(i)) inherit_keys(route, keys_to_inherit(route, app, written_app), app);
         if (!opt_outs.guard.contains(i) && has(written_app, kGuard) && takes_writes(route))
             set_default(route, kGuard, get(written_app, kGuard));
         if (has(route, kKeys)) keyed.push_back(&route);

@@ -131,6 +131,24 @@ TEST(InjectChanges, ChangedKeysOfAppAreInheritedWithinItsPaths) {
     }
 }
 
+TEST(InjectChanges, ARouteThatInheritsReexecuteAlsoInheritsUpstreamDeduplicates) {
+    const std::string app = "\n[[route]]\nname = 'app'\nidempotency.on_unknown = 'reexecute'\n";
+    const auto deduplicates = [&](const std::string& own,
+                                  const std::string& of_app = "upstream_deduplicates = true") {
+        return Output(shop(), changing(new_route("pay") + own + app + of_app))
+            .settings.routes.at(0)
+            .upstream_deduplicates;
+    };
+    EXPECT_TRUE(deduplicates("timeout = '30s'"));
+    EXPECT_TRUE(deduplicates("idempotency.window = '48h'"));
+    EXPECT_FALSE(deduplicates("", ""));
+    EXPECT_FALSE(deduplicates("", "upstream_deduplicates = true\nmatch.path = '/app'"));
+    for (const char* own :
+         {"upstream_deduplicates = false", "idempotency = false", "idempotency.on_unknown = 'reject'",
+          "idempotency.store = 'keys'", "idempotency.mode = 'webhook'", "idempotency.header = 'X-Key'"})
+        EXPECT_FALSE(deduplicates(own)) << own;
+}
+
 TEST(InjectChanges, ARoutesOwnSourceOfKeysReplacesThatOfApp) {
     const std::string app = "[[route]]\nname = 'app'\nidempotency.header = 'X-Key'\n";
     const Output out(shop(), changing(app + new_route("pay") + "idempotency.key = ['json:/id']"));
