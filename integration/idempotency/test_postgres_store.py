@@ -2,15 +2,17 @@
 
 test_postgres_store_slow.py has the faults that take seconds.
 """
+import concurrent.futures
 import contextlib
 import pathlib
 import tarfile
+import threading
 
 import pytest
 
 from harness.clock import DEADLINE
 from harness.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
-from harness.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query
+from harness.postgres import MISSING, PASSWORD, SCHEMA, PgBouncer, Postgres, query
 from harness.postgres_store import SESSIONS, assert_refuses, assert_works, post_all, rows_of, sidecar_on
 from harness.resilience import Gate, echo, resets
 from harness.sidecar import wait_until
@@ -150,6 +152,11 @@ def marks(server, then=echo):
     return script
 
 
+def install_schema_of_0_5(server):
+    with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.5.tar.gz") as archive:
+        server.sql("DROP SCHEMA outrider CASCADE;" + archive.extractfile("./postgres").read().decode())
+
+
 def note_level_of_report(server, key):
     on_each_write(server, f"IF NEW.state = 'done' AND NEW.client_key = '{key}' "
                           f"THEN {NOTE_COMMIT_LEVEL}; END IF", deferred=True)
@@ -160,8 +167,7 @@ def note_level_of_report(server, key):
     (False, "on.bare", "on"), (True, "on.response", "on")])
 def test_a_report_is_flushed_unless_its_mark_has_flushed_a_response(server, old_schema, mark, level):
     if old_schema:
-        with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.5.tar.gz") as archive:
-            server.sql("DROP SCHEMA outrider CASCADE;" + archive.extractfile("./postgres").read().decode())
+        install_schema_of_0_5(server)
     note_level_of_report(server, f"{mark}.a")
     with sidecar_on(server.url(), marks(server), {"on_unknown": "fence"}) as sidecar:
         assert post(sidecar, f"{mark}.a").status == 200
@@ -192,6 +198,69 @@ def test_one_report_that_needs_a_flush_flushes_its_whole_batch(server):
     assert server.sql("SELECT value FROM outrider.seen") == [("on",)]
 
 
+def test_a_direct_connection_prepares_a_statement_once_and_again_after_its_session_was_reset(server):
+    on_each_write(server, """
+        INSERT INTO outrider.seen SELECT prepare_time, current_setting('statement_timeout')
+            FROM pg_prepared_statements WHERE statement ~ 'outrider.claim';
+        IF NEW.client_key = 'reset' AND NEW.state = 'done' THEN DEALLOCATE ALL; RESET ALL; END IF""")
+    with sidecar_on(server.url(), store=ONE_BATCH_AT_A_TIME) as sidecar:
+        assert [post(sidecar, key).status for key in ("a", "b", "reset", "c", "d", "e")] == [200] * 6
+    assert server.sql("SELECT count(DISTINCT state), value FROM outrider.seen GROUP BY value") == [(2, "10s")]
+
+
+def statuses_around(change, sidecar):
+    """Four clients pay without a pause, before, during and after `change`."""
+    statuses, enough = [], threading.Event()
+
+    def pay():
+        while not enough.is_set():
+            statuses.append(post(sidecar, f"on.response.{fresh_key()}").status)
+
+    def await_payments():
+        goal = len(statuses) + 20
+        wait_until(lambda: len(statuses) >= goal, DEADLINE, "more payments")
+
+    with concurrent.futures.ThreadPoolExecutor(4) as pool:
+        clients = [pool.submit(pay) for _ in range(4)]
+        try:
+            await_payments()
+            change()
+            await_payments()
+        finally:
+            enough.set()
+    for client in clients:
+        client.result()
+    return statuses
+
+
+@pytest.mark.parametrize("columns", ["OUT novelty integer, OUT result text", "OUT result varchar"],
+                         ids=["new column", "new type"])
+def test_a_change_of_the_claims_result_under_load_fails_no_payment(server, columns):
+    def change_claim():
+        server.sql(f"""
+            ALTER FUNCTION outrider.claim RENAME TO former_claim;
+            {definition.replace("OUT result text", columns)};
+            GRANT EXECUTE ON FUNCTION outrider.claim TO sidecar""")
+
+    ((definition,),) = server.sql("SELECT pg_get_functiondef('outrider.claim'::regproc)")
+    assert "OUT result text" in definition
+    with sidecar_on(server.url()) as sidecar:
+        statuses = statuses_around(change_claim, sidecar)
+        assert statuses == [200] * len(sidecar.app.heads)
+        assert "SQLSTATE" not in sidecar.log(None)
+
+
+def test_an_upgrade_of_the_schema_under_load_fails_no_payment_and_takes_effect(server):
+    install_schema_of_0_5(server)
+    note_level_of_report(server, "on.response.last")
+    with sidecar_on(server.url(), marks(server), {"on_unknown": "fence"}) as sidecar:
+        statuses = statuses_around(lambda: server.sql(SCHEMA.read_text()), sidecar)
+        assert statuses == [200] * len(sidecar.app.heads)
+        assert post(sidecar, "on.response.last").status == 200
+        assert "SQLSTATE" not in sidecar.log(None)
+    assert server.sql("SELECT value FROM outrider.seen") == [("off",)], "only the new schema saves this flush"
+
+
 def test_each_batch_shortens_the_servers_tcp_timers(server):
     on_each_write(server, "INSERT INTO outrider.seen SELECT name, setting FROM pg_settings")
     with sidecar_on(server.url()) as sidecar:
@@ -201,7 +270,8 @@ def test_each_batch_shortens_the_servers_tcp_timers(server):
 
 
 @pytest.mark.parametrize("code, deferred, neighbours", [
-    ("check_violation", False, 200), ("io_error", False, 503), ("check_violation", True, 503)])
+    ("check_violation", False, 200), ("io_error", False, 503), ("check_violation", True, 503),
+    ("feature_not_supported", False, 503)])
 def test_no_request_leaves_on_a_claim_that_an_error_rolled_back(server, code, deferred, neighbours):
     on_each_write(server, f"IF NEW.client_key = 'bad' THEN RAISE {code}; END IF", deferred)
     with sidecar_on(server.url(), store=ONE_BATCH_AT_A_TIME) as sidecar:

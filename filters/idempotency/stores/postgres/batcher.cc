@@ -122,6 +122,7 @@ void Batcher::on_problem(const Problem& problem) {
 }
 
 void Batcher::on_rolled_back(std::vector<Call> calls) {
+    loop_.add_turn_end(*this);
     for (const Call& call : calls)
         queued_bytes_ += call.statement.size();
     queue_.insert(queue_.begin(), std::make_move_iterator(calls.begin()),

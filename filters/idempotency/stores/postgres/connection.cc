@@ -1,7 +1,6 @@
 #include "filters/idempotency/stores/postgres/connection.h"
 
 #include <algorithm>
-#include <array>
 #include <string_view>
 #include <utility>
 
@@ -25,7 +24,8 @@ constexpr Duration kBrokenBatchMin = 2s;
 // after each error. This setting also ends with the transaction.
 constexpr const char* kIsolationSql = "SET transaction_isolation = 'read committed'";
 
-// Reads the schema's version and whether the server is read-only, and makes these settings:
+// Reads the schema's version, whether the server is read-only, and whether a pooler has invented the process
+// id of the login. Without a pooler, all settings but synchronous_commit last for the session:
 //   * Without statement_timeout, each connection that we abandon behind a table lock would keep its process.
 //   * Every level of synchronous_commit but "off" flushes, so the database's choice among those levels stays.
 //   * If our machine vanishes halfway through a batch, only TCP's timers free the locks of the batch's keys.
@@ -33,16 +33,25 @@ constexpr const char* kIsolationSql = "SET transaction_isolation = 'read committ
 //   * Without a generic plan, the server would plan the first five calls of each function in each batch.
 //   * A role may hide warnings, but on_notice() needs them.
 constexpr const char* kSetUpSql =
-    "SELECT outrider.version(), current_setting('transaction_read_only') = 'on', "
-    "set_config('statement_timeout', $1, true), "
+    "SELECT outrider.version(), current_setting('transaction_read_only') = 'on', pooled, "
+    "set_config('statement_timeout', $1, pooled), "
     "set_config('synchronous_commit', CASE WHEN NOT $2 THEN 'off' "
     "ELSE coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on') END, true), "
-    "set_config('tcp_keepalives_idle', '10', true), set_config('tcp_keepalives_interval', '5', true), "
-    "set_config('tcp_user_timeout', '20000', true), set_config('plan_cache_mode', 'force_generic_plan', "
-    "true), set_config('client_min_messages', 'warning', true)";
+    "set_config('tcp_keepalives_idle', '10', pooled), set_config('tcp_keepalives_interval', '5', pooled), "
+    "set_config('tcp_user_timeout', '20000', pooled), "
+    "set_config('plan_cache_mode', 'force_generic_plan', pooled), "
+    "set_config('client_min_messages', 'warning', pooled), "
+    "set_config('default_transaction_isolation', 'read committed', pooled) "
+    "FROM (SELECT pg_backend_pid() <> $3 AS pooled) login";
 
 // Plain SQL cannot raise an error. So a division by zero aborts the batch if the schema has another version.
 constexpr const char* kGuardSql = "SELECT 1 / (outrider.version() = $1)::integer";
+
+// This is the whole preamble of a prepared batch. If it fails, a stateless batch finds out why.
+constexpr const char* kShortPreambleSql =
+    "SELECT 1 / (outrider.version() = $1 AND current_setting('transaction_read_only') = 'off')::integer, "
+    "set_config('synchronous_commit', CASE WHEN NOT $2 THEN 'off' "
+    "ELSE coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on') END, true)";
 
 // A commit that waits for a synchronous standby ignores statement_timeout and its client's departure. If each
 // new connection left such a process behind, the server would soon have no connection for the application.
@@ -51,24 +60,14 @@ constexpr const char* kHungCommitSql =
     "AND usename = session_user AND xact_start < now() - outrider.duration($1) LIMIT 1";
 
 // These locate the results of kSetUpSql within the preamble.
-constexpr std::size_t kSetUpIndex = 1;
+constexpr std::size_t kSetUpIndex = 0;
 constexpr int kVersionColumn = 0;
 constexpr int kReadOnlyColumn = 1;
-
-constexpr std::size_t kPreambleSize = 3;
-
-std::array<Statement, kPreambleSize> preamble(Duration timeout, bool flush) {
-    return {Statement(kIsolationSql),
-            Statement(kSetUpSql).bytes(std::to_string(millis_of(timeout))).boolean(flush),
-            Statement(kGuardSql).integer(kSchemaVersion)};
-}
+constexpr int kPooledColumn = 2;
 
 // Returns the index of the first error, or results.size() if there is none.
 std::size_t first_error(const std::vector<Rows>& results) {
-    const auto is_error = [](const Rows& rows) {
-        const ExecStatusType status = PQresultStatus(rows.raw());
-        return status != PGRES_TUPLES_OK && status != PGRES_COMMAND_OK;
-    };
+    const auto is_error = [](const Rows& rows) { return PQresultStatus(rows.raw()) != PGRES_TUPLES_OK; };
     return static_cast<std::size_t>(std::find_if(results.begin(), results.end(), is_error) - results.begin());
 }
 
@@ -78,6 +77,14 @@ Problem problem_of(std::string_view where, const Rows& error) {
     if (sqlstate == nullptr || message == nullptr)
         return lost_connection_problem(where, PQresultErrorMessage(error.raw()));
     return server_problem(where, sqlstate, message);
+}
+
+// Returns true if a new schema has changed a prepared statement's result, or if that statement is gone.
+bool is_stale_statement(const Rows& error) {
+    constexpr std::string_view kFeatureNotSupported = "0A000";
+    constexpr std::string_view kInvalidStatementName = "26000";
+    const char* const sqlstate = PQresultErrorField(error.raw(), PG_DIAG_SQLSTATE);
+    return sqlstate != nullptr && (sqlstate == kFeatureNotSupported || sqlstate == kInvalidStatementName);
 }
 
 void fail_all(const std::vector<Call>& calls, const Failure& failure) {
@@ -172,6 +179,7 @@ void Connection::close_socket() {
         ::setsockopt(PQsocket(handle_.get()), SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
     }
     handle_.reset();
+    prepared_.reset();
 }
 
 // A server that ends a session sends the reason first, for example a full disk under its log.
@@ -197,20 +205,14 @@ void Connection::send_batch(std::vector<Call> calls) {
     const bool flush = std::ranges::any_of(
         batch.calls, [](const Call& call) { return call.statement.flush() == Flush::kYes; });
 
-    // Grouping equal statements saves work: the server parses the SQL again whenever it differs from the
-    // previous statement's.
+    // Grouping equal statements saves work: a stateless batch parses the SQL again whenever it differs from
+    // the previous statement's.
     std::stable_partition(batch.calls.begin(), batch.calls.end(),
                           [](const Call& call) { return !call.statement.goes_last(); });
 
     PGconn* const connection = handle_.get();
-    bool sent = true;
-    for (const Statement& statement : preamble(settings_.operation_timeout, flush))
-        sent = sent && statement.send(connection, nullptr);
-    const Statement* previous = nullptr;
-    for (const Call& call : batch.calls) {
-        sent = sent && call.statement.send(connection, previous);
-        previous = &call.statement;
-    }
+    batch.prepared = prepared_.has_value();
+    const bool sent = batch.prepared ? send_prepared(flush) : send_stateless(flush);
 
     // The flush request makes the server write before it commits. If we have reset the connection by then,
     // the server rolls back. So a frozen process cannot commit a claim after we have released that claim.
@@ -219,6 +221,32 @@ void Connection::send_batch(std::vector<Call> calls) {
         return;
     }
     flush_output();
+}
+
+bool Connection::send_stateless(bool flush) {
+    PGconn* const connection = handle_.get();
+    Statement set_up(kSetUpSql);
+    set_up.bytes(std::to_string(millis_of(settings_.operation_timeout))).boolean(flush);
+    set_up.integer(static_cast<std::uint32_t>(PQbackendPID(connection)));
+    bool sent = Statement(kIsolationSql).send(connection, nullptr) && set_up.send(connection, nullptr) &&
+                Statement(kGuardSql).integer(kSchemaVersion).send(connection, nullptr);
+
+    const Statement* previous = nullptr;
+    for (const Call& call : batch_->calls) {
+        sent = sent && call.statement.send(connection, previous);
+        previous = &call.statement;
+    }
+    return sent;
+}
+
+bool Connection::send_prepared(bool flush) {
+    PGconn* const connection = handle_.get();
+    // The session may still have statements from before an error.
+    if (prepared_->empty() && !Statement("DEALLOCATE ALL").send(connection, nullptr)) return false;
+
+    const auto send = [&](const Statement& one) { return one.send_prepared(connection, *prepared_); };
+    return send(Statement(kShortPreambleSql).integer(kSchemaVersion).boolean(flush)) &&
+           std::ranges::all_of(batch_->calls, send, &Call::statement);
 }
 
 void Connection::flush_output() {
@@ -264,11 +292,13 @@ void Connection::take_results() {
             finish_batch();
             return;
         }
-        batch_->results.push_back(std::move(result));
+        // Only queries count. So the error of a command or a preparation takes the index of the next query.
+        if (PQresultStatus(result.raw()) != PGRES_COMMAND_OK) batch_->results.push_back(std::move(result));
     }
 }
 
 std::optional<Problem> Connection::preamble_problem() const {
+    if (batch_->prepared) return std::nullopt;
     const std::vector<Rows>& results = batch_->results;
     const std::size_t failed = first_error(results);
     if (failed > kSetUpIndex) {
@@ -277,16 +307,16 @@ std::optional<Problem> Connection::preamble_problem() const {
         if (version != kSchemaVersion) return version_problem(where_, version);
         if (found.boolean(kReadOnlyColumn)) return read_only_problem(where_);
     }
-    if (failed < results.size() && (failed < kPreambleSize || !tested_))
+    if (failed < results.size() && (failed < batch_->preamble_size() || !tested_))
         return problem_of(where_, results[failed]);
-    if (!tested_ && results[kPreambleSize].size() > 0) return hung_commit_problem(where_);
+    if (!tested_ && results[batch_->preamble_size()].size() > 0) return hung_commit_problem(where_);
     return std::nullopt;
 }
 
 void Connection::finish_batch() {
     const std::size_t failed = first_error(batch_->results);
     const bool committed = failed == batch_->results.size();
-    if (committed && batch_->results.size() != kPreambleSize + batch_->calls.size()) {
+    if (committed && batch_->results.size() != batch_->preamble_size() + batch_->calls.size()) {
         disconnect(lost_connection_problem(where_, "the server sent a wrong number of results"),
                    /*in_doubt=*/true);
         return;
@@ -303,6 +333,7 @@ void Connection::finish_batch() {
         roll_back(std::move(batch), failed);
         return;
     }
+    if (!batch.prepared && !batch.results[kSetUpIndex][0].boolean(kPooledColumn)) prepared_.emplace();
     if (!tested_) {
         tested_ = true;
         failures_ = 0;
@@ -313,15 +344,25 @@ void Connection::finish_batch() {
 
     listener_.on_committed();
     for (std::size_t i = 0; i < batch.calls.size(); ++i) {
-        if (batch.calls[i].done) batch.calls[i].done(std::move(batch.results[kPreambleSize + i]));
+        if (batch.calls[i].done) batch.calls[i].done(std::move(batch.results[batch.preamble_size() + i]));
     }
 }
 
 // An error undoes the statements before it too. If the commit itself failed, its error is an extra result.
 void Connection::roll_back(Batch batch, std::size_t failed) {
+    prepared_.reset();
+    const auto run_again = [&] {
+        std::erase_if(batch.calls, [](const Call& call) { return !call.done; });
+        listener_.on_rolled_back(std::move(batch.calls));
+    };
+    if (batch.prepared && (failed < batch.preamble_size() || is_stale_statement(batch.results[failed]))) {
+        run_again();
+        return;
+    }
+
     const Problem problem = problem_of(where_, batch.results[failed]);
     listener_.on_problem(problem);
-    const std::size_t culprit = failed - kPreambleSize;
+    const std::size_t culprit = failed - batch.preamble_size();
     if (problem.kind != Problem::Kind::kStatement || culprit >= batch.calls.size()) {
         fail_all(batch.calls, {.problem = problem, .in_doubt = false});
         return;
@@ -329,8 +370,7 @@ void Connection::roll_back(Batch batch, std::size_t failed) {
 
     // One request's values must not fail the other statements.
     const auto done = std::exchange(batch.calls[culprit].done, nullptr);
-    std::erase_if(batch.calls, [](const Call& call) { return !call.done; });
-    listener_.on_rolled_back(std::move(batch.calls));
+    run_again();
     if (done) done(Failure{.problem = problem, .in_doubt = false});
 }
 

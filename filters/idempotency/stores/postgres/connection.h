@@ -4,9 +4,13 @@
 // server's log. A second Sync in flight would confuse PgBouncer, and the server runs one batch at a time
 // anyway. So other statements wait in the Batcher (postgres/batcher.h).
 //
-// Each batch begins with a preamble, which sets up its transaction and checks the schema's version. So
-// nothing depends on the session, and PgBouncer's transaction mode works. The first batch of a connection
-// only tests the server.
+// Each batch begins with a preamble, which sets up its transaction and checks the schema's version. There are
+// two kinds of batch:
+//   * A stateless batch depends on nothing in the session, so PgBouncer's transaction mode works. The first
+//     batch of a connection is stateless, and only tests the server.
+//   * A prepared batch costs the server less, because it uses the session's settings and prepared statements.
+//     It follows each committed batch on a direct connection, whose server process is that of the login.
+// After any error the next batch is stateless, and sets the session up anew.
 //
 // A connection counts as broken when a batch is older than twice the operation_timeout, and at least 2 s. A
 // merely slow connection is kept, because a new one costs a busy server another process.
@@ -74,7 +78,7 @@ class Connection final : private uv::Poll::Handler {
         // A batch or a statement has failed. This call precedes the statements' callbacks.
         virtual void on_problem(const Problem& problem) = 0;
 
-        // Another statement has made the server roll these calls back. They must run again.
+        // The server has rolled these calls back, through no fault of theirs. They must run again.
         virtual void on_rolled_back(std::vector<Call> calls) = 0;
 
       protected:
@@ -107,6 +111,8 @@ class Connection final : private uv::Poll::Handler {
     struct Batch {
         std::vector<Call> calls;
         std::vector<Rows> results;  // the preamble's come first
+        bool prepared = false;
+        std::size_t preamble_size() const { return prepared ? 1 : 2; }
 
         // The connection counts as broken if the batch has not ended by this time.
         Instant broken_at{};
@@ -126,6 +132,11 @@ class Connection final : private uv::Poll::Handler {
     void on_socket_error();
 
     static void on_notice(void* connection, const PGresult* notice);
+
+    // These append the batch to the pipeline, and return false if libpq fails.
+    bool send_stateless(bool flush);
+    bool send_prepared(bool flush);
+
     void flush_output();
     void read_input();
     void take_results();
@@ -165,6 +176,9 @@ class Connection final : private uv::Poll::Handler {
     std::unique_ptr<uv::Poll> poll_;
     std::string where_;    // host and port, for messages
     bool tested_ = false;  // the first batch has succeeded
+
+    // Lists the SQL of the session's prepared statements. Without a value, the next batch is stateless.
+    std::optional<std::vector<const char*>> prepared_;
 
     std::optional<Batch> batch_;  // the batch in flight
 

@@ -58,16 +58,20 @@ namespace survey_column {
 enum : std::uint8_t { kUnknown, kFsync, kSchemaIsOld, kIdentity, kCreated, kDatabase, kStarted };
 }  // namespace survey_column
 
+// Statements name their columns, because a prepared statement fails if its result gains a column.
 constexpr const char* kClaimSql =
-    "SELECT * FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
+    "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
+    "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
 constexpr const char* kClaimContentSql =
-    "SELECT * FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
+    "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
+    "FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
 
 constexpr const char* kSettleSql =
     "SELECT outrider.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
 
 // Only the result says whether a fenced report needs a flush. If so, the WHERE clause turns the flush of the
 // whole batch on, at the level that Flush::kYes would have. A NULL restores the database's own setting.
+// Only this statement cannot name its columns: the schema of 0.5 returns just the first.
 constexpr const char* kSettleFencedSql =
     "SELECT * FROM outrider.settle($1, $2, $3, $4::varchar, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, "
     "$15) "
@@ -249,7 +253,11 @@ bool read_overtake(const Rows& rows) {
 }
 
 Statement call_inspect(const Digest& key) {
-    return Statement("SELECT * FROM outrider.inspect($1)").bytes(key.raw());
+    return Statement(
+               "SELECT id, route, client_key, request_id, state, cause, status, replayable, generation, "
+               "claimed, "
+               "attempt_end, expires, lease_end, response_bytes FROM outrider.inspect($1)")
+        .bytes(key.raw());
 }
 
 // Without a row, the view is that of an absent key.
@@ -258,7 +266,10 @@ Result<KeyView> read_inspect(const Rows& rows) {
 }
 
 Statement call_list(const KeyQuery& query, const std::optional<Digest>& after) {
-    return Statement("SELECT * FROM outrider.list($1, $2, $3, $4)")
+    return Statement(
+               "SELECT id, route, client_key, request_id, state, cause, status, replayable, generation, "
+               "claimed, "
+               "attempt_end, expires, lease_end, response_bytes FROM outrider.list($1, $2, $3, $4)")
         .optional_bytes(query.phase ? std::optional(state_name(*query.phase)) : std::nullopt)
         .optional_bytes(query.key)
         .optional_bytes(after ? std::optional(after->raw()) : std::nullopt)

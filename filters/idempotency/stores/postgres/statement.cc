@@ -1,5 +1,6 @@
 #include "filters/idempotency/stores/postgres/statement.h"
 
+#include <algorithm>
 #include <array>
 #include <chrono>
 
@@ -35,6 +36,20 @@ Statement& Statement::big_endian(std::uint64_t value, int width) {
 }
 
 bool Statement::send(PGconn* connection, const Statement* previous) const {
+    return execute(connection, previous != nullptr && previous->sql_ == sql_ ? "" : nullptr);
+}
+
+bool Statement::send_prepared(PGconn* connection, std::vector<const char*>& prepared) const {
+    const auto found = std::ranges::find(prepared, sql_);
+    const std::string name = "outrider_" + std::to_string(found - prepared.begin());
+    if (found == prepared.end()) {
+        prepared.push_back(sql_);
+        if (PQsendPrepare(connection, name.c_str(), sql_, 0, nullptr) != 1) return false;
+    }
+    return execute(connection, name.c_str());
+}
+
+bool Statement::execute(PGconn* connection, const char* name) const {
     require(lengths_.size() <= kParametersMax, "a statement has at most 16 parameters");
     std::array<const char*, kParametersMax> values{};
     std::array<int, kParametersMax> formats{};
@@ -47,8 +62,8 @@ bool Statement::send(PGconn* connection, const Statement* previous) const {
     }
 
     const int count = static_cast<int>(lengths_.size());
-    if (previous != nullptr && previous->sql_ == sql_) {
-        return PQsendQueryPrepared(connection, "", count, values.data(), lengths_.data(), formats.data(),
+    if (name != nullptr) {
+        return PQsendQueryPrepared(connection, name, count, values.data(), lengths_.data(), formats.data(),
                                    kBinaryFormat) == 1;
     }
     return PQsendQueryParams(connection, sql_, count, nullptr, values.data(), lengths_.data(), formats.data(),

@@ -22,7 +22,7 @@ enum class Flush : bool { kNo, kYes };
 // Holds a statement's SQL, and a copy of its parameters.
 class Statement {
   public:
-    // `sql` must outlive the statement.
+    // `sql` must be a literal, because its address identifies it.
     explicit Statement(const char* sql, Flush flush = Flush::kNo) : sql_(sql), flush_(flush) {}
 
     // Each of these appends the next parameter, of at most 16. Its SQL type must be the one that the server
@@ -56,8 +56,15 @@ class Statement {
     // The statement is unnamed, because PgBouncer cannot keep a name.
     bool send(PGconn* connection, const Statement* previous) const;
 
+    // Works like send(), but parses each SQL once in a session. `prepared` lists the SQL that the session
+    // has, and a statement's name is its index there.
+    bool send_prepared(PGconn* connection, std::vector<const char*>& prepared) const;
+
   private:
     Statement& big_endian(std::uint64_t value, int width);
+
+    // Runs the prepared statement `name`. Without a name, the server parses the SQL first.
+    bool execute(PGconn* connection, const char* name) const;
 
     const char* sql_;
     Flush flush_;
