@@ -117,7 +117,8 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
     loop.cancel(go_ahead_timer_);
     loop.cancel(send_timer_);
     awaits_claim_ = false;
-    endpoint_->accept_line.leave(loop, accept_waiter_);
+    endpoint_->accept_line.leave(call_.worker().fine_timers(), accept_waiter_);
+    endpoint_->accept_line.expect_accept(call_.worker().fine_timers());
     metric_for(cluster_->metrics(), outcome).counter->add();
     if (call_.request().context.trace != nullptr) trace(outcome, failed);
     if (pipeline_group_ != PipelineGroup::kNone) {
@@ -244,7 +245,7 @@ void Attempt::send_when_accepted() {
     const uv::Loop::Event event(loop);
     const Request& request = call_.request();
     if (!request.owns_key() || !endpoint_->local || !stream_->awaits_accept()) {
-        endpoint_->accept_line.leave(loop, accept_waiter_);
+        endpoint_->accept_line.leave(call_.worker().fine_timers(), accept_waiter_);
         send_when_claimed();
         return;
     }
@@ -255,7 +256,7 @@ void Attempt::send_when_accepted() {
         return;
     }
     if (accept_waiter_.has_moved_up) call_.prepare_to_send(SendTime::kSoon);
-    endpoint_->accept_line.wait(loop, accept_waiter_);
+    endpoint_->accept_line.wait(call_.worker().fine_timers(), accept_waiter_);
 }
 
 void Attempt::send_when_claimed() {
@@ -268,7 +269,7 @@ void Attempt::send_when_claimed() {
 }
 
 void Attempt::resume_sending() {
-    if (awaits_claim_) call_.worker().loop().schedule(send_timer_, Duration(0));
+    if (awaits_claim_) call_.worker().fine_timers().schedule(send_timer_, Duration(0));
 }
 
 // A request without a key would wait in the same queue for its response, so this is no connect timeout.

@@ -83,6 +83,12 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     void record_result(int status);
 
   private:
+    struct SendTimer final : uv::FineTimer {
+        explicit SendTimer(Attempt& of) : attempt(of) {}
+        void on_timeout(Instant) override { attempt.send_when_accepted(); }
+        Attempt& attempt;
+    };
+
     void go_ahead();
     void on_per_try_timeout();
 
@@ -125,7 +131,7 @@ class Attempt final : private http::ClientHandler, private LateAttempt {
     http::ClientStream* stream_ = nullptr;
     MemberTimer<&Attempt::on_per_try_timeout> per_try_timer_{*this};
     MemberTimer<&Attempt::go_ahead> go_ahead_timer_{*this};
-    MemberTimer<&Attempt::send_when_accepted> send_timer_{*this};
+    SendTimer send_timer_{*this};
     AcceptLine::Waiter accept_waiter_{send_timer_};
     Instant began_{};
     Duration per_try_timeout_{};

@@ -11,6 +11,7 @@
 #include "base/pool.h"
 #include "base/random.h"
 #include "base/ref.h"
+#include "base/uv/fine_timers.h"
 #include "base/uv/loop.h"
 #include "filters/filter.h"
 #include "filters/route_policies.h"
@@ -46,6 +47,7 @@ class WorkerContext {
   public:
     unsigned index() const { return index_; }
     uv::Loop& loop() { return loop_; }
+    uv::FineTimers& fine_timers() { return fine_timers_; }
     Random& random() { return random_; }
     const filters::Chain& chain() const { return chain_; }
 
@@ -137,6 +139,7 @@ class WorkerContext {
 
     unsigned index_;
     uv::Loop loop_;
+    uv::FineTimers fine_timers_{loop_};
     Random random_;
     filters::Chain chain_;
     http::ParserScratch scratch_;

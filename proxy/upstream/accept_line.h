@@ -4,13 +4,15 @@
 // server never read it. So a request with an idempotency key is written only after the accept.
 //
 // The kernel reports no accept, so each waiter polls. Servers accept in order, so only the first waiter polls
-// each millisecond. The others share a second poll a millisecond, because SO_REUSEPORT makes several queues.
+// often: the server's process is idle from its accept until that poll. The others share one poll a
+// millisecond, because SO_REUSEPORT makes several queues.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 
 #include "base/list.h"
-#include "base/uv/loop.h"
+#include "base/uv/fine_timers.h"
 
 namespace outrider::proxy {
 
@@ -21,38 +23,56 @@ inline constexpr int kNextInLine = 2;
 class AcceptLine {
   public:
     struct Waiter final : Linked {
-        explicit Waiter(Timer& timer) : poll(timer) {}
-        Timer& poll;
+        explicit Waiter(uv::FineTimer& timer) : poll(timer) {}
+        uv::FineTimer& poll;
 
         // True if the line has moved since the last poll, and this waiter is among the first kNextInLine.
         bool has_moved_up = false;
     };
 
     // Schedules the waiter's next poll. A new waiter joins the end of the line.
-    void wait(uv::Loop& loop, Waiter& waiter) {
+    void wait(uv::FineTimers& timers, Waiter& waiter) {
         waiter.has_moved_up = false;
         if (!waiter.in_list()) {
             waiters_.push_back(waiter);
             ++size_;
         }
-        loop.schedule(waiter.poll, std::chrono::milliseconds(&waiter == waiters_.front() ? 1 : size_));
+        if (&waiter != waiters_.front()) {
+            timers.loop().schedule(waiter.poll, std::chrono::milliseconds(size_));
+            return;
+        }
+        timers.schedule(waiter.poll, interval_);
+        interval_ = std::min(interval_ * 3 / 2, kIntervalMax);
+    }
+
+    // Restarts the back-off. A busy server accepts right after it has finished a request.
+    void expect_accept(uv::FineTimers& timers) {
+        if (waiters_.empty()) return;
+        interval_ = kIntervalMin;
+        uv::FineTimer& poll = waiters_.front()->poll;
+        if (poll.deadline() > timers.loop().now() + interval_) timers.schedule(poll, interval_);
     }
 
     // Does nothing unless the waiter is in the line.
-    void leave(uv::Loop& loop, Waiter& waiter) {
+    void leave(uv::FineTimers& timers, Waiter& waiter) {
         if (!waiter.in_list()) return;
-        loop.cancel(waiter.poll);
+        timers.loop().cancel(waiter.poll);
         waiter.leave_list();
         --size_;
+        interval_ = kIntervalMin;
         waiter.has_moved_up = false;
         auto next = waiters_.begin();
         for (int place = 0; place < kNextInLine && next != waiters_.end(); ++place, ++next) {
             (*next).has_moved_up = true;
-            loop.schedule((*next).poll, Duration(0));
+            timers.schedule((*next).poll, Duration(0));
         }
     }
 
   private:
+    static constexpr Duration kIntervalMin = std::chrono::microseconds(50);
+    static constexpr Duration kIntervalMax = std::chrono::milliseconds(1);
+
+    Duration interval_ = kIntervalMin;  // of the first waiter's polls
     List<Waiter> waiters_;
     std::int64_t size_ = 0;
 };

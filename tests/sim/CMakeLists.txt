@@ -32,7 +32,7 @@ sim_program(sim_rollout sim_rollout.cc runner.cc LINKS outrider_rollout outrider
 file(GLOB proxy_world CONFIGURE_DEPENDS proxy/*.cc)
 sim_library(sim_proxy_world sim_proxy.cc ${proxy_world})
 target_link_libraries(sim_proxy_world PUBLIC outrider_proxy)
-foreach(call accept4 clock_gettime close getrandom getsockopt ioctl poll recv shutdown socket)
+foreach(call accept4 clock_gettime close getrandom getsockopt ioctl poll recv shutdown socket timerfd_create)
   target_link_options(sim_proxy_world INTERFACE LINKER:--wrap=${call})
 endforeach()
 sim_program(sim_proxy runner.cc LINKS sim_proxy_world)

@@ -438,6 +438,11 @@ int __wrap_socket(int, int, int) {
     return Network::current()->open().fd();
 }
 
+// Without this descriptor, fine timers fire as ordinary ones.
+int __wrap_timerfd_create(int, int) {
+    return fail_with(-ENOSYS);
+}
+
 int __wrap_accept4(int fd, sockaddr*, socklen_t*, int) {
     std::deque<int>& backlog = find_socket(fd)->backlog;
     if (backlog.empty()) return fail_with(-EAGAIN);
