@@ -82,6 +82,24 @@ def test_waiting_payments_keep_their_order_and_are_sent_only_with_their_claims(s
     assert {state_of(queue.sidecar, key) for key in keys} == {"done"}
 
 
+@on_redis
+def test_the_two_payments_that_are_next_in_line_keep_their_claims_for_a_second(stack, store):
+    queue = behind_a_gate(stack, store, second := Gate())
+    stack.callback(second.open)
+    _, *keys = [queue.send(fresh_key()) for _ in range(4)]
+
+    def states():
+        return [state_of(queue.sidecar, key) for key in keys]
+
+    with clock.stopped():
+        queue.gate.open()
+        for _ in range(3):
+            clock.advance(0.3)
+        assert states() == ["in_flight", "in_flight", "absent"]
+        clock.advance(1)
+        wait_until(lambda: states() == ["absent"] * 3)
+
+
 @pytest.mark.parametrize("application", ["down", "does not accept", "asks for a later retry"])
 def test_a_kill_strands_no_waiting_payment(stack, store, application):
     port, route = free_port(), {}
