@@ -1,4 +1,4 @@
-"""What a key costs an Express application at 30 keys a second, where nothing is batched.
+"""What a key costs Express and gunicorn at 30 keys a second, where nothing is batched.
 
 One contestant runs at a time, so that its idle work counts too. Every store syncs each write.
 """
@@ -9,6 +9,7 @@ import dataclasses
 import http.client
 import os
 import random
+import shutil
 import statistics
 import subprocess
 import sys
@@ -16,7 +17,7 @@ import threading
 import time
 import uuid
 
-from harness.keyed import KeyedPeer, Redis, Variant
+from harness.keyed import PLAIN, VARIANTS, KeyedPeer, Redis, Variant
 from harness.keyed_postgres import BIN, Server
 from harness.measure import in_turns, notice
 from harness.peers import BENCH
@@ -24,12 +25,15 @@ from harness.processes import Child, free_port, run_seconds, wait_for_port
 from harness.report import median, number, table
 
 NAME = "service"
+GUNICORN = "gunicorn"
 RATE = 30
 KEYS_PER_SECOND = 150  # of --seconds
 NODE_MODULES = "/usr/local/lib/outrider-tests/node_modules"
 SLOW_FLUSH_MICROS = 2000
 FIGURES = {"p50": "p50 ms", "p90": "p90 ms", "own_cpu": "CPU ms: application and sidecar",
            "store_cpu": "CPU ms: store's server"}
+GUNICORN_FIGURES = {"p50": "p50 ms", "capacity": "requests a second, 64 clients",
+                    "cpu": "sidecar's CPU ms, 64 clients"}
 
 
 def send_keys(port, path, count, rate):
@@ -54,6 +58,12 @@ def send_keys(port, path, count, rate):
     return [one.result() for one in sent]
 
 
+def start_sidecar(stack, peer):
+    child = peer.start(None) or sys.exit(f"bench/idempotency: no sidecar; see {peer.log} (--keep)")
+    stack.callback(child.stop)
+    return child
+
+
 def measure_one(session, database_url, server=None, path="/orders", middleware="", store=None,
                 on_unknown="reject"):
     """`store` has the lines of a sidecar's store, and `server` is the process that keeps the keys."""
@@ -66,9 +76,7 @@ def measure_one(session, database_url, server=None, path="/orders", middleware="
         if store is not None:
             peer = KeyedPeer(Variant(NAME, store, on_unknown),
                              dataclasses.replace(session.place, backend=port), "24h")
-            own.append(peer.start(None)
-                       or sys.exit(f"bench/idempotency: no sidecar; see {peer.log} (--keep)"))
-            stack.callback(own[1].stop)
+            own.append(start_sidecar(stack, peer))
             port = peer.port
 
         send_keys(port, path, keys, 5 * RATE)  # warms up
@@ -81,7 +89,35 @@ def measure_one(session, database_url, server=None, path="/orders", middleware="
     return {"p50": statistics.median(millis), "p90": statistics.quantiles(millis, n=10)[-1], **cpu}
 
 
+def measure_gunicorn(session):
+    """Its default workers close each connection, so each request with a key waits for an accept."""
+    if not shutil.which("gunicorn"):
+        return notice("note: gunicorn is left out: it is not installed (scripts/setup bench)")
+    place = dataclasses.replace(session.place, backend=free_port(set()))
+    keys = max(10, int(session.arguments.seconds * KEYS_PER_SECOND))
+    with contextlib.ExitStack() as stack:
+        app = Child(["env", "PYTHONDONTWRITEBYTECODE=1", "gunicorn", "--chdir", f"{BENCH}/peers",
+                     "--workers", "2", "--bind", f"127.0.0.1:{place.backend}", "orders:app"], None)
+        stack.callback(app.stop)
+        wait_for_port(place.backend, app)
+        sidecars = [(peer, start_sidecar(stack, peer))
+                    for peer in (KeyedPeer(variant, place, "24h") for variant in VARIANTS
+                                 if variant.name in (PLAIN, "memory", "log"))]
+        for turn in range(session.arguments.rounds):
+            for peer, child in in_turns(sidecars, turn):
+                millis = send_keys(peer.port, "/orders", keys, RATE)
+                full = session.bench.load(peer.port, child.pids(), "--body", "16", "--key", "unique",
+                                          "--connections", "64", "--warmup", "0.5",
+                                          "--seconds", str(session.arguments.seconds))
+                if not full or full["non_200"]:
+                    sys.exit("bench/idempotency: a request failed")
+                session.record(GUNICORN, "first use", peer.name,
+                               {"p50": statistics.median(millis), "cpu": full["cpu_us"] / 1000,
+                                "capacity": full["requests"] / full["seconds"]})
+
+
 def measure(session):
+    measure_gunicorn(session)
     if BIN is None or not os.path.isdir(f"{NODE_MODULES}/express-idempotency"):
         return notice("note: service is left out: its peers are not installed (scripts/setup bench)")
     postgres = Server(None, session.place.run)
@@ -97,7 +133,8 @@ def measure(session):
         "INSERT and UPDATE by hand": {"server": postgres, "path": "/orders-with-own-keys"},
         "express-idempotency, postgres": {"server": postgres, "middleware": "postgres"},
         "outrider, postgres": {"server": postgres, "store": f'url = "{postgres.url}"'},
-        "outrider, redis": {"server": redis, "store": f'url = "redis://127.0.0.1:{redis.port}"'},
+        "outrider, redis that syncs each write": {"server": redis,
+                                                  "store": f'url = "redis://127.0.0.1:{redis.port}"'},
         "outrider, log": {"store": 'kind = "log"\npath = "{DIRECTORY}"'},
     }
     booking = {"server": postgres, "path": "/bookings"}
@@ -118,10 +155,12 @@ def measure(session):
 
 
 def print_table(records):
-    runs = {}
-    for record in records:
-        if record["part"] == NAME:
-            runs.setdefault(record["peer"], []).append(record)
-    if runs:
-        table(f"A fresh key at {RATE} keys a second", ["", *FIGURES.values()],
-              [[name, *(number(median(own, figure), 2) for figure in FIGURES)] for name, own in runs.items()])
+    for part, title, figures in ((NAME, f"A fresh key at {RATE} keys a second", FIGURES),
+                                 (GUNICORN, "Keys before two default workers of gunicorn", GUNICORN_FIGURES)):
+        runs = {}
+        for record in records:
+            if record["part"] == part:
+                runs.setdefault(record["peer"], []).append(record)
+        if runs:
+            table(title, ["", *figures.values()],
+                  [[name, *(number(median(own, one), 2) for one in figures)] for name, own in runs.items()])
