@@ -16,7 +16,10 @@ namespace {
 using OpenMode = wal::FileSystem::OpenMode;
 
 constexpr std::size_t kPackIdDigits = 16;
-constexpr std::size_t kPackWriteBytes = std::size_t{256} << 10;
+
+// Responses are written and synced in pieces of this size, because the log's next sync waits behind each
+// piece.
+constexpr std::size_t kPackWriteBytes = std::size_t{512} << 10;
 
 Error damage_at(const std::string& path, std::uint64_t offset) {
     return {.message = fmt::format("{} is damaged at offset {}", path, offset),
@@ -55,11 +58,11 @@ Result<void> write_responses(const PackFiles& pack, std::span<const DoneRecord> 
 
         if (buffer.size() < kPackWriteBytes && &record != &records.back()) continue;
         if (auto written = wal::write_all(*opened.file, path, file_bytes, buffer); !written) return written;
+        if (const wal::IoError error = opened.file->sync_data()) return wal::failed("sync", path, error);
         file_bytes += buffer.size();
         buffer.clear();
     }
 
-    if (const wal::IoError error = opened.file->sync_data()) return wal::failed("sync", path, error);
     if (const wal::IoError error = pack.files.sync_directory(pack.directory))
         return wal::failed("sync", pack.directory, error);
     return {};
