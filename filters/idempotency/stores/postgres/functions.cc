@@ -58,33 +58,37 @@ namespace survey_column {
 enum : std::uint8_t { kUnknown, kFsync, kSchemaIsOld, kIdentity, kCreated, kDatabase, kStarted };
 }  // namespace survey_column
 
+// Statements name their columns, because a prepared statement fails if its result gains a column.
 constexpr const char* kClaimSql =
-    "SELECT * FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
+    "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
+    "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
 constexpr const char* kClaimContentSql =
-    "SELECT * FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
+    "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
+    "FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
 
 constexpr const char* kSettleSql =
     "SELECT outrider.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
 
 // Only the result says whether a fenced report needs a flush. If so, the WHERE clause turns the flush of the
 // whole batch on, at the level that Flush::kYes would have. A NULL restores the database's own setting.
+// Only this statement cannot name its columns: the schema of 0.5 returns just the first.
 constexpr const char* kSettleFencedSql =
     "SELECT * FROM outrider.settle($1, $2, $3, $4::varchar, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, "
     "$15) "
     "AS settled (result) WHERE CASE WHEN result = 'flushed' THEN true ELSE set_config('synchronous_commit', "
     "coalesce(nullif(set_config('synchronous_commit', NULL, true), 'off'), 'on'), true) IS NOT NULL END";
 
-std::string_view sql_name_of(OnUnknown policy) {
+std::string_view sql_name_of(OnLostOwner policy) {
     switch (policy) {
-        case OnUnknown::kReject:
+        case OnLostOwner::kReject:
             return "reject";
-        case OnUnknown::kReexecute:
+        case OnLostOwner::kReexecute:
             return "reexecute";
-        case OnUnknown::kDeduplicated:
+        case OnLostOwner::kDeduplicated:
             return "deduplicated";
-        case OnUnknown::kRelease:
+        case OnLostOwner::kRelease:
             return "release";
-        case OnUnknown::kFence:
+        case OnLostOwner::kFence:
             return "fence";
     }
     return {};
@@ -132,11 +136,11 @@ Statement call_claim(const Claim& claim) {
     // outrider.mark() fails, and so does its transaction. If that transaction commits, it flushes the claim
     // too.
     Statement statement(request.person ? kClaimContentSql : kClaimSql,
-                        claim.policy.on_unknown == OnUnknown::kFence ? Flush::kNo : Flush::kYes);
+                        claim.policy.on_lost_owner == OnLostOwner::kFence ? Flush::kNo : Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value).about(request.label.key);
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
-    statement.bytes(sql_name_of(claim.policy.on_unknown));
+    statement.bytes(sql_name_of(claim.policy.on_lost_owner));
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
     statement.boolean(claim.policy.window_from_response).go_last();
     if (request.person) statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
@@ -193,8 +197,8 @@ Statement call_settle(const Settlement& settlement) {
     const auto* const completed = std::get_if<Completed>(&settlement.report);
     const Completion completion = completed != nullptr ? completed->completion : Completion{};
 
-    Statement statement = policy.on_unknown == OnUnknown::kFence ? Statement(kSettleFencedSql)
-                                                                 : Statement(kSettleSql, Flush::kYes);
+    Statement statement = policy.on_lost_owner == OnLostOwner::kFence ? Statement(kSettleFencedSql)
+                                                                      : Statement(kSettleSql, Flush::kYes);
     statement.bytes(request.key.raw())
         .bigint(settlement.claim.token.value)
         .bigint(settlement.generation.value);
@@ -211,7 +215,8 @@ Statement call_settle(const Settlement& settlement) {
                                      ? policy.window
                                      : std::max(policy.window, policy.attempt) - settlement.age;
     // A NULL for on_unknown keeps the server from restoring a person's lost claim.
-    statement.optional_bytes(request.person ? std::nullopt : std::optional(sql_name_of(policy.on_unknown)));
+    statement.optional_bytes(request.person ? std::nullopt
+                                            : std::optional(sql_name_of(policy.on_lost_owner)));
     statement.micros(window_left).about(request.label.key);
     return statement;
 }
@@ -248,7 +253,11 @@ bool read_overtake(const Rows& rows) {
 }
 
 Statement call_inspect(const Digest& key) {
-    return Statement("SELECT * FROM outrider.inspect($1)").bytes(key.raw());
+    return Statement(
+               "SELECT id, route, client_key, request_id, state, cause, status, replayable, generation, "
+               "claimed, "
+               "attempt_end, expires, lease_end, response_bytes FROM outrider.inspect($1)")
+        .bytes(key.raw());
 }
 
 // Without a row, the view is that of an absent key.
@@ -257,7 +266,10 @@ Result<KeyView> read_inspect(const Rows& rows) {
 }
 
 Statement call_list(const KeyQuery& query, const std::optional<Digest>& after) {
-    return Statement("SELECT * FROM outrider.list($1, $2, $3, $4)")
+    return Statement(
+               "SELECT id, route, client_key, request_id, state, cause, status, replayable, generation, "
+               "claimed, "
+               "attempt_end, expires, lease_end, response_bytes FROM outrider.list($1, $2, $3, $4)")
         .optional_bytes(query.phase ? std::optional(state_name(*query.phase)) : std::nullopt)
         .optional_bytes(query.key)
         .optional_bytes(after ? std::optional(after->raw()) : std::nullopt)
