@@ -44,6 +44,12 @@ void check_balance(TableReader& table, const ClusterSettings& settings) {
     }
 }
 
+// The first check of a frozen endpoint waits until check number `unhealthy_after` has had 500 ms, and then
+// all fail together. So a slow endpoint gets the whole time that it takes to notice a frozen one.
+Duration default_check_timeout(const HealthSettings& settings) {
+    return std::min<Duration>(500ms + (settings.unhealthy_after - 1) * settings.interval, 5s);
+}
+
 void apply_health_rules(TableReader& table, HealthSettings& settings,
                         const std::vector<HostPort>& endpoints) {
     read_header_lines(table, "headers", /*allow_arrays=*/false, settings.headers);
@@ -64,10 +70,7 @@ void apply_health_rules(TableReader& table, HealthSettings& settings,
         table.error("port", "cannot be used with a Unix socket as an endpoint");
     if (settings.kind != HealthKind::kGrpc && table.has("service"))
         table.error("service", "has no effect without kind = \"grpc\"");
-    if (!table.has_error("interval") && !table.has_error("timeout") && settings.timeout > settings.interval) {
-        table.error_above("timeout", outrider::to_string(settings.timeout), "interval",
-                          outrider::to_string(settings.interval));
-    }
+    if (!table.has("timeout")) settings.timeout = default_check_timeout(settings);
 }
 
 void apply_limit_rules(TableReader& table, LimitSettings& settings) {

@@ -40,7 +40,7 @@ struct HealthSettings {
     std::vector<std::string> expect_status{"2xx"};
     std::string expect_body{};
     Duration interval = 2s;
-    Duration timeout = 500ms;
+    Duration timeout = 4500ms;  // see default_check_timeout()
     std::uint32_t unhealthy_after = 3;
     std::uint32_t healthy_after = 2;
     Prober prober = Prober::kAll;
@@ -91,8 +91,10 @@ inline void describe(FieldVisitor& v, HealthSettings& s) {
             {.doc = "Each endpoint gets one check per interval from every sidecar. A shorter interval "
                     "notices a failure sooner, and costs the endpoints more."});
     v.field("timeout", s.timeout, {1ms, 1h},
-            {.doc = "The time limit for the whole check; not above `interval`. If it is too short, busy "
-                    "endpoints look unhealthy."});
+            {.unset = "500 ms plus (`unhealthy_after` − 1) × `interval`, at most 5 s",
+             .doc = "The time limit for the whole check. An endpoint that responds within it keeps its "
+                    "traffic and its lead, however slow it is. Above `interval`, [checks "
+                    "overlap](../explanations/resilience.md#slow-is-not-dead)."});
     v.field("unhealthy_after", s.unhealthy_after, {1, 100},
             {.doc = "Failures in a row that make an endpoint unhealthy. This takes about `unhealthy_after` × "
                     "`interval`. 1 reacts to a single lost packet."});

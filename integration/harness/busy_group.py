@@ -24,10 +24,13 @@ class BusyLedger(Ledger):
     def __init__(self):
         self.gate, self.hangs, self.streams_end = threading.Event(), False, False
         self.fields = []  # added to each response
+        self.delay = 0  # seconds before each response
         super().__init__()
 
     def serve(self, exchange):
         request = exchange.request
+        if self.delay:
+            clock.sleep(self.delay)
         if self.hangs:
             self.gate.wait(DEADLINE)
         if request.target == b"/early":

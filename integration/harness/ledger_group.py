@@ -17,6 +17,9 @@ LEASE = 2.0
 WORKERS = 2
 NAMES = ("ledger-0", "ledger-1", "ledger-2")
 SECRET = "a secret for tests, with more than 32 characters"
+QUICK_CHECK = {"path": "/healthz", "interval": "200ms", "timeout": "200ms", "healthy_after": 1,
+               "unhealthy_after": 5}
+DEFAULT_CHECK = {"path": "/healthz"}
 
 
 class Ledger(ScriptedUpstream):
@@ -59,7 +62,8 @@ class Group:
     keys of [leadership.ledger].
     """
 
-    def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, quorum=None, **leadership):
+    def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, quorum=None, health=QUICK_CHECK,
+                 **leadership):
         self.quorum = quorum
         # With None, a setting has its default.
         times = {name: value for name, value in (("lease", lease and f"{lease:g}s"), ("hold", hold)) if value}
@@ -84,9 +88,7 @@ class Group:
                                             "prefix": self.keys}) if self.quorum else "")
                 + toml_table("[leadership.ledger]", {"secret": SECRET, **times, **leadership, **agreement})
                 + route("ledger", cluster="app", leader_guard="ledger")
-                + cluster("app", ledger.port,
-                          health={"path": "/healthz", "interval": "200ms", "timeout": "200ms",
-                                  "healthy_after": 1, "unhealthy_after": 5}))
+                + cluster("app", ledger.port, health=health))
             self.sidecars.append(sidecar)
 
     def __enter__(self):

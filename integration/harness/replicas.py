@@ -1,6 +1,7 @@
 """Ledgers that replicate their writes, and report their positions."""
 import threading
 
+from harness import clock
 from harness.clock import DEADLINE
 from harness.ledger_group import Group, Ledger, post
 from harness.sidecar import wait_until
@@ -15,6 +16,8 @@ class Replica(Ledger):
         self.slow_target, self.arrived, self.may_respond = None, threading.Event(), threading.Event()
         # This many of the next health checks report the position before the last write.
         self.stale_checks = 0
+        # A health check waits this many seconds after it has read the position.
+        self.check_delay = 0
         super().__init__()
 
     def append(self, token, body):
@@ -35,6 +38,8 @@ class Replica(Ledger):
         if exchange.request.target == b"/healthz" and self.stale_checks:
             self.stale_checks -= 1
             position = self.position(rows=-1)
+        if exchange.request.target == b"/healthz" and self.check_delay:
+            clock.sleep(self.check_delay)
         if exchange.request.target == self.slow_target:
             self.arrived.set()
             self.may_respond.wait(DEADLINE)

@@ -10,11 +10,12 @@ import types
 import pytest
 
 from harness import toml_table
+from harness.busy_group import BusyLedger
 from harness.clock import DEADLINE
 from harness.far_link import BreakableLink
 from harness.keyed import Redis
 from harness.kubernetes import rule
-from harness.ledger_group import SECRET, Group, Ledger, Writers, post
+from harness.ledger_group import DEFAULT_CHECK, SECRET, Group, Ledger, Writers, post
 from harness.replicas import Replica
 from harness.sidecar import cluster, route, run, wait_until
 from harness.wrapped import ColdGroup, Member, Wrapper
@@ -42,7 +43,7 @@ class Replicas:
         self.api.put(self.path, {"metadata": {"name": "ledger"},
                                  "spec": {"holderIdentity": "a person", "leaseDurationSeconds": 1}})
 
-    def add(self, healthy=True, host="127.0.0.1", delay="0s", kind=Ledger, store=None, **keys):
+    def add(self, healthy=True, host="127.0.0.1", delay="0s", kind=Ledger, store=None, health=HEALTH, **keys):
         idempotency = {"idempotency": {"store": "keys"}} if store else {}
         ledger = kind()
         ledger.healthy, ledger.everywhere = healthy, self.written
@@ -52,7 +53,7 @@ class Replicas:
                          + toml_table("[leadership.ledger]", {"backend": "kubernetes", **keys})
                          + (toml_table("[store.keys]", {"url": store}) if store else "")
                          + route(cluster="app", leader_guard="ledger", **idempotency)
-                         + cluster("app", ledger.port, health=HEALTH),
+                         + cluster("app", ledger.port, health=health),
                          inbound={"host": host}, drain={"delay": delay, "timeout": "30s"},
                          environment=self.account)
         sidecar.member, sidecar.ledger = name, ledger
@@ -269,6 +270,16 @@ def test_a_missing_permission_is_named_until_it_is_granted(replicas):
     says(sidecar, "/overview", "cannot watch the Lease")
     grant(VERBS)
     wait_until(lambda: b"cannot" not in sidecar.admin("/overview").body, DEADLINE, "the alert's end", 0.1)
+
+
+def test_a_slow_leader_keeps_its_lease_and_a_frozen_one_is_replaced(replicas):
+    # Checks overlap as with the defaults, but a stall of the machine does not reach this timeout.
+    leader, follower = replicas.pair(kind=BusyLedger, health={**DEFAULT_CHECK, "timeout": "12s"})
+    leader.ledger.delay = follower.ledger.delay = 3
+    assert [post(follower, b"").status for _ in range(3)] == [200] * 3
+    assert len(leader.ledger.writes) == 3 and "hands over" not in leader.log(None)
+    leader.ledger.hangs = True
+    assert post(leads(follower), b"").status == 200
 
 
 def test_a_cold_standby_moves_and_survives_a_crash(namespace):

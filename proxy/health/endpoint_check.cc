@@ -1,6 +1,7 @@
 #include "proxy/health/endpoint_check.h"
 
 #include <algorithm>
+#include <iterator>
 #include <utility>
 
 #include "proxy/health/cluster_checks.h"
@@ -35,7 +36,8 @@ HealthChecker::Check::Check(HealthChecker& checker, Cluster& cluster, const Endp
       cluster_(cluster),
       endpoint_(endpoint),
       health_(std::move(health)),
-      detector_(detector_limits(cluster.settings())) {
+      detector_(detector_limits(cluster.settings())),
+      signature_(cluster.signature) {
     update_subject();
     down_since_ = checker_.loop_.now();
     next_probe_ = down_since_ + first_probe_wait(cluster_.settings().interval, checker_.random_);
@@ -47,6 +49,13 @@ void HealthChecker::Check::configure() {
     update_subject();
     detector_.configure(detector_limits(cluster_.settings()));
     next_probe_ = std::min(next_probe_, checker_.loop_.now() + cluster_.settings().interval);
+    if (signature_ != cluster_.signature) {
+        signature_ = cluster_.signature;
+        probes_.clear();
+        detector_.on_check_changed();
+        reports_position_ = false;
+        next_probe_ = checker_.loop_.now() + first_probe_wait(cluster_.settings().interval, checker_.random_);
+    }
     arm();
 }
 
@@ -63,7 +72,7 @@ void HealthChecker::Check::notice_refusal() {
 }
 
 void HealthChecker::Check::on_pause_changed() {
-    probe_.cancel();
+    probes_.clear();
     // A new process listens after the pause, so its first success decides.
     if (!detector_.healthy()) detector_.on_refused();
     next_probe_ = checker_.loop_.now();
@@ -72,7 +81,7 @@ void HealthChecker::Check::on_pause_changed() {
 }
 
 void HealthChecker::Check::on_cold_changed() {
-    probe_.cancel();
+    probes_.clear();
     detector_ = HealthDetector(detector_limits(cluster_.settings()));
     cluster_.health()->mark_cold(*health_);
     next_probe_ = checker_.loop_.now();
@@ -115,24 +124,30 @@ Duration HealthChecker::Check::wait() const {
     return recovery_probe_wait(checker_.loop_.now() - down_since_, interval);
 }
 
-// Arms the timer for the next probe. While a probe is in flight, on_result() will call this again.
+bool HealthChecker::Check::may_overlap() const {
+    return cluster_.settings().timeout > cluster_.settings().interval && !own_port_refused_;
+}
+
+// Arms the timer for the next probe. If that probe must wait for a result, on_result() will call this again.
 void HealthChecker::Check::arm() {
-    if (probe_.in_flight() || checker_.paused_.contains(cluster_.name()) ||
+    const std::size_t probes_max = may_overlap() ? cluster_.settings().unhealthy_after : 1;
+    if (probes_.size() >= probes_max || checker_.paused_.contains(cluster_.name()) ||
         checker_.cold_.contains(cluster_.name())) {
         checker_.loop_.cancel(*this);
     } else {
-        checker_.loop_.schedule(*this, std::max(Duration(0), next_probe_ - checker_.loop_.now()));
+        checker_.loop_.schedule(*this, std::max(Duration(0), probe_due_at() - checker_.loop_.now()));
     }
 }
 
 void HealthChecker::Check::on_timeout(Instant now) {
-    if (!probe_.in_flight() && now >= next_probe_) send_probe();
+    if (now >= probe_due_at()) send_probe();
     arm();
 }
 
 void HealthChecker::Check::send_probe() {
     const Instant now = checker_.loop_.now();
     next_probe_ = now + wait();
+    next_overlap_ = now + probe_wait(cluster_.settings().interval, checker_.random_);
     // The probe is skipped while the prober confirms this sidecar's own result.
     if (detector_.known() && prober_says(detector_.healthy())) {
         if (prober_healthy_ && last_reason_.empty()) return;
@@ -145,32 +160,51 @@ void HealthChecker::Check::send_probe() {
         probe_own_port();
         return;
     }
+
+    // The other sidecars need a whole timeout to confirm a failure, so they begin when a check is late.
+    if (shared() && !probes_.empty()) checker_.sharing_.publish(subject_, /*healthy=*/false);
+    // One timeout may decide, and responses from before a freeze must not make the endpoint look busy then.
+    if (may_overlap() && probes_.empty() && detector_.healthy()) health_->take_responded();
+
     probed_at_ = now;
-    probe_ = start_probe(
-        checker_.loop_, cluster_.settings(), endpoint_, cluster_.protocol,
-        [this, on_applied = checker_.on_check_(cluster_.name()), check = cluster_.signature](
-            ProbeResult result, const std::string& reason, const std::string& applied) {
-            if (!applied.empty()) check_with_position_ = check;
-            if (!applied.empty() || (result == ProbeResult::kPassed && check_with_position_ == check))
-                on_applied(applied);
-            on_result(result, reason);
-        });
+    const auto probe = probes_.emplace(probes_.end());
+    *probe = start_probe(checker_.loop_, cluster_.settings(), endpoint_, cluster_.protocol,
+                         [this, probe, on_applied = checker_.on_check_(cluster_.name())](
+                             ProbeResult result, const std::string& reason, const std::string& applied) {
+                             if (!applied.empty()) reports_position_ = true;
+                             if (!applied.empty() || (result == ProbeResult::kPassed && reports_position_))
+                                 on_applied(applied);
+                             on_result(probe, result, reason);
+                         });
 }
 
 void HealthChecker::Check::probe_own_port() {
-    probe_ = start_probe(checker_.loop_, tcp_check_settings(), endpoint_, cluster_.protocol,
-                         [this](ProbeResult result, const std::string& reason, const std::string&) {
+    const auto probe = probes_.emplace(probes_.end());
+    *probe = start_probe(checker_.loop_, tcp_check_settings(), endpoint_, cluster_.protocol,
+                         [this, probe](ProbeResult result, const std::string& reason, const std::string&) {
                              if (result != ProbeResult::kPassed) {
-                                 on_result(result, reason);
+                                 on_result(probe, result, reason);
                                  return;
                              }
+                             end_probes(probe, result);
                              own_port_refused_ = false;
                              send_probe();
                              arm();
                          });
 }
 
-void HealthChecker::Check::on_result(ProbeResult result, const std::string& reason) {
+std::size_t HealthChecker::Check::end_probes(Probes::iterator probe, ProbeResult result) {
+    if (result == ProbeResult::kUnknown) {
+        probes_.erase(probe);
+        return 0;
+    }
+    if (result == ProbeResult::kTimedOut) return std::exchange(probes_, {}).size();
+    probes_.erase(probes_.begin(), std::next(probe));
+    return 1;
+}
+
+void HealthChecker::Check::on_result(Probes::iterator probe, ProbeResult result, const std::string& reason) {
+    const std::size_t checks = end_probes(probe, result);
     if (result == ProbeResult::kUnknown) {
         arm();
         return;
@@ -194,17 +228,15 @@ void HealthChecker::Check::on_result(ProbeResult result, const std::string& reas
     if (refused && !last_refused_) cluster_.health()->record_refused_check(*health_);
     last_refused_ = refused;
     const Instant now = checker_.loop_.now();
-    if (reason.empty()) {
-        ++cluster_.count.passed;
-    } else {
-        ++cluster_.count.failed;
-    }
 
     const bool was_healthy = detector_.healthy();
     if (reason.empty()) {
+        ++cluster_.count.passed;
         detector_.on_success();
     } else {
-        detector_.on_failure(refused);
+        cluster_.count.failed += checks;
+        for (std::size_t i = 0; i < checks; ++i)
+            detector_.on_failure(refused);
     }
     // The prober has counted the failures already, so one more is enough.
     if (!reason.empty() && prober_says(false)) detector_.on_refused();

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <list>
 #include <map>
 #include <memory>
 #include <string>
@@ -25,13 +26,15 @@ class HealthChecker::Check final : private Timer {
     // Returns true unless the endpoint waits for its first result.
     bool known() const { return detector_.known() || health_->cold(); }
 
-    // Adopts the cluster's settings after a reload. The endpoint keeps its health.
+    // Adopts the cluster's settings after a reload. The endpoint keeps its health. A changed check runs at
+    // once, so that a trial sees its result.
     void configure();
 
     // Speeds up the probes if a request has failed to connect since the last check.
     void notice_refusal();
 
-    // These two cancel the probe in flight. They schedule a new one unless the cluster is now paused or cold.
+    // These two cancel the probes in flight. They schedule a new one unless the cluster is now paused or
+    // cold.
     void on_pause_changed();
     void on_cold_changed();
 
@@ -41,6 +44,8 @@ class HealthChecker::Check final : private Timer {
     void on_prober_results(const std::map<std::uint64_t, bool>& results);
 
   private:
+    using Probes = std::list<http::Fetch>;
+
     void on_timeout(Instant now) override;
     void send_probe();
     // Connects to the endpoint's own port, and sends the real check once that succeeds.
@@ -51,8 +56,12 @@ class HealthChecker::Check final : private Timer {
     // Returns true if the prober's result is recent, and equals `healthy`. The prober is the sidecar that
     // checks for all others.
     bool prober_says(bool healthy) const;
-    void on_result(ProbeResult result, const std::string& reason);
+    // Removes `probe` and the probes that its result ends. Returns for how many checks the result counts.
+    std::size_t end_probes(Probes::iterator probe, ProbeResult result);
+    void on_result(Probes::iterator probe, ProbeResult result, const std::string& reason);
+    bool may_overlap() const;
     Duration wait() const;
+    Instant probe_due_at() const { return probes_.empty() ? next_probe_ : next_overlap_; }
     void arm();
 
     HealthChecker& checker_;
@@ -60,13 +69,19 @@ class HealthChecker::Check final : private Timer {
     EndpointAddress endpoint_;
     std::shared_ptr<EndpointHealth> health_;
     HealthDetector detector_;
-    http::Fetch probe_;
+    std::string signature_;  // see Cluster::signature
+    Probes probes_;          // in flight, oldest first
     Instant next_probe_{};
+
+    // While probes are in flight, the next one waits until this time. The rapid probes of a starting process
+    // would otherwise pile up.
+    Instant next_overlap_{};
+
     Instant down_since_{};
     std::string last_reason_;
 
-    // This is the Cluster::signature of the last check whose response had an Outrider-Applied field.
-    std::string check_with_position_;
+    // This is true once a response to the present check has had an Outrider-Applied field.
+    bool reports_position_ = false;
 
     Instant probed_at_{};
 

@@ -40,6 +40,10 @@ std::shared_ptr<ClusterHealth> HealthChecker::health(const std::string& cluster)
     return clusters_.at(cluster)->health();
 }
 
+Duration HealthChecker::interval(const std::string& cluster) const {
+    return clusters_.at(cluster)->settings().interval;
+}
+
 EndpointSet HealthChecker::attach(const std::string& cluster, const EndpointSet& endpoints) {
     const auto it = clusters_.find(cluster);
     return it == clusters_.end() ? endpoints : it->second->attach(endpoints);

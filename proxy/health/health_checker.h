@@ -19,6 +19,10 @@
 // endpoint accepts. A check of another `port` cannot test that. So after a refusal, the checker first
 // connects to the endpoint's own port.
 //
+// With a `timeout` above `interval`, up to `unhealthy_after` checks of an endpoint overlap. A response
+// cancels the earlier checks, so one check that hangs does no harm. A timeout also fails the later checks, so
+// a frozen endpoint is unhealthy after one timeout.
+//
 // With prober = "emergent-leader", one sidecar of a service (the prober) checks, and gossips its results. The
 // others skip a check while the prober's recent result agrees with their own last one. The prober's result
 // alone never changes an endpoint's health.
@@ -66,6 +70,9 @@ class HealthChecker {
 
     // Returns the health state that the workers share. The cluster must be configured.
     std::shared_ptr<ClusterHealth> health(const std::string& cluster) const;
+
+    // Returns the interval of the cluster's checks. The cluster must be configured.
+    Duration interval(const std::string& cluster) const;
 
     // Replaces the cluster's endpoints, and returns a copy of them with EndpointAddress::health set. For an
     // unknown cluster, it returns `endpoints` unchanged.

@@ -37,6 +37,11 @@ void HealthDetector::on_refused() {
     has_passed_ = false;
 }
 
+void HealthDetector::on_check_changed() {
+    known_ = false;
+    has_passed_ = false;
+}
+
 void HealthDetector::configure(HealthLimits limits) {
     require(limits.unhealthy_after > 0, "unhealthy_after is at least 1");
     require(limits.healthy_after > 0, "healthy_after is at least 1");

@@ -8,6 +8,7 @@
 //     a server's first check from their thresholds.
 //   * The first success after a refused connection also decides at once, because it comes from a new process.
 //     Only a process that has passed, and then failed with its port open, needs healthy_after successes.
+//   * The first result of a changed check decides at once, too. Until then the endpoint keeps its health.
 //   * After the first result, unhealthy_after consecutive failures make the endpoint unhealthy.
 //
 // This code is pure: it reads no clock and touches no socket.
@@ -40,9 +41,12 @@ class HealthDetector {
     // Makes the endpoint unhealthy at once, because a request's connection was refused or timed out.
     void on_refused();
 
+    // Lets the next result decide, because the earlier results came from another check.
+    void on_check_changed();
+
     bool healthy() const { return healthy_; }
 
-    // Returns true once a result has been recorded.
+    // Returns true once a result of the present check has been recorded.
     bool known() const { return known_; }
 
     // Returns true if the process that listens now has passed a check.

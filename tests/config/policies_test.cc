@@ -56,6 +56,14 @@ TEST(ConfigPolicies, EmptyTablesGiveTheDefaultsOfTheStructs) {
     EXPECT_FALSE(cluster.health || cluster.outlier);
 }
 
+TEST(ConfigPolicies, TheDefaultTimeoutOfACheckFollowsItsIntervalAndItsThreshold) {
+    EXPECT_EQ(cluster_of(checking("")).health->timeout, 4500ms);
+    EXPECT_EQ(cluster_of(checking("interval = '100ms'")).health->timeout, 700ms);
+    EXPECT_EQ(cluster_of(checking("unhealthy_after = 1")).health->timeout, 500ms);
+    EXPECT_EQ(cluster_of(checking("interval = '30s'")).health->timeout, 5s);
+    EXPECT_EQ(cluster_of(checking("timeout = '1s'")).health->timeout, 1s);
+}
+
 TEST(ConfigPolicies, SubTablesBelongToTheRouteAndClusterAboveThem) {
     const LoadResult result = parse_text(R"([[listener]]
 name = "in"
@@ -283,10 +291,7 @@ TEST(ConfigPolicies, WhatAClusterIsNeededForIsRefusedWithoutOne) {
 TEST(ConfigPolicies, ContradictionsOnACluster) {
     check(
         with_cluster,
-        {{"[cluster.health]\ninterval = \"1s\"\ntimeout = \"2s\"",
-          "f.toml:13:11: cluster[1].health.timeout: 2s is above interval (1s)"},
-         {"health = { timeout = \"3s\" }", "timeout: 3s is above interval (2s, the default)"},
-         {"health = { interval = \"100ms\" }", "interval: 100ms is below timeout (500ms, the default)"},
+        {{"health = { timeout = \"3s\" }", ""},
          {"health = { kind = \"tcp\", path = \"/\" }", "health.path: has no effect with kind = \"tcp\""},
          {"health = { kind = \"tcp\", host = \"a\" }", "health.host: has no effect with kind = \"tcp\""},
          {"limits = { max_pending = 0, hold = \"1s\" }", "limits.hold: requires max_pending above 0"},

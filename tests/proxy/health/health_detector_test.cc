@@ -26,6 +26,17 @@ TEST(HealthDetector, IsHealthyButUnknownBeforeTheFirstResult) {
     EXPECT_TRUE(detector.known());
 }
 
+TEST(HealthDetector, KeepsItsHealthUntilTheFirstResultOfAChangedCheck) {
+    HealthDetector detector(HealthLimits{});
+    detector.on_success();
+    detector.on_check_changed();
+    EXPECT_TRUE(detector.healthy());
+    EXPECT_EQ(health_after(detector, "-+---"), "uHHHu");
+    detector.on_check_changed();
+    EXPECT_FALSE(detector.healthy());
+    EXPECT_EQ(health_after(detector, "+"), "H");
+}
+
 TEST(HealthDetector, CountsResultsInARow) {
     const struct {
         const char* results;

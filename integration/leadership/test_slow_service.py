@@ -1,0 +1,87 @@
+"""With the default check, a slow application keeps its lead and loses no write. A frozen one is replaced."""
+import sys
+
+import pytest
+
+from harness import clock
+from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
+from harness.busy_group import BusyGroup
+from harness.ledger_group import DEFAULT_CHECK, Group, Writers, led_by, post, settle, shares, token_of
+from harness.replicas import Replica, alert, fall_back
+from harness.sidecar import wait_until
+from harness.wrapped import ColdGroup
+
+pytestmark = pytest.mark.slow
+
+SLOW = 3  # seconds for each response
+# This many slow responses outlast three checks.
+ROUNDS = 3
+
+# Each response takes the seconds in the file `delay`.
+SLOW_PROGRAM = """
+import http.server, pathlib, sys, time
+class App(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        time.sleep(float(pathlib.Path("delay").read_text() or 0))
+        self.wfile.write(b"HTTP/1.0 200 OK\\r\\nContent-Length: 0\\r\\n\\r\\n")
+http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), App).serve_forever()
+"""
+
+
+@on_backends(MEMBERS, OUTRIDER_NODE)
+def test_a_group(quorum):
+    with BusyGroup(quorum=quorum, health=DEFAULT_CHECK) as group:
+        leader = settle(group)[0]
+        token = token_of(leader)
+        for ledger in group.ledgers:
+            ledger.delay = SLOW
+        with Writers(group) as writers:
+            clock.sleep(ROUNDS * SLOW)
+        assert writers.acknowledged() and not writers.refused() and token_of(leader) == token
+
+        leader.ledger.hangs = True
+        assert post(group.leader(besides=[leader]), b"later").status == 200
+
+
+@on_backends(OUTRIDER_NODE)
+def test_partitions(quorum):
+    with BusyGroup(quorum=quorum, health=DEFAULT_CHECK, partitions=6,
+                   partition_by="header:X-Account") as group:
+        wait_until(lambda: shares(group.sidecars) == [2, 2, 2])
+        frozen, *others = group.sidecars
+        for ledger in group.ledgers:
+            ledger.delay = SLOW
+        for account in range(ROUNDS + 1):
+            assert post(frozen, b"", fields=[("X-Account", str(account))]).status == 200
+        assert not any("is not healthy" in sidecar.log(None) for sidecar in group.sidecars)
+
+        frozen.ledger.hangs = True
+        wait_until(lambda: not led_by(frozen) and shares(others) == [3, 3])
+
+
+def test_a_program_under_exec():
+    group = ColdGroup(lambda port, _: [sys.executable, "-c", SLOW_PROGRAM, port])
+    for member in group.members:
+        (member.wrapper.directory / "delay").write_text(str(SLOW))
+    with group:
+        leader = group.leader()
+        assert [leader.get().status for _ in range(ROUNDS)] == [200] * ROUNDS
+        assert len(group.numbers("tokens")) == 1
+
+        (leader.wrapper.directory / "delay").write_text("3600")
+        assert group.leader(besides=[leader]).get().status == 200
+
+
+def test_old_positions_in_slow_checks_are_no_loss_but_a_real_loss_is_found():
+    with Group(kind=Replica, health=DEFAULT_CHECK) as group:
+        leader = settle(group)[0]
+        token = token_of(leader)
+        for ledger in group.ledgers:
+            ledger.peers, ledger.check_delay = group.ledgers, SLOW
+        with Writers(group, pause=0.2) as writers:
+            clock.sleep(ROUNDS * SLOW)
+        assert writers.acknowledged() and not writers.refused() and token_of(leader) == token
+
+        fall_back(leader, 1)
+        alert(leader, "lost writes")
+        assert len(group.leader(besides=[leader]).ledger.log) == len(writers.acknowledged())
