@@ -98,14 +98,28 @@ class RequestWait {
         bool key_at_stake = false;
     };
 
+    // Protects the requests of a busy hand-over against a stall that hits all members, such as the fail-over
+    // of a shared database. The default gives no protection.
+    struct Patience {
+        // The other members notice a common stall up to one interval of the health check later.
+        Duration check_interval{};
+
+        // An abort would help no member to lead, so the wait has not begun yet.
+        bool nobody_may_lead = false;
+    };
+
     // Returns the `limit` for step(). A busy hand-over gives up after kUrgentWait without a response and
-    // without a key at stake.
-    Duration limit_for(HandOver kind, const HandOverLimits& limits, Requests requests, Instant now) {
-        if (!useful_at_ || kind != HandOver::kBusy || requests.key_at_stake ||
-            requests.responses != responses_)
-            useful_at_ = now;
+    // without a key at stake, unless `patience` demands more.
+    Duration limit_for(HandOver kind, const HandOverLimits& limits, Requests requests, Patience patience,
+                       Instant now) {
+        const bool responded = requests.responses != responses_;
         responses_ = requests.responses;
-        return now >= *useful_at_ + kUrgentWait ? Duration(0) : limits.request_wait(kind);
+        if (kind != HandOver::kBusy) return limits.request_wait(kind);
+
+        if (patience.nobody_may_lead) abort_at_ = Instant::max();
+        if (!useful_at_ || responded || requests.key_at_stake || patience.nobody_may_lead) useful_at_ = now;
+        if (now >= *useful_at_ + std::max(kUrgentWait, patience.check_interval)) return Duration(0);
+        return std::max(limits.request_wait(kind), patience.check_interval);
     }
 
     // Call it often while requests are in flight. `limit` comes from limit_for(), and counts from

@@ -6,9 +6,11 @@ import sys
 import pytest
 
 from harness import clock, toml_table
+from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
 from harness.busy_group import BusyGroup, begin, digest
 from harness.clock import DEADLINE
 from harness.keyed import Redis, fresh_key, problem_of
+from harness.ledger_group import DEFAULT_CHECK, may_lead, post, settle
 from harness.sidecar import route, wait_until
 from harness.wrapped import ColdGroup
 
@@ -110,6 +112,46 @@ def test_requests_without_keys_are_awaited_while_they_keep_finishing():
         leader.ledger.hangs = True
         await_hand_over(leader)
         assert {client.response().status for client in clients} == {200}
+
+
+@contextlib.contextmanager
+def stalled_group(quorum=None):
+    """Yields the members, with the leader first, and a write in flight. All applications stand still."""
+    with BusyGroup(quorum=quorum, drain_timeout="2s", health=DEFAULT_CHECK) as group:
+        leader, *others = settle(group)
+        with begin(others[0], "/gated", body=b"payment") as client:
+            wait_until(lambda: leader.ledger.writes)
+            for other in others:
+                other.ledger.hangs = True
+            wait_until(lambda: may_lead(leader) == {leader.member})
+            leader.ledger.hangs = True
+            await_hand_over(leader)
+            yield (leader, *others), client
+
+
+@on_backends(MEMBERS, OUTRIDER_NODE)
+def test_no_write_is_aborted_while_no_member_may_lead(quorum):
+    with stalled_group(quorum) as (members, client):
+        clock.sleep(LONG)
+        assert members[0].json("/leader/ledger")["state"] == "releasing"
+        for member in members:
+            member.ledger.gate.set()
+        assert client.response().body == digest(b"payment")
+
+
+@pytest.mark.parametrize("who", [0, 1], ids=["the leader", "a follower"])
+def test_a_write_that_hangs_is_given_up_once_a_member_has_recovered(who):
+    with stalled_group() as (members, client):
+        members[who].ledger.hangs = False
+        assert client.response().status == 502
+        assert post(members[who], b"later").status == 200
+
+
+def test_a_drain_ends_although_no_member_may_lead():
+    with stalled_group() as (members, client):
+        members[0].signal(signal.SIGTERM)
+        assert client.response().status == 502
+        assert members[0].wait(DEADLINE) == 0
 
 
 def test_exec_stops_a_busy_program_only_after_its_payment():

@@ -134,7 +134,8 @@ void Leadership::Group::on_timeout(Instant) {
 
 // 1. Campaigning
 
-void Leadership::Group::set_health(Health health) {
+void Leadership::Group::set_health(Health health, Duration check_interval) {
+    check_interval_ = check_interval;
     health_ = health;
     if (health != Health::kHealthy && gate_.admits())
         log_warning("{}: the application is not healthy, so this sidecar hands over the lead", name_);
@@ -357,7 +358,7 @@ void Leadership::Group::step_down_for(const std::string& successor) {
 
 void Leadership::Group::advance_hand_over(Instant now) {
     if (leader_state_->in_flight() != 0) {
-        const bool stuck = gate_.wait_for_requests(*candidacy().hand_over(), limits_, now);
+        const bool stuck = gate_.wait_for_requests(*candidacy().hand_over(), limits_, patience(), now);
         if (stuck && wind_down(now)) candidacy().on_stuck(now);
         return;
     }
@@ -365,6 +366,16 @@ void Leadership::Group::advance_hand_over(Instant now) {
     // wind_down() comes last: a transfer can be refused until then, but a stopped program never resumes.
     if (compare_positions(now).releases && transfers_.may_release(now) && wind_down(now))
         candidacy().on_quiesced(now);
+}
+
+leadership::RequestWait::Patience Leadership::Group::patience() const {
+    // A drain has a deadline, and a cold standby's program must be stopped to recover. Without statuses, this
+    // member cannot know whether another one may lead.
+    if (owner_.draining_ || standby_ || !backend_->has_statuses()) return {};
+    const bool other_may_lead =
+        std::ranges::any_of(backend_->statuses(), [](const auto& other) { return other.second.may_lead; });
+    // A leader that has recovered can succeed itself, so one request that hangs must not block the group.
+    return {.check_interval = check_interval_, .nobody_may_lead = !other_may_lead && !willing()};
 }
 
 bool Leadership::Group::wind_down(Instant now) {

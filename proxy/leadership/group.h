@@ -47,7 +47,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
 
     // Leadership passes these calls on; leadership.h describes them.
     void configure(const config::LeadershipSettings& group, const config::DrainSettings& drain);
-    void set_health(leadership::Health health);
+    void set_health(leadership::Health health, Duration check_interval);
     void set_failed(bool failed);
     bool wants_checks() const;
     void set_program_health(leadership::Health health, const std::string& start_failure);
@@ -120,6 +120,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     void refuse_transfer(const std::string& reason, Instant now);
 
     void advance_hand_over(Instant now);
+    leadership::RequestWait::Patience patience() const;
 
     // Stops the program once the time granted by reserve() is over. Returns true once no job or program of
     // this term runs.
@@ -155,6 +156,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     std::optional<Standby> standby_;  // only with standby = "cold"
     leadership::Health health_ = leadership::Health::kDown;
     leadership::Health program_health_ = leadership::Health::kDown;
+    Duration check_interval_{};
     bool closed_ = false;
 };
 

@@ -30,10 +30,12 @@ void report_leader_health(Leadership& leadership, const Snapshot& snapshot, cons
     for (const config::LeadershipSettings& group : snapshot.settings.leadership) {
         Health application = Health::kHealthy;
         bool checked = true;
+        Duration check_interval{};
         std::string start_failure;
         for (const std::string& cluster : snapshot.guarded_clusters(group.name)) {
             const std::vector<EndpointStatus> statuses = health.health(cluster)->statuses();
             application = std::min(application, best_health(statuses));
+            check_interval = std::max(check_interval, health.interval(cluster));
             checked &= !std::ranges::all_of(statuses, &EndpointStatus::unchecked);
             for (const EndpointStatus& status : statuses) {
                 if (!status.start_failure.empty()) start_failure = status.start_failure;
@@ -43,8 +45,8 @@ void report_leader_health(Leadership& leadership, const Snapshot& snapshot, cons
         // A cold member may lead without a running application.
         const bool cold = group.standby == config::Standby::kCold;
         const Health own = cold ? Health::kHealthy : application;
-        leadership.set_health(group.name,
-                              may_serve_group(snapshot, group.name, member) ? own : Health::kDown);
+        leadership.set_health(group.name, may_serve_group(snapshot, group.name, member) ? own : Health::kDown,
+                              check_interval);
 
         const bool routed =
             contains(snapshot.settings.routes, group.name, &config::RouteSettings::leader_guard);

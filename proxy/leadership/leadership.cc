@@ -167,11 +167,11 @@ void Leadership::watch_stores(const std::string& group, StoreWatch::Stores store
     store_watches_.at(group).watch(std::move(stores));
 }
 
-void Leadership::set_health(const std::string& group, leadership::Health health) {
+void Leadership::set_health(const std::string& group, leadership::Health health, Duration check_interval) {
     if (const auto it = partitions_.find(group); it != partitions_.end())
         it->second->set_healthy(health == leadership::Health::kHealthy && !draining_);
     for (const auto& partition : groups_[group])
-        partition->set_health(health);
+        partition->set_health(health, check_interval);
 }
 
 bool Leadership::wants_checks(const std::string& group) const {

@@ -112,8 +112,9 @@ class Leadership {
     std::vector<std::shared_ptr<LeaderState>> leader_states(const std::string& group) const;
 
     // Reports whether the application behind the group's routes is healthy. An unhealthy member does not
-    // campaign, and hands over its lead.
-    void set_health(const std::string& group, leadership::Health health);
+    // campaign, and hands over its lead. `check_interval` is the longest interval of the application's
+    // checks.
+    void set_health(const std::string& group, leadership::Health health, Duration check_interval);
 
     // Names the stores of keys that the group's leader needs. A member that cannot use them gives way to one
     // that can.

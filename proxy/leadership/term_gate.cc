@@ -64,12 +64,12 @@ bool TermGate::reserve(const leadership::Candidacy& candidacy, Duration time, In
 }
 
 bool TermGate::wait_for_requests(leadership::HandOver kind, const leadership::HandOverLimits& limits,
-                                 Instant now) {
+                                 leadership::RequestWait::Patience patience, Instant now) {
     using Step = leadership::RequestWait::Step;
     require(state_.term() != nullptr, "requests in flight belong to a term");
     const leadership::RequestWait::Requests requests{.responses = state_.term()->responses_while_closed,
                                                      .key_at_stake = state_.term()->keys_at_stake != 0};
-    const Step step = request_wait_.step(now, request_wait_.limit_for(kind, limits, requests, now));
+    const Step step = request_wait_.step(now, request_wait_.limit_for(kind, limits, requests, patience, now));
     if (step == Step::kSweep) abort_requests_(AbortScope::kUnsent);
     if (step == Step::kAbort) abort_requests_(AbortScope::kAdmitted);
     return step == Step::kStuck;

@@ -60,14 +60,18 @@ TEST(RequestWait, AbortsBeforeItIsStuckEvenAfterAPause) {
     EXPECT_EQ(wait.step(t0 + 1min, 1s), Step::kAbort);
 }
 
-// Returns when a hand-over aborts. Responses come twice a second for `responds_for`.
-Duration abort_after(HandOver kind, Duration responds_for, Duration key_for) {
+// Returns when a hand-over aborts. Responses come twice a second for `responds_for`. No member may lead
+// for `alone_for`.
+Duration abort_after(HandOver kind, Duration responds_for, Duration key_for, Duration interval = 0s,
+                     Duration alone_for = 0s) {
     RequestWait wait;
     for (Duration time{};; time += 100ms) {
         const RequestWait::Requests requests{
             .responses = static_cast<std::uint64_t>(std::min(time, responds_for) / 500ms),
             .key_at_stake = time <= key_for};
-        const Duration limit = wait.limit_for(kind, {.drain_timeout = 25s}, requests, t0 + time);
+        const RequestWait::Patience patience{.check_interval = interval,
+                                             .nobody_may_lead = time <= alone_for};
+        const Duration limit = wait.limit_for(kind, {.drain_timeout = 25s}, requests, patience, t0 + time);
         if (wait.step(t0 + time, limit) == Step::kAbort) return time;
     }
 }
@@ -79,6 +83,19 @@ TEST(RequestWait, ABusyLeaderWaitsOnlyForResponsesOrKeys) {
     EXPECT_EQ(abort_after(HandOver::kBusy, 1h, 1h), 25s);
     EXPECT_EQ(abort_after(HandOver::kPlanned, 0s, 0s), 25s);
     EXPECT_EQ(abort_after(HandOver::kUrgent, 1h, 1h), 1s);
+}
+
+TEST(RequestWait, ABusyLeaderAbortsNothingWithinOneIntervalOfItsCheck) {
+    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 0s, 100ms), 1s);
+    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 0s, 2s), 2s);
+    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 1h, 30s), 30s);
+}
+
+TEST(RequestWait, ABusyLeadersWaitBeginsOnceAMemberMayLead) {
+    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 0s, 2s, 40s), 42s);
+    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 1h, 2s, 40s), 65s);
+    EXPECT_EQ(abort_after(HandOver::kPlanned, 0s, 0s, 2s, 40s), 25s);
+    EXPECT_EQ(abort_after(HandOver::kUrgent, 0s, 0s, 2s, 40s), 1s);
 }
 
 TEST(HoldClock, AddsUpTheWaitsUntilAPlannedHandOver) {
