@@ -6,6 +6,7 @@ namespace outrider::client {
 namespace {
 
 constexpr Duration kCreateTimeout = std::chrono::seconds(2);  // includes TCP and TLS handshakes
+constexpr const char* kStreamFields = "Content-Type: application/json\r\nGrpc-Metadata-Hasleader: true\r\n";
 
 }  // namespace
 
@@ -119,7 +120,7 @@ void Watch::connect(const Result<uv::SocketAddress>& address) {
                           {.method = "POST",
                            .path = kWatchPath,
                            .authority = client_.options().endpoints[endpoint_],
-                           .fields = "Content-Type: application/json\r\n" + client_.options().token_field,
+                           .fields = kStreamFields + client_.options().token_field,
                            .body = to_json(cursor_.watch_request()),
                            .connect_timeout = client_.options().connect_timeout},
                           {.on_body = std::move(on_body),
@@ -176,7 +177,10 @@ void Watch::on_stream_closed(const std::string& reason, bool secret_refused) {
 void Watch::on_stream_line(std::string_view text) {
     v3::WatchLine line;
     if (!from_json(text, line) || (!line.has_result() && !line.has_error())) {
-        on_stream_closed("the endpoint sent an invalid message on the stream");
+        // Outrider's nodes end a stream with the refusal of a single call.
+        v3::Refusal refusal;
+        const bool refused = from_json(text, refusal) && !refusal.message().empty();
+        on_stream_closed(refused ? refusal.message() : "the endpoint sent an invalid message on the stream");
         return;
     }
     if (line.has_error()) {
@@ -202,6 +206,7 @@ void Watch::on_stream_line(std::string_view text) {
         return;
     }
 
+    if (line.result().created()) stream_member_ = line.result().header().member_id();
     created_ |= line.result().created();
     ever_created_ |= created_;
     if (cursor_.want() == WatchCursor::Want::kWatch) return;
@@ -235,7 +240,13 @@ void Watch::on_checked(const Reply<v3::RangeResponse>& reply) {
         return;
     }
     reset_backoff();
-    client_.loop().schedule(silence_timer_, options_.check_interval);
+    if (reply.body.header().member_id() == stream_member_) {
+        client_.loop().schedule(silence_timer_, options_.check_interval);
+        return;
+    }
+    drop_stream();
+    cursor_.on_disconnected();
+    step();
 }
 
 }  // namespace outrider::client

@@ -6,6 +6,10 @@
 // watch sends a linearizable read to the same endpoint, and fails over if that read fails. It also fails over
 // if the endpoint does not confirm a new stream within 2 s.
 //
+// Behind a balancer, that read may reach another node than the stream, and then says nothing about the
+// stream. So the watch opens a new stream in that case. The stream also asks its node to end it when the node
+// has lost its leader.
+//
 // Invariants
 //   * on_update() comes from the loop, never from within the constructor or after the destructor.
 //   * on_update() and on_error() may destroy the watch. The client outlives the watch.
@@ -96,8 +100,9 @@ class Watch final {
 
     std::size_t endpoint_ = 0;
     http::Fetch stream_;
-    CallId call_ = 0;       // read in flight; 0: none
-    bool created_ = false;  // the server confirmed the stream
+    std::uint64_t stream_member_ = 0;  // the node that confirmed it
+    CallId call_ = 0;                  // read in flight; 0: none
+    bool created_ = false;             // the server confirmed the stream
     bool ever_created_ = false;
     bool secret_refused_ = false;
     bool first_try_ = true;  // no failure since last success

@@ -1,0 +1,42 @@
+"""A watch leaves a node that has failed, although the balancer's other connections reach a good node."""
+import contextlib
+import socket
+import threading
+
+import pytest
+
+from harness.built import PROGRAM
+from harness.quorum_torture import RelayedQuorum
+from harness.service import Command, Relay
+from harness.sidecar import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("fault", ["cut off", "frozen"])
+def test_a_watch_leaves_a_failed_node(fault):
+    with contextlib.ExitStack() as stack:
+        quorum = RelayedQuorum().start()
+        stack.callback(quorum.relay.close)
+        stack.callback(quorum.stop)
+        good, bad = quorum.leader(), quorum.followers()[0]
+        passing = threading.Event()
+        passing.set()
+        balancer = Relay("127.0.0.1", bad.port, passing)
+        stack.callback(balancer.socket.shutdown, socket.SHUT_RDWR)
+
+        # A watch from a revision reads nothing first, so only its stream reaches the bad node.
+        watch = Command([PROGRAM, "ctl", "--endpoints", balancer.address, "watch", "key", "--revision", "1",
+                         "--count", "2"]).start()
+        stack.callback(watch.kill)
+        good.put("key", "earlier")
+        wait_until(lambda: "earlier" in watch.log())
+        balancer.target = good.port
+        if fault == "frozen":
+            bad.pause()
+            stack.callback(bad.resume)
+        else:
+            quorum.relay.isolate(bad.node_name)
+        good.put("key", "later")
+        output = watch.ends(0, "later")
+        assert fault == "frozen" or "no leader" in output
