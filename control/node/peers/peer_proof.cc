@@ -14,8 +14,8 @@ namespace outrider::node {
 
 namespace {
 
-// Outrider 0.5 accepts only nonces of this size, so the prefix replaces random bytes.
 constexpr int kNonceBytes = 16;
+// Without this prefix, a node of outrider 0.6 would expect an older proof.
 constexpr std::string_view kNoncePrefix = "or/2";
 
 std::string digest_bytes(const Sha256::Digest& digest) {
@@ -31,14 +31,7 @@ PeerProof::PeerProof(const std::vector<std::string>& secrets, bool allow_anonymo
     std::ranges::copy(kNoncePrefix, own_nonce_.begin());
 }
 
-bool PeerProof::peer_is_current() const {
-    return other_nonce_.starts_with(kNoncePrefix);
-}
-
 std::string PeerProof::proven_text(proto::Frame frame, bool of_dialler) const {
-    if (!peer_is_current())
-        return fmt::format("outrider quorum peer {} {} {} {}", of_dialler,
-                           static_cast<int>(frame.body_case()), frame.hello().to(), nonces());
     frame.clear_nonce();
     frame.clear_proofs();
     return fmt::format("outrider quorum handshake {} {} {}", of_dialler, nonces(), frame.SerializeAsString());
@@ -67,7 +60,7 @@ PeerProof::Step PeerProof::check(const proto::Frame& frame) {
         return share_a_proof(frame.proofs(), proofs_of({&secret, 1}, text));
     });
     proven_ = common != secrets_.end();
-    if (proven_ && peer_is_current()) {
+    if (proven_) {
         secrets_ = {std::string(bare_secret(*common))};
         key_ = digest_bytes(hmac_sha256(secrets_.front(), "outrider quorum key " + nonces()));
     }

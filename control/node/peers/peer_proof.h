@@ -9,10 +9,6 @@
 // The dialler offers a proof for each secret, and the acceptor proves only the secret that it has chosen.
 // Both derive a key from that secret and the nonces. Each later payload ends with a MAC over its direction,
 // its number and its content, so no frame can be changed, inserted, repeated or left out.
-//
-// Outrider 0.5 sends no MACs, and its proof covers only the kind of frame and the dialled node. A newer node
-// announces itself with a prefix in its nonce. The old proof covers the nonces too, so a stranger who removes
-// that prefix only breaks the handshake.
 #pragma once
 
 #include <cstdint>
@@ -58,12 +54,11 @@ class PeerProof {
     std::optional<std::string_view> unseal(std::string_view payload);
 
   private:
-    bool peer_is_current() const;
     std::string nonces() const { return dials_ ? own_nonce_ + other_nonce_ : other_nonce_ + own_nonce_; }
     std::string proven_text(proto::Frame frame, bool of_dialler) const;
     std::string mac(bool of_dialler, std::uint64_t number, std::string_view content) const;
 
-    // After a current peer's proof, only the common secret is left.
+    // After the peer's proof, only the common secret is left.
     std::vector<std::string> secrets_;
 
     const bool allow_anonymous_;

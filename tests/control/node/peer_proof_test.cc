@@ -97,30 +97,19 @@ TEST_F(PeerProofs, EachConnectionAgreesOnItsOwnKeyWhateverTheOrderOfTheSecrets) 
     EXPECT_FALSE(acceptor_.unseal(ping));
 }
 
-TEST_F(PeerProofs, AStrangerCannotMakeTwoNewNodesUseTheOldProof) {
-    PeerProof dialler(older_, false, true);
-    PeerProof acceptor(older_, false, false);
-    const auto disguised = [](proto::Frame frame) {
-        frame.mutable_nonce()->front() ^= 1;
-        return frame;
-    };
-    ASSERT_EQ(acceptor.check(disguised(hello_from(dialler))), Step::kAnswerNonce);
-    ASSERT_EQ(dialler.check(disguised(hello_from(acceptor))), Step::kAnswerNonce);
-    EXPECT_EQ(acceptor.check(disguised(hello_from(dialler))), Step::kRefuse);
+TEST_F(PeerProofs, ANonceHasThePrefixThatThePreviousVersionExpects) {
+    EXPECT_TRUE(hello_from(dialler_).nonce().starts_with("or/2"));
 }
 
-TEST_F(PeerProofs, ANodeOfThePreviousVersionGetsTheOldProofAndNoMac) {
+TEST_F(PeerProofs, TheOldProofWithoutMacsIsRefused) {
     PeerProof acceptor(older_, false, false);
-    const std::string plain = ping_from(acceptor);
     proto::Frame old;
     old.mutable_hello()->set_to(7);
     old.set_nonce("0123456789abcdef");
     ASSERT_EQ(acceptor.check(old), Step::kAnswerNonce);
     const std::string nonces = old.nonce() + hello_from(acceptor).nonce();
     old.set_proofs(proofs_of(older_, "outrider quorum peer true 1 7 " + nonces));
-    EXPECT_EQ(acceptor.check(old), Step::kAccept);
-    EXPECT_EQ(hello_from(acceptor).proofs(), proofs_of(older_, "outrider quorum peer false 1 7 " + nonces));
-    EXPECT_EQ(ping_from(acceptor), plain);
+    EXPECT_EQ(acceptor.check(old), Step::kRefuse);
 }
 
 }  // namespace
