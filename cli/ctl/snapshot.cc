@@ -299,8 +299,13 @@ int snapshot_restore(const SnapshotRestore& restore, bool json) {
     if (!status) return ctl_failed("snapshot restore: " + status.error().message);
     print_backup_status(restore.file, *status, json);
     if (!json)
-        fmt::print("restored to {}, at revision {}; start the nodes when all are restored\n", settings->data,
-                   restore.revision);
+        fmt::print(
+            "restored to {}, at revision {}; start the nodes when all are restored\n"
+            "Then run `outrider ctl rollout apply FILE --service NAME --now` for each service that has "
+            "changed since the backup.\n"
+            "Do that before new pods start: they would serve the backup's version, which may lack "
+            "idempotency keys.\n",
+            settings->data, restore.revision);
     return 0;
 }
 

@@ -153,7 +153,7 @@ def restore(machines, source):
         machine.path("backup.snap").write_bytes(backup)
     command = source.run(ask, code=2).splitlines()[-1]
     for machine in machines:
-        machine.run(command)
+        assert "rollout apply FILE --service NAME --now" in machine.run(command)
         if machine.control["data"] in chown:
             machine.run(chown)
     start_all(*machines)
