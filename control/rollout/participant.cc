@@ -24,22 +24,18 @@ Participant::Participant(Settings settings, Saved found, Instant now)
       presence_(settings_.keys, settings_.name, settings_.process),
       saved_(found),
       disk_(std::move(found)),
+      crashed_trial_(saved_.trying),
       start_by_(now + kStartTimeout),
       long_start_by_(now + kLongStartTimeout),
-      probation_ends_at_(now + kProbation),
-      retry_at_(now + kRetry) {
-    if (saved_.trying.number == 0) return;
-    crashed_ = saved_.trying;
-    crashes_ = std::min(saved_.crashes, kCrashesMax - 1) + 1;
-    crash_backoff_ = crashes_ == kCrashesMax;
-}
+      retry_at_(now + kRetry) {}
 
 std::optional<Participant::Effect> Participant::poll(Instant now, const Condition& condition) {
     draining_ = condition.draining || leaving_;
     if (!leaving_) {
         apply_view(now);
         list_candidates();
-        update_crash_marker(now, may_try(now) ? next() : nullptr);
+        // A trial goes on without a canary that drains, even if that canary is then killed.
+        saved_.trying = may_try(now) && !draining_ ? next()->version.id : VersionId{};
         registration_overdue_ |= started_ && now >= start_by_;
         for (auto& [id, candidate] : candidates_) {
             if (auto effect = examine(now, candidate)) return effect;
@@ -67,8 +63,8 @@ Instant Participant::wake_at(Instant now) const {
     const auto consider = [&](Instant at) {
         if (at > now) first = std::min(first, at);
     };
-    for (const Instant at : {presence_.wake_at(), meter_.due(), start_by_, long_start_by_, probation_ends_at_,
-                             retry_at_, presence_.view_requested_at() + kLease})
+    for (const Instant at : {presence_.wake_at(), meter_.due(), start_by_, long_start_by_, retry_at_,
+                             presence_.view_requested_at() + kLease})
         consider(at);
     for (const auto& [id, candidate] : candidates_)
         consider(candidate.fetch_at);
@@ -173,7 +169,6 @@ void Participant::apply_view(Instant now) {
 
     if (now < retry_at_) return;
     retry_at_ = now + kRetry;
-    crash_backoff_ = false;
     if (!refusal().empty()) candidates_.erase(saved_.current.id);
 }
 
@@ -205,11 +200,7 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     Version& version = candidate.version;
     if (candidate.stage == Stage::kNew && now >= candidate.fetch_at) {
         version.text = text_of(version.id.sha256);
-        if (in_crash_backoff() && version.id == crashed_) {
-            candidate.refuse(
-                fmt::format("this sidecar crashed or was killed {} times, each within a minute of its start",
-                            kCrashesMax));
-        } else if (version.id.number == 0 && current_defect_ != Defect::kNone) {
+        if (version.id.number == 0 && current_defect_ != Defect::kNone) {
             // The service probably has a version, whose guardrails the own file may lack.
             candidate.refuse(std::string(current_defect_ == Defect::kDamaged ? kCurrentDamaged : kNotSigned));
         } else if (version.id.number == 0) {
@@ -225,9 +216,9 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     const bool proposed = candidate.proposed;
     if (!proposed && version.text) saved_.current = version;
     if (candidate.stage != Stage::kFetched) return std::nullopt;
-    // A vote compares the proposal with the served version, so it waits for the start. The first check waits
-    // until `trying` is durable, so that a crash in the check is counted.
-    if (!started_ && (proposed || !all_saved())) return std::nullopt;
+    // The check of a stored version may crash the process, so an undo must be able to arrive first.
+    // A vote compares the proposal with the served version, so it waits for the start.
+    if (waits_for_quorum(now) || (proposed && !started_)) return std::nullopt;
     // Without the current text, the check would compare the proposal's guardrails with those of the own file.
     if (proposed && current()->stage < Stage::kFetched) return std::nullopt;
 
@@ -347,20 +338,6 @@ bool Participant::may_try(Instant now) {
     return may;
 }
 
-// Decides which version a crash at this moment counts against.
-void Participant::update_crash_marker(Instant now, const Candidate* trial) {
-    if (stable_ == Version::none()) probation_ends_at_ = now + kProbation;
-    if (now >= probation_ends_at_) crashes_ = 0;
-    if (trial != nullptr) {
-        saved_.trying = trial->version.id;
-    } else {
-        saved_.trying = now < probation_ends_at_ ? saved_.current.id : VersionId{};
-    }
-    // A SIGKILL that ends a long drain is not the version's fault.
-    if (draining_) saved_.trying = {};
-    saved_.crashes = saved_.trying == crashed_ ? crashes_ : 0;
-}
-
 // Returns whether the quorum refuses a sidecar that knows no version. That sidecar must not serve its own
 // file: a deploy with a wrong secret would replace the service's version on every pod. A sidecar that serves
 // already goes on, since all pods may be refused at once.
@@ -369,19 +346,24 @@ bool Participant::locked_out() const {
     return denied_ && !knows_version && (!started_ || suspended());
 }
 
+bool Participant::waits_for_quorum(Instant now) const {
+    // The crash of a canary ends its trial, so a commit is unlikely.
+    const bool missed = in_doubt() && saved_.accepted.id != crashed_trial_;
+    const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
+    return !started_ && !informed_ && now < (sure ? start_by_ : long_start_by_);
+}
+
 // Returns what to serve outside of trials, or nothing while the start waits.
 std::optional<Version> Participant::wanted_version(Instant now) const {
     const Candidate& committed = *current();
-    // The crash of a canary ends its trial, so a commit is unlikely.
-    const bool missed = in_doubt() && saved_.accepted.id != crashed_;
-    const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
-    if (!started_ && !informed_ && now < (sure ? start_by_ : long_start_by_)) return std::nullopt;
+    if (waits_for_quorum(now)) return std::nullopt;
 
     if (locked_out()) return Version::none();
     if (committed.good()) return committed.version;
     if (!committed.why.empty()) return confirmed_ ? stable_ : Version::none();
     if (started_) return stable_;
-    return now < long_start_by_ ? std::nullopt : std::optional(Version::none());
+    if (now < long_start_by_ || committed.stage == Candidate::Stage::kChecking) return std::nullopt;
+    return Version::none();
 }
 
 std::optional<Participant::Serve> Participant::next_switch(Instant now) {

@@ -13,8 +13,8 @@
 //     Only a process that has served the quorum's version keeps it when it cannot serve a later one.
 //   * `current` and `trying` are durable before a version is served. Rolling back a trial does not wait for
 //     the disk.
-//   * After kCrashesMax crashes in a row, each within kProbation of a start, the sidecar refuses the
-//     version for kRetry.
+//   * A start checks no version while it waits for the quorum. So an undo reaches a sidecar that its stored
+//     version crashes.
 //   * A new sidecar that the quorum refuses never begins to serve its own file.
 //   * With public keys, each version from the quorum or from gossip needs a signature. Without keys, gossip
 //     brings no version (tests/sim/sim_versions.cc).
@@ -49,11 +49,8 @@ struct Saved {
     // The version for which this sidecar voted yes, while the outcome is unknown.
     Version accepted;
 
-    // The version that a crash would count against.
+    // The version that this sidecar tries as a canary. A crash at this time ends the trial.
     VersionId trying;
-
-    // Counts the earlier crashes in a row with `trying`.
-    unsigned crashes = 0;
 
     // True if the quorum has confirmed that the service has no version.
     bool never_rolled_out = false;
@@ -71,11 +68,6 @@ class Participant {
 
     // A start waits this long if no version is stored, or if the last vote may have led to a commit.
     static constexpr Duration kLongStartTimeout = 30s;
-
-    // A crash within this time after a start counts against the current version.
-    static constexpr Duration kProbation = 60s;
-
-    static constexpr unsigned kCrashesMax = 3;
 
     // A sidecar that does not serve the current version tries it again after this time.
     static constexpr Duration kRetry = 60s;
@@ -216,9 +208,6 @@ class Participant {
     // commit is signed and this sidecar has its text.
     std::string offer() const;
 
-    // Returns true while the sidecar refuses committed() because of repeated crashes.
-    bool in_crash_backoff() const { return crash_backoff_ && crashed_ == saved_.current.id; }
-
     // Says why a version that was chosen without the quorum may be out of date. Otherwise it returns "".
     std::string doubt() const;
 
@@ -274,7 +263,7 @@ class Participant {
     const Candidate* current() const;
     const Candidate* next() const;
     std::optional<Version> wanted_version(Instant now) const;
-    void update_crash_marker(Instant now, const Candidate* trial);
+    bool waits_for_quorum(Instant now) const;
     bool may_try(Instant now);
     std::optional<Serve> next_switch(Instant now);
     void vote();
@@ -325,16 +314,14 @@ class Participant {
     // A trial that this sidecar must not join again.
     VersionId abandoned_trial_;
 
-    // The version with which the previous process crashed, and the number of its crashes in a row.
-    VersionId crashed_;
-    unsigned crashes_ = 0;
+    // The version that the previous process was trying when it crashed.
+    const VersionId crashed_trial_;
 
     std::string disk_error_;
 
-    // The ends of kStartTimeout, kLongStartTimeout, kProbation and kRetry.
+    // The ends of kStartTimeout, kLongStartTimeout and kRetry.
     Instant start_by_;
     const Instant long_start_by_;
-    Instant probation_ends_at_;
     Instant retry_at_;
 
     // Numbers the Check effects.
@@ -352,8 +339,6 @@ class Participant {
 
     // True once this process has served a version that the quorum or gossip named as current.
     bool confirmed_ = false;
-
-    bool crash_backoff_ = false;
 
     // True once readiness no longer waits for the registration.
     bool registration_overdue_ = false;

@@ -8,8 +8,11 @@ import pytest
 
 from harness import clock, toml_table
 from harness.clock import DEADLINE
+from harness.recipe_text import Section
 from harness.service import POLL_INTERVAL, says
 from harness.sidecar import cluster, route, run, wait_until
+
+READS_A_VARIABLE = says("${NAME}")
 
 
 def alerts(sidecar):
@@ -25,11 +28,11 @@ def gets_ready(sidecar):
     wait_until(lambda: sidecar.page("/ready")[0] == 200, DEADLINE, "readiness", POLL_INTERVAL)
 
 
-def crash_three_times(sidecar, word):
-    for _ in range(3):
-        assert sidecar.word() == word
-        sidecar.kill()
-        sidecar.start()
+def restart_without_the_variable(sidecar):
+    """The sidecar then cannot serve READS_A_VARIABLE, because its own file no longer reads that variable."""
+    sidecar.kill()
+    sidecar.routes = sidecar.routes.replace(READS_A_VARIABLE, says("own"))
+    sidecar.start()
 
 
 def test_without_the_quorum_and_a_stored_version_the_own_file_comes_after_30_s(service):
@@ -101,23 +104,44 @@ def test_a_killed_sidecar_serves_the_current_version_also_without_the_quorum(ser
     assert not (canary.state / "trying").exists() and len(list(canary.state.glob("version.*"))) == 1
 
 
-def test_three_crashes_suspend_a_sidecar_until_a_new_version(service):
+def test_a_sidecar_serves_at_once_however_often_it_is_killed(service):
     one, = service.start(size=1)
     service.apply(says("one"), "--now").ends(0)
-    crash_three_times(one, "one")
-    assert is_suspended(one) and "crashed three times with version 1" in alerts(one)
+    for _ in range(5):
+        one.kill()
+        assert one.start().word() == "one"
+
+
+@pytest.mark.parametrize("cure", ["apply", "undo"])
+def test_a_sidecar_that_cannot_start_with_its_version_is_suspended_until_a_new_one(service, cure):
+    one, = service.start(READS_A_VARIABLE, size=1)
+    service.apply(READS_A_VARIABLE, "--now").ends(0)
+    restart_without_the_variable(one)
+    assert is_suspended(one) and "does not serve the current version 1" in alerts(one)
     service.registered(ready=False)
     assert not service.keys("registry")[one.member]["ready"]
-    service.ctl("status").ends(0, " none ", "refuses version 1: this sidecar crashed")
+    service.ctl("status").ends(0, " none ", "refuses version 1")
     assert " none " in run("ctl", "--endpoints", service.quorum.endpoints, "fleet").stdout
     assert one.reload()[0] == 200 and is_suspended(one)
-    service.apply(says("two"), "--now").ends(0)
+    (service.apply(says("own"), "--now") if cure == "apply" else service.ctl("undo", "--to", 0)).ends(0)
     gets_ready(one)
-    assert "crashed" not in alerts(one)
-    crash_three_times(one, "two")
-    assert is_suspended(one)
-    service.ctl("undo", "--to", 0).ends(0)
-    service.all_say("own")
+    assert one.word() == "own" and "does not serve" not in alerts(one)
+
+
+def test_after_the_last_step_of_a_restore_a_new_sidecar_gets_the_present_version(service):
+    service.start(size=1)
+    service.apply(says("old"), "--now").ends(0)
+    service.back_up()
+    service.apply(says("present"), "--now").ends(0)
+    service.restore()
+    wait_until(lambda: "keeps version 2" in service.ctl("status").ends(0), DEADLINE, "the sidecar's report",
+               POLL_INTERVAL)
+    (command,) = Section("quorum-backup", "After a restore").commands
+    file = service.directory / "sidecar.toml"
+    file.write_text(says("present"))
+    done = run(*command.replace(file.name, str(file)).split()[1:], "--endpoints", service.quorum.endpoints)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert service.new("fresh").start().word() == "present"
 
 
 def test_an_undo_of_suspended_sidecars_needs_allow_too(service):
@@ -125,9 +149,9 @@ def test_an_undo_of_suspended_sidecars_needs_allow_too(service):
         return route("pay", match={"path": "/pay"}, cluster="app", **keys) + cluster("app", app.port)
 
     app = service.new("app", service="app").start()
-    one, = service.start(pay() + says("own") + toml_table("[store.keys]", {"kind": "memory"}), size=1)
-    service.apply(pay(idempotency={"store": "keys"}) + says("one"), "--now").ends(0)
-    crash_three_times(one, "one")
+    one, = service.start(pay() + READS_A_VARIABLE + toml_table("[store.keys]", {"kind": "memory"}), size=1)
+    service.apply(pay(idempotency={"store": "keys"}) + READS_A_VARIABLE, "--now").ends(0)
+    restart_without_the_variable(one)
     assert is_suspended(one)
     wait_until(lambda: service.keys("reports").get(one.member, {}).get("why"), DEADLINE, "its report",
                POLL_INTERVAL)
@@ -143,10 +167,10 @@ def test_a_suspended_sidecar_does_not_lead(service):
     guarded = (route("pay", match={"path": "/pay"}, cluster="app", leader_guard="ledger")
                + cluster("app", app.port, health={"timeout": "2s"}))
     group = toml_table("[leadership.ledger]", {"secret": "s" * 32, "backend": "control", "lease": "3s"})
-    one, = service.start(guarded + says("own") + group, size=1)
-    service.apply(guarded + says("one"), "--now").ends(0)
+    one, = service.start(guarded + READS_A_VARIABLE + group, size=1)
+    service.apply(guarded + READS_A_VARIABLE, "--now").ends(0)
     wait_until(leads, DEADLINE, "the lead", POLL_INTERVAL)
-    crash_three_times(one, "one")
+    restart_without_the_variable(one)
     clock.sleep(8)  # the last leader's lease ends
     assert is_suspended(one) and not leads()
     service.apply(guarded + says("two"), "--now").ends(0)

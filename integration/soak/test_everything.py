@@ -317,8 +317,6 @@ class World(contextlib.ExitStack):
     def kill(self, node):
         node.check_invariants()
         node.kill()
-        # Three quick kills would suspend the sidecar for a minute; test_rollout_restarts.py covers that.
-        (node.directory / "state" / "trying").unlink(missing_ok=True)
         node.start()
 
     def pause(self, node):

@@ -200,15 +200,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
 
     const rollout::Participant& participant = rollouts.participant();
     const std::string version = "version " + std::to_string(participant.committed().id.number);
-    if (participant.in_crash_backoff()) {
-        out.push_back(
-            {.id = "crashes",
-             .failing = true,
-             .what = "This sidecar crashed three times with " + version + ", so it responds 503",
-             .action =
-                 "It tries again after a minute, or with a new version. Read its last log, and look at its "
-                 "memory limit; SIGKILL counts as a crash. If other sidecars crash too, undo the version."});
-    } else if (rollout::Lines why = participant.refusal(); !why.empty()) {
+    if (rollout::Lines why = participant.refusal(); !why.empty()) {
         out.push_back(
             {.id = rollout::alert_ids::kVersion,
              .failing = participant.suspended(),

@@ -43,9 +43,7 @@ Result<void> Rollouts::open(const config::Settings& settings) {
     const std::string& state = settings.node.state;
     Result<rollout::Saved> found = files_.open(state, keys_);
     if (!found) return found.error();
-    if (state.empty())
-        log_warning(
-            "node.state is not set, so a restart forgets the service's version, and no crashes are counted");
+    if (state.empty()) log_warning("node.state is not set, so a restart forgets the service's version");
 
     const std::string process = fmt::format("{:016x}", uv::random_seed());
     participant_.emplace(Participant::Settings{keys_, name_, process, OUTRIDER_VERSION}, std::move(*found),

@@ -89,7 +89,7 @@ class Rollouts final : private Timer {
     // Call this after the own file was reloaded, with the new settings.
     void reloaded(const config::Settings& settings);
 
-    // Records an orderly shutdown, so that the next start does not count the version as crashed.
+    // Records an orderly shutdown, so that the next start does not take it for a canary's crash.
     void leave();
 
     // Ends the registration. Calls `done` from the loop, within half a second.
@@ -98,7 +98,7 @@ class Rollouts final : private Timer {
     const Participant& participant() const { return *participant_; }
 
     // Returns the own file's variables, whose values must be concealed in any text for the quorum. Only the
-    // hooks `condition` and `health` may call this.
+    // hooks `serve`, `condition` and `health` may call this.
     const config::Variables& variables() const { return own_file_->variables; }
 
     const std::string& service() const { return keys_.service; }

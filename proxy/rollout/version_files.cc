@@ -16,11 +16,11 @@ constexpr const char* kTextFile = "version.";
 constexpr const char* kEndpointsFile = "endpoints.";
 
 // Any client of the quorum may have written the hash, so only hexadecimal digits reach the disk.
-std::string version_line(std::string_view role, const rollout::VersionId& id, std::string_view more = "") {
+std::string version_line(std::string_view role, const rollout::VersionId& id) {
     if (id.number == 0) return "";
     const bool hex =
         !id.sha256.empty() && id.sha256.find_first_not_of("0123456789abcdef") == std::string::npos;
-    return fmt::format("{} {} {}{}\n", role, id.number, hex ? id.sha256 : "-", more);
+    return fmt::format("{} {} {}\n", role, id.number, hex ? id.sha256 : "-");
 }
 
 }  // namespace
@@ -77,7 +77,7 @@ Result<rollout::Saved> VersionFiles::read_saved() const {
             version.text = std::make_shared<const std::string>(std::move(text));
         }
     }
-    std::istringstream(read("trying")) >> role >> out.trying.number >> out.trying.sha256 >> out.crashes;
+    std::istringstream(read("trying")) >> role >> out.trying.number >> out.trying.sha256;
     return out;
 }
 
@@ -111,7 +111,7 @@ Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
         saved.signature.empty() ? ""
                                 : fmt::format("signed {} {}\n", saved.current.id.number, saved.signature);
     put("versions", owner_ + served + signature + version_line("accepted", saved.accepted.id));
-    put("trying", version_line("trying", saved.trying, fmt::format(" {}", saved.crashes)));
+    put("trying", version_line("trying", saved.trying));
 
     // A text that cannot be removed now is found again by the next save.
     std::vector<std::string> names;

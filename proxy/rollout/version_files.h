@@ -1,7 +1,7 @@
 // Keeps a rollout::Saved in the directory `node.state`:
 //   versions         names the service, its current version with any signature, and the last accepted one
 //   version.SHA256   holds one text
-//   trying           exists for the first minute of a start, and during a trial; it counts the crashes
+//   trying           exists while this sidecar is a canary, and names the version on trial
 //   endpoints.NAME   lists the last ready instances of the service NAME in the registry
 //
 // A version whose text is missing or damaged keeps its place in `versions`, so that no older one replaces it.

@@ -12,7 +12,7 @@
 //   * No trial outlives the lease of its operator, or that of its canary.
 //   * A sidecar never begins to serve a version that is older than a commit of which it knows or once knew.
 //   * Without the quorum, a start waits 30 s before it serves the own file, or passes over its last yes.
-//   * A committed version crashes a sidecar three times in a minute at most.
+//   * A start checks no version before the quorum has had time to respond. An undo ends a loop of crashes.
 //   * An operator hears the truth about the commit.
 //   * Once the faults have ended, a good version reaches every sidecar.
 //   * An undo then commits within a second, in spite of a dead sidecar, new sidecars and a false report.
@@ -63,13 +63,10 @@ class Service {
         for (Sidecar& sidecar : sidecars_)
             start(sidecar);
         run_for(3s);
+        end_crash_loops();
         const Operator& last = operate();
         // A trial of up to 8 s ends with the second reports, after 9 s, and the judge gives stragglers 1 s.
-        const std::uint64_t crashes = summary_.crashes;
         run_for(12s);
-        // The old version may crash the sidecars that the canaries are compared with. The judge then rightly
-        // waits for the first report of a new process. That version rests for a minute, so this happens once.
-        if (summary_.crashes != crashes) run_for(Meter::kFirstReport);
         for (const Sidecar& sidecar : sidecars_) {
             const bool serves = sidecar.up && sidecar.core->serving().id == last.core->version();
             expect(serves && committed_.contains(last.core->version()),
@@ -133,8 +130,6 @@ class Service {
         Instant started{};
         // The number of the newest commit that the sidecar must remember.
         std::uint64_t floor = 0;
-        // The times of the crashes with the version in disk.trying.
-        std::vector<Instant> crashes;
     };
     struct Operator : Client {
         std::unique_ptr<Command> core;
@@ -418,6 +413,8 @@ class Service {
              });
     }
     void carry_out(Sidecar& sidecar, const Participant::Check& check) {
+        expect(sidecar.core->presence().informed() || now_ - sidecar.started >= Participant::kStartTimeout,
+               sidecar.name + " checks its stored version before an undo can arrive");
         give_input(sidecar, delay(), [&sidecar, check] {
             sidecar.core->on_checked(check.round,
                                      refuses(sidecar, text_of(check.version)) ? Lines{"no"} : Lines{}, {});
@@ -438,23 +435,20 @@ class Service {
             sidecar.core->on_served(now_, serve.version, {});
             return;
         }
-        const bool counts = now_ - sidecar.started < 60s && !sidecar.condition.draining;
-        expect(!counts || sidecar.disk.trying == serve.version.id,
-               "a crash of " + sidecar.name + " leaves no trace");
-        if (serve.version == sidecar.core->committed() && !sidecar.condition.draining)
-            sidecar.crashes.push_back(now_);
-        const std::size_t count = sidecar.crashes.size();
-        expect(count <= 3 || now_ - sidecar.crashes[count - 2] >= 60s,
-               "a version that has crashed " + sidecar.name + " three times gets no rest");
+        const bool ends_trial = serve.version != sidecar.core->committed() && !sidecar.condition.draining;
+        expect(!ends_trial || sidecar.disk.trying == serve.version.id,
+               "a crash of the canary " + sidecar.name + " leaves no trace");
         crash(sidecar);
-        after(100ms, [this, &sidecar] { start(sidecar); });
+        // Each crash must cause only one start, or a loop of crashes would become ever faster.
+        after(between(100ms, 2s), [this, &sidecar, incarnation = sidecar.incarnation] {
+            if (sidecar.incarnation == incarnation) start(sidecar);
+        });
     }
 
     void store(Sidecar& sidecar, const Saved& saved) {
         expect(
             !saved.never_rolled_out || sidecar.disk.never_rolled_out || sidecar.core->presence().informed(),
             sidecar.name + " stores version 0 without the quorum");
-        if (saved.trying != sidecar.disk.trying) sidecar.crashes.clear();
         sidecar.disk = saved;
         sidecar.floor = std::max(sidecar.floor, saved.current.id.number);
     }
@@ -497,7 +491,7 @@ class Service {
         plan.private_key = private_key_;
         plan.text = kinds[injects_faults_ ? random_.below(std::size(kinds)) : 0] + " by " + one.name;
         if (injects_faults_ && one_in(3)) plan.text += " with callers";
-        if (one_in(2)) plan.allow = {"callers"};
+        if (one_in(2) || !injects_faults_) plan.allow = {"callers"};
         plan.dry_run = injects_faults_ && !undo_request && one_in(8);
         plan.trial = one_in(2);
         plan.canary_share = random_.unit();
@@ -568,6 +562,24 @@ class Service {
         expect(!one.too_late, "an undo after an undone trial takes back the current version");
         expect(text.empty() || !one.plan.allow.empty() || lost_callers(texts_in_use_.back(), text).empty(),
                "an undo loses a safety unasked");
+    }
+
+    // A sidecar that keeps crashing casts no vote, so only an undo can replace its version.
+    void end_crash_loops() {
+        const auto crashes = [](const Sidecar& one) {
+            return text_of(one.disk.current).starts_with("crashes");
+        };
+        if (std::ranges::none_of(sidecars_, crashes)) return;
+        for (Sidecar& sidecar : sidecars_) {
+            // The sidecar may be ahead of a restored quorum, so the operator deletes its state.
+            if (restored_at_ == Instant{} || !crashes(sidecar)) continue;
+            sidecar.stop(now_);
+            start_damaged(sidecar, Fault::kCrash);
+        }
+        run_for(3s);
+        if (std::ranges::any_of(sidecars_, crashes)) operate(Undo::Request{.to = 0});
+        run_for(5s);
+        expect(std::ranges::none_of(sidecars_, crashes), "an undo does not end a loop of crashes");
     }
 
     void undo_against_all_odds(const Operator& good) {

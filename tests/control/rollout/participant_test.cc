@@ -30,7 +30,10 @@ class Shell : public testing::Test {
     void carry_out(const Participant::Fetch& fetch) {
         core->on_text(now, fetch.id, reachable && fetch.id != slow ? std::optional(text) : std::nullopt);
     }
-    void carry_out(const Participant::Check& check) { core->on_checked(check.round, why, {}); }
+    void carry_out(const Participant::Check& check) {
+        checked.push_back(check.version.id.number);
+        core->on_checked(check.round, why, {});
+    }
     void carry_out(const Participant::Save& save) {
         disk = save.saved;
         core->on_saved(disk_error);
@@ -44,14 +47,6 @@ class Shell : public testing::Test {
         start = now;
         core.emplace(Participant::Settings{keys, "a", "1", "0"}, disk, now);
         run(0s);
-    }
-    void crash_three_times() {
-        run(0s);
-        for (int i = 0; i < 3; ++i) {
-            EXPECT_EQ(core->serving().id, id);
-            run(59s);
-            crash();
-        }
     }
     void write(const std::string& new_key, std::uint64_t number) {
         key = new_key;
@@ -71,22 +66,12 @@ class Shell : public testing::Test {
     Lines why, serve_errors;
     std::string disk_error;
     Saved disk;
-    std::vector<std::uint64_t> served;
+    std::vector<std::uint64_t> checked, served;
     Participant::Condition condition;
     Instant start{1h}, now{1h};
     std::optional<Participant> core{std::in_place, Participant::Settings{keys, "a", "1", "0"}, Saved{},
                                     start};
 };
-
-TEST_F(Shell, AStartIsOnProbationForAMinute) {
-    run(0s);
-    run(59s);
-    EXPECT_EQ(disk.trying, id);
-    EXPECT_EQ(core->wake_at(now), start + 60s);
-    run(60s);
-    EXPECT_EQ(disk.trying, VersionId{});
-    EXPECT_EQ(disk.current.id, id);
-}
 
 TEST_F(Shell, AfterACrashTheVersionComesFromTheDisk) {
     run(0s);
@@ -99,45 +84,35 @@ TEST_F(Shell, AfterACrashTheVersionComesFromTheDisk) {
     EXPECT_EQ(core->doubt(), "");
 }
 
-TEST_F(Shell, ThreeCrashesSuspendTheSidecarForAMinute) {
-    crash_three_times();
-    run(59s);
-    EXPECT_TRUE(core->suspended());
-    EXPECT_TRUE(core->in_crash_backoff());
-    EXPECT_THAT(core->not_ready(), HasSubstr("cannot serve version 17: this sidecar crashed"));
-    EXPECT_EQ(core->report().checked, id);
-    EXPECT_EQ(core->wake_at(now), start + 60s);
-    run(60s);
+TEST_F(Shell, ASidecarServesAtOnceHoweverOftenItIsKilled) {
+    run(0s);
+    for (int kills = 0; kills < 10; ++kills) {
+        crash();
+        EXPECT_EQ(core->serving().id, id);
+    }
+}
+
+TEST_F(Shell, AnUndoArrivesBeforeTheStoredVersionIsChecked) {
+    run(0s);
+    checked.clear();
+    reachable = false;
+    crash();
+    reachable = true;
+    write(keys.current(), 18);
+    EXPECT_EQ(checked, std::vector<std::uint64_t>{18});
     EXPECT_EQ(core->serving().id, id);
-    EXPECT_FALSE(core->in_crash_backoff());
-    EXPECT_EQ(core->report().why, Lines{});
-}
-
-TEST_F(Shell, ARetryThatCrashesRestsAgain) {
-    crash_three_times();
-    run(60s);
-    run(119s);
-    crash();
-    EXPECT_TRUE(core->suspended());
-}
-
-TEST_F(Shell, AMinuteOfServiceClearsTheCount) {
-    crash_three_times();
-    run(60s);
-    run(120s);
-    crash();
-    crash_three_times();
-    EXPECT_TRUE(core->suspended());
 }
 
 TEST_F(Shell, ASuspendedSidecarVotesAndTakesANewVersion) {
-    crash_three_times();
+    why = {"no such store"};
+    run(0s);
+    why.clear();
     write(keys.next(), 18);
     EXPECT_EQ(core->report().checked, id);
     EXPECT_EQ(core->report().why, Lines{});
     EXPECT_TRUE(core->suspended());
     write(keys.current(), 18);
-    crash_three_times();
+    EXPECT_EQ(core->serving().id, id);
 }
 
 TEST_F(Shell, WithoutAStoredVersionTheOwnFileComesAfterThirtySeconds) {
@@ -349,13 +324,6 @@ TEST_F(Shell, AFailedSwitchIsTriedAgainAfterAMinute) {
     EXPECT_TRUE(core->suspended());
     run(60s);
     EXPECT_EQ(core->serving().id, id);
-}
-
-TEST_F(Shell, ADrainEndsTheProbation) {
-    run(0s);
-    condition.draining = true;
-    run(1s);
-    EXPECT_EQ(disk.trying, VersionId{});
 }
 
 TEST_F(Shell, ABrokenDiskCostsTheYesAndNothingElse) {

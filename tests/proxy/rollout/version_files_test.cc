@@ -38,11 +38,10 @@ class StateDirectory : public testing::Test {
     std::string directory = testing::TempDir() + "version-files-XXXXXX";
 };
 
-TEST_F(StateDirectory, KeepsVersionsAndCrashesForItsServiceAlone) {
+TEST_F(StateDirectory, KeepsVersionsForItsServiceAlone) {
     const Saved saved{.current = numbered(3),
                       .accepted = numbered(4),
                       .trying = numbered(3).id,
-                      .crashes = 2,
                       .never_rolled_out = false,
                       .signature = "2026-01-01T00:00:00Z/ab"};
     ASSERT_EQ(save(saved), "");
@@ -53,21 +52,21 @@ TEST_F(StateDirectory, KeepsVersionsAndCrashesForItsServiceAlone) {
 
 TEST_F(StateDirectory, TellsVersionZeroFromAnUnknownVersion) {
     for (const bool known : {true, false}) {
-        const Saved saved{{}, numbered(1), {}, 0, known};
+        const Saved saved{{}, numbered(1), {}, known};
         ASSERT_EQ(save(saved), "");
         EXPECT_EQ(load(), saved);
     }
 }
 
 TEST_F(StateDirectory, AFailedSaveLeavesNoOlderTextToServe) {
-    ASSERT_EQ(save({numbered(3), {}, {}, 0}), "");
+    ASSERT_EQ(save({numbered(3), {}, {}}), "");
     std::filesystem::create_directory(directory + "/versions.tmp");
-    EXPECT_NE(save({numbered(4), {}, {}, 0}), "");
+    EXPECT_NE(save({numbered(4), {}, {}}), "");
     EXPECT_EQ(load().current, (rollout::Version{numbered(3).id, nullptr}));
 }
 
 TEST_F(StateDirectory, AnotherFormatIsRefusedAndLeftUntouched) {
-    ASSERT_EQ(save({numbered(3), {}, {}, 0}), "");
+    ASSERT_EQ(save({numbered(3), {}, {}}), "");
     const auto contents = [&] {
         std::ifstream file(directory + "/versions");
         return std::string(std::istreambuf_iterator<char>(file), {});
@@ -81,7 +80,7 @@ TEST_F(StateDirectory, AnotherFormatIsRefusedAndLeftUntouched) {
 }
 
 TEST_F(StateDirectory, AForgedHashAddsNoLineAndNamesNoOtherFile) {
-    ASSERT_EQ(save({{{5, "../x\nserved 1 0"}, nullptr}, {}, {}, 0}), "");
+    ASSERT_EQ(save({{{5, "../x\nserved 1 0"}, nullptr}, {}, {}}), "");
     EXPECT_EQ(load().current, (rollout::Version{{5, "-"}, nullptr}));
 }
 
