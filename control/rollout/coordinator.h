@@ -79,6 +79,7 @@ class Coordinator final : public Command {
     bool watch_canaries();
     void draw_canaries();
     void add_canary(const std::string& name);
+    void warn_of_untried_routes(const std::map<std::string, Counts>& reports);
     void try_version(bool agreed);
 
     // Says how far the guarded routes of one leadership group have been tried.

@@ -214,6 +214,24 @@ bool Coordinator::watch_canaries() {
     return true;
 }
 
+void Coordinator::warn_of_untried_routes(const std::map<std::string, Counts>& reports) {
+    std::optional<std::map<RouteId, std::string>> untried;
+    for (const auto& report : reports) {
+        const Counts& counts = report.second;
+        const bool lists_routes = counts.layout != 0;
+        if (!counts.canary || !lists_routes) continue;
+        if (!untried) untried = counts.untried;
+        std::erase_if(*untried, [&](const auto& route) { return !counts.untried.contains(route.first); });
+    }
+    if (!untried || untried->empty()) return;
+
+    std::set<std::string> names;
+    for (const auto& [id, name] : *untried)
+        names.insert(name);
+    say("warning", fmt::format("these changed routes got no request in the trial, so check them yourself: {}",
+                               fmt::join(names, ", ")));
+}
+
 // Advances the trial. `agreed` says whether all sidecars that are registered now have voted yes.
 void Coordinator::try_version(bool agreed) {
     if (!watch_canaries()) return;
@@ -259,6 +277,7 @@ void Coordinator::try_version(bool agreed) {
     } else if (canary_result == Judge::CanaryResult::kGood) {
         if (!leaders_have_tried(overdue)) return;
         say("try", summary, /*timed=*/true);
+        warn_of_untried_routes(reports);
         enter(Stage::kCommit);
     } else if (said_waiting_.insert(canary_result).second) {
         say("try",

@@ -113,6 +113,15 @@ std::map<RouteId, Tally> as_rows(const Json& rows) {
     return out;
 }
 
+std::map<RouteId, std::string> as_route_names(const Json& rows, std::size_t count) {
+    std::map<RouteId, std::string> out;
+    for (const Json& row : rows) {
+        if (out.size() < count)
+            out[as_route_id(json::element(row, 0))] = as_text(json::element(row, 1), kNameBytesMax);
+    }
+    return out;
+}
+
 std::string encode_alert_id(const AlertId& id) {
     return cut_line(id.failing ? id.name + kFailingMark : id.name);
 }
@@ -153,6 +162,7 @@ Json json_of(const Counts& counts) {
     out["routes_before"] = rows_of(counts.routes_before);
     out["removed"] = counts.removed;
     out["names"] = counts.route_names;
+    out["untried"] = counts.untried;
     return out;
 }
 
@@ -194,11 +204,8 @@ Counts as_counts(const Json& in) {
     for (const Json& id : json::at(in, "removed")) {
         if (out.removed.size() < Counts::kRoutesMax) out.removed.push_back(as_route_id(id));
     }
-    for (const Json& row : json::at(in, "names")) {
-        if (out.route_names.size() < Counts::kRouteNamesMax)
-            out.route_names[as_route_id(json::element(row, 0))] =
-                as_text(json::element(row, 1), kNameBytesMax);
-    }
+    out.route_names = as_route_names(json::at(in, "names"), Counts::kRouteNamesMax);
+    out.untried = as_route_names(json::at(in, "untried"), Counts::kRoutesMax);
     return out;
 }
 

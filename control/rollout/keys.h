@@ -183,6 +183,9 @@ struct Counts {
 
     // Names the routes that fail most.
     std::map<RouteId, std::string> route_names;
+
+    // Names the routes that the version changes, and of which this canary has served no request.
+    std::map<RouteId, std::string> untried;
 };
 
 // Compares a sidecar's own file with the version that the sidecar serves. Entries are words of `--allow`.

@@ -237,6 +237,7 @@ void Meter::list_routes(const Totals& totals) {
                   [&](RouteId, const Tally& tally) { return badness(tally); });
     if (!counts_.canary) return;
 
+    list_untried(totals);
     counts_.removed = removed_;
     counts_.rerouted = past_[0].layout && past_[0].layout->hash != counts_.layout;
     counts_.routes_before.clear();
@@ -266,6 +267,16 @@ void Meter::list_routes(const Totals& totals) {
             before == routes_before_.end() ? 0 : sample_of(before->second, kRedirects).share();
         return badness(counts_.routes.at(id)) * (1 - usual);
     });
+}
+
+// A forwarded request tries nothing, because the leader's version serves that request.
+void Meter::list_untried(const Totals& totals) {
+    counts_.untried.clear();
+    for (const auto& [key, route] : totals.layout->routes) {
+        if (route.forwards || !totals.layout->changed.contains(route.id)) continue;
+        const bool tried = totals_in(totals, key).requests > totals_in(base_, key).requests;
+        if (!tried && counts_.untried.size() < Counts::kRoutesMax) counts_.untried[route.id] = route.name;
+    }
 }
 
 void Meter::list_alerts(const Alerts& alerts) {

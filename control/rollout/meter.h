@@ -41,6 +41,9 @@ struct RouteLayout {
     };
     std::uint64_t hash = 1;  // see Counts::layout
     std::map<std::string, Route> routes{};
+
+    // Lists the routes that the latest switch of versions has added or changed.
+    std::set<RouteId> changed{};
 };
 
 // Counts since the process began. No number ever falls.
@@ -109,6 +112,7 @@ class Meter {
     void count_past(const Totals& end);
     void count_outcomes(const Totals& totals);
     void list_routes(const Totals& totals);
+    void list_untried(const Totals& totals);
     void list_alerts(const Alerts& alerts);
 
     // Samples Totals::requests once a second.

@@ -254,6 +254,30 @@ def test_a_restored_quorum_takes_no_sidecar_back(service):
     assert set(service.words()) == {"three"}
 
 
+@pytest.mark.slow
+def test_a_typo_in_the_path_of_a_rare_check_fails_its_trial(service):
+    def checking(path):
+        return route(cluster="app") + cluster("app", app.port, health={"path": path, "interval": "1h"})
+
+    pages = route("typo", match={"path": "/typo"}, respond={"status": 404}) + says("app")
+    app = service.new("app", pages, service="app").start()
+    service.start(checking("/healthz"))
+    with service.traffic():
+        service.apply(checking("/typo"), "--watch", "4s").ends(1, "undone")
+    service.all_say("app")
+
+
+@pytest.mark.slow
+def test_apply_names_the_changed_routes_that_got_no_request(service):
+    def routes(word):
+        return (route("refund", match={"path": "/refund"}, respond={"body": word})
+                + route("unchanged", match={"path": "/idle"}, respond={"body": "idle"}) + says(word))
+
+    service.start(routes("own"))
+    with service.traffic():
+        service.apply(routes("new"), "--watch", "4s").ends(0, "so check them yourself: refund\n")
+
+
 def test_versions_come_and_go_without_a_lost_request(service):
     first = service.start()[0]
     assert service.keys("registry")["ledger-0"]["address"] == f"{first.host}:{first.port}"

@@ -179,6 +179,29 @@ rollout::RouteLayout layout_of(const config::Settings& settings, const config::V
     return out;
 }
 
+std::set<rollout::RouteId> changed_routes(const config::Settings& before, const config::Settings& after,
+                                          const config::Variables& variables) {
+    std::set<std::string> changed_clusters;
+    for (const config::ClusterSettings& cluster : after.clusters) {
+        if (!contains(before.clusters, cluster)) changed_clusters.insert(cluster.name);
+    }
+    std::map<rollout::RouteId, config::RouteSettings> old_routes;
+    for (const config::RouteSettings& route : before.routes)
+        old_routes.try_emplace(id_of(route, variables), route);
+
+    std::set<rollout::RouteId> out;
+    for (const config::RouteSettings& route : after.routes) {
+        const rollout::RouteId id = id_of(route, variables);
+        // A new route is compared with an empty one.
+        config::RouteSettings& old = old_routes[id];
+        old.name = route.name;
+        const bool cluster_differs = std::ranges::any_of(
+            route.clusters, [&](const auto& choice) { return changed_clusters.contains(choice.name); });
+        if (old != route || cluster_differs) out.insert(id);
+    }
+    return out;
+}
+
 rollout::Lines changed_groups(const config::Settings& before, const config::Settings& after) {
     if (after.leadership.empty()) return {};
     std::set<std::string> groups = inheriting_groups(before, after);

@@ -15,6 +15,11 @@ namespace outrider::proxy {
 // values of `variables`.
 rollout::RouteLayout layout_of(const config::Settings& settings, const config::Variables& variables);
 
+// Lists the routes of `after` that are new, that differ, or that have a cluster which differs. A route's name
+// and its position do not count.
+std::set<rollout::RouteId> changed_routes(const config::Settings& before, const config::Settings& after,
+                                          const config::Variables& variables);
+
 // Lists the groups whose leader would treat a request differently. A guarded route or one of its clusters
 // differs, or a guarded route inherits the requests of a removed route. A route's name does not count.
 rollout::Lines changed_groups(const config::Settings& before, const config::Settings& after);

@@ -126,7 +126,13 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
         return found;
     };
 
-    hooks.serve = [this](const rollout::Version& version) { return serve_version(version); };
+    const auto changed = std::make_shared<std::set<rollout::RouteId>>();
+    hooks.serve = [this, changed](const rollout::Version& version) {
+        const auto before = snapshot_;
+        rollout::Lines errors = serve_version(version);
+        *changed = changed_routes(before->settings, snapshot_->settings, rollouts_->variables());
+        return errors;
+    };
     hooks.own_file = [this] {
         Rollouts::OwnFile out{config::Variables(own_file_.document, config::process_environment()), {}};
         if (!rollouts_->participant().serving().text) return out;
@@ -140,12 +146,13 @@ Result<void> Server::open_rollouts(const config::Settings& settings) {
     hooks.digests = [this, reader = DigestReader()]() mutable {
         return reader.read(own_file_, rollouts_->participant().serving());
     };
-    hooks.condition = [this, layout = std::shared_ptr<const rollout::RouteLayout>(),
+    hooks.condition = [this, changed, layout = std::shared_ptr<rollout::RouteLayout>(),
                        generation = std::uint64_t{0}]() mutable {
         if (!layout || generation != snapshot_->generation) {
             generation = snapshot_->generation;
-            layout = std::make_shared<const rollout::RouteLayout>(
+            layout = std::make_shared<rollout::RouteLayout>(
                 layout_of(snapshot_->settings, rollouts_->variables()));
+            layout->changed = *changed;
         }
         return rollout::Participant::Condition{
             .address = advertised_address(snapshot_->settings, listeners_.bound()),

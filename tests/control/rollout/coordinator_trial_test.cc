@@ -161,6 +161,18 @@ TEST(Trial, IsRolledBackAfterThreeWatchPeriodsWithoutRequests) {
     EXPECT_LE(rollout.elapsed(), 60s + kReportEvery);
 }
 
+TEST(Trial, NamesTheChangedRoutesThatNoCanaryHasTried) {
+    Rollout rollout({{}, {}, {}}, 2);
+    rollout.edit = [](Report& report) {
+        report.counts.all.requests = report.counts.millis / 50;
+        report.counts.layout = 1;
+        report.counts.untried = {{7, "refund"}, {8, "export"}};
+        report.counts.untried[static_cast<RouteId>(std::stoi(report.process))] = "tried by the other canary";
+    };
+    EXPECT_EQ(rollout.finish(), "3 sidecars serve version 1");
+    EXPECT_THAT(rollout.output, HasSubstr("check them yourself: export, refund\n"));
+}
+
 TEST(Coordinator, RefusesALossThatOlderSidecarsAccept) {
     EXPECT_EQ(Rollout({{}, {}}, 1, 1, "this needs --allow callers").finish(), "this needs --allow callers");
 }

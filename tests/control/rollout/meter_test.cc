@@ -35,6 +35,22 @@ TEST(Meter, CountsARouteUnderItsIdWhenItsNameHasShifted) {
     EXPECT_THAT(counts.removed, ElementsAre(12));
 }
 
+TEST(Meter, AChangedRouteIsUntriedUntilTheCanaryItselfServesARequest) {
+    const RouteLayout layout{.routes = {{"in/same", {10}},
+                                        {"in/busy", {11}},
+                                        {"in/idle", {12}},
+                                        {"in/guarded", {13}},
+                                        {"in/guarded@leader", {.id = 13, .forwards = true}}},
+                             .changed = {11, 12, 13}};
+    Meter meter;
+    Totals totals{5, {{"in/idle", {5}}}, std::make_shared<RouteLayout>(layout)};
+    meter.observe(kStart, totals, {}, kCanary);
+    totals.routes["in/busy"].requests = 1;
+    totals.routes["in/guarded@leader"].requests = 1;
+    meter.observe(kStart + 4s, totals, {}, kCanary);
+    EXPECT_THAT(meter.counts().untried, ElementsAre(Key(12), Key(13)));
+}
+
 TEST(Meter, TheRateChangesOnlyWithTheVote) {
     Meter meter;
     meter.observe(kStart, {0}, {}, {});

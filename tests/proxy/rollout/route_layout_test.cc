@@ -76,6 +76,22 @@ config::Settings two_groups() {
     return out;
 }
 
+TEST(ChangedRoutes, AreNewOrDifferOrHaveAClusterThatDiffers) {
+    const auto environment = [](const std::string&) { return std::optional<std::string>(); };
+    const config::Variables variables(config::parse_file("", "file", environment, "host").document,
+                                      environment);
+    config::Settings after = two_groups();
+    const auto changed = [&] { return changed_routes(two_groups(), after, variables).size(); };
+    after.routes[1].name = "renamed";
+    EXPECT_EQ(changed(), 0U);
+    after.routes[0].rewrite.prefix = "/v2";
+    EXPECT_EQ(changed(), 1U);
+    after.clusters[1].endpoints.emplace_back();
+    EXPECT_EQ(changed(), 2U);
+    after.routes.emplace(after.routes.begin())->match.path = "/new";
+    EXPECT_EQ(changed(), 3U);
+}
+
 TEST(ChangedGroups, AreThoseWhoseRouteOrClusterDiffers) {
     config::Settings after = two_groups();
     after.routes[0].rewrite.prefix = "/v2";
