@@ -54,6 +54,8 @@ def test_each_value_reaches_its_object(namespace, tmp_path, major):
     values = {"image": "registry.example/a:1", "imagePullSecrets": [{"name": "pull"}], "join": True,
               "clientNamespaces": ["shop", "123"], "storage": {"size": "16Gi", "className": "fast"},
               "resources": {"requests": {"cpu": "1", "memory": "1Gi"}, "limits": {"memory": "6Gi"}},
+              "tls": {"mode": "optional", "secretName": "nodes", "operators": ["spiffe://a/ops/*"],
+                      "services": {"default.shop": ["spiffe://a/shop"], "bank": ["spiffe://a/bank"]}},
               "nodeSelector": {"pool": "core"}, "tolerations": [{"key": "core", "operator": "Exists"}]}
     assert values.keys() == yaml.safe_load((CHART / "values.yaml").read_text()).keys()
     (tmp_path / "values.yaml").write_text(yaml.safe_dump(values))
@@ -66,6 +68,27 @@ def test_each_value_reaches_its_object(namespace, tmp_path, major):
     assert all(pod["containers"][0][key] == values[key] for key in ("image", "resources"))
     claim = objects["StatefulSet"]["spec"]["volumeClaimTemplates"][0]["spec"]
     assert (claim["storageClassName"], claim["resources"]["requests"]["storage"]) == ("fast", "16Gi")
-    assert tomllib.loads(objects["ConfigMap"]["data"]["control.toml"])["control"]["join"]
+    control = tomllib.loads(objects["ConfigMap"]["data"]["control.toml"])["control"]
+    assert control["join"] and control["tls"] == "optional"
+    assert all(control[key] == values["tls"][key] for key in ("operators", "services"))
+    assert {"name": "identity", "secret": {"secretName": "nodes"}} in pod["volumes"]
     (clients,) = objects["NetworkPolicy"]["spec"]["ingress"][1]["from"]
     assert clients["namespaceSelector"]["matchExpressions"][0]["values"] == ["shop", "123"]
+
+
+@pytest.mark.nightly
+@pytest.mark.realtime
+@pytest.mark.parametrize("values, message", [
+    ("tls.mode=mutual", "needs tls.secretName"), ("tls.secretName=a", "need tls.mode"),
+    ("tls.operators={a}", "need tls.mode"),
+    ("tls.mode=mutual,tls.secretName=a,tls.services.shop={a}", "needs tls.operators")])
+def test_incomplete_values_for_tls_are_refused(values, message, capfd):
+    with pytest.raises(subprocess.CalledProcessError):
+        helm(4, "template", CHART, "--set", values)
+    assert message in capfd.readouterr().err
+
+
+@pytest.mark.nightly
+@pytest.mark.realtime
+def test_the_reused_values_of_an_older_release_need_no_tls():
+    assert helm(4, "template", CHART, "--set", "tls=null") == helm(4, "template", CHART)

@@ -1,4 +1,4 @@
-"""Follows docs/recipes/kubernetes-fleet.md under load.
+"""Follows docs/recipes/kubernetes-fleet.md, and the Kubernetes side of quorum-tls.md, under load.
 
 Each scene has a cluster of its own, so the commands keep their names of namespaces.
 """
@@ -14,12 +14,26 @@ import yaml
 from harness.built import PROGRAM
 from harness.kubernetes import REPOSITORY, TIMEOUT, Cluster, Namespace, helm_directory
 from harness.kubernetes_load import Load
+from harness.pki import ROOT
 from harness.recipe_text import Section
 from harness.sidecar import wait_until
 
 IMAGE = "registry.example/outrider:0.6.0"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
 PAGE = "kubernetes-fleet"
+GUARDED_BY_THE_QUORUM = """
+[leadership."default.shop"]
+backend = "control"
+secret = "${OUTRIDER_GOSSIP_SECRET}"
+
+[[route]]
+name = "app"
+leader_guard = "default.shop"
+
+[[cluster]]
+name = "app"
+health = { path = "/healthz" }
+"""
 
 
 class Operator:
@@ -161,3 +175,51 @@ def test_two_quorums_refuse_each_other_and_an_uninstall_leaves_nothing(tmp_path)
         left = operator.run(f"kubectl get {kinds} -o name")
         assert not re.findall(".*(?:outrider|lease.coordination).*", left)
         assert operator.shop.fetch("shop", 80, "/healthz")[0] == 200
+
+
+def prepare_tls(operator, recipe):
+    """Makes the certificates of the recipe's table, and saves the recipe's files."""
+    nodes, shop, own = map(ROOT.issue, re.findall(r"\| `(spiffe:\S+)`", recipe.text))
+    secrets = re.findall(r"the Secret `(\S+)` in the namespace `(\S+)`", recipe.text)
+    for holder, (name, namespace) in zip((nodes, shop), secrets, strict=True):
+        operator.run(f"kubectl create secret generic {name} -n {namespace} --from-file={holder.directory}")
+    for source, name in (own.ca, "ca.crt"), (own.certificate, "ops.crt"), (own.key, "ops.key"):
+        shutil.copy(source, operator.folder / name)
+    for name, text in zip(("tls.yaml", "identity.yaml", "shop.toml"), recipe.blocks, strict=True):
+        (operator.folder / recipe.says(name)).write_text(text)
+
+
+@pytest.mark.nightly
+@pytest.mark.realtime
+@pytest.mark.whole_cluster
+def test_a_running_quorum_moves_to_tls_under_traffic(tmp_path):
+    recipe = Section("quorum-tls", "In Kubernetes")
+    *steps, forward_port, export, fleet = recipe.commands
+    in_sidecar = "kubectl exec deployment/shop -c outrider -- outrider ctl"
+    with Cluster() as cluster:
+        operator = Operator(cluster, tmp_path, helm_directory(4))
+
+        def as_operator(line):
+            return operator.run(forward_port.replace("&", ">forwarding &"),
+                                "until [ -s forwarding ]; do kill -0 $!; sleep 1; done; rm forwarding",
+                                export, line)
+
+        with operator.describing_failures():
+            operator.shop.start_redis()
+            # The quorum elects this leader, so an outage of the quorum would fail payments.
+            (tmp_path / "guard.toml").write_text(GUARDED_BY_THE_QUORUM)
+            operator.install("--config-file guard.toml")
+            prepare_tls(operator, recipe)
+            operator.run("cat guard.toml >>shop.toml")
+            with Load(operator.shop, "shop", 80, copies=2) as payments, payments.step("the three steps"):
+                operator.run(*steps)
+            print(payments.summary())
+            assert not payments.failed() and not payments.doubled()
+
+            wait_until(lambda: "2 of 2 ready" in as_operator(fleet), TIMEOUT, "two registered sidecars", 1)
+            foreign_write = "kv put outrider/registry/default.bank/a x"
+            assert "permission denied" in operator.run(f"! {in_sidecar} {foreign_write} 2>&1")
+            as_operator(fleet.replace("fleet", foreign_write))
+            for pod in operator.quorum.pods():
+                plain = f"! outrider ctl --endpoints {pod['status']['podIP']}:2379 kv get a 2>&1"
+                assert "expects TLS" in operator.run(plain)

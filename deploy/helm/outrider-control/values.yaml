@@ -13,6 +13,18 @@ clientNamespaces: []
 # data then waits to be added again, so a new installation with this value never starts. A node reads it at its start.
 join: false
 
+# Production needs TLS (docs/recipes/quorum-tls.md). A change of these values restarts the nodes one by one.
+tls:
+  # The mode is "optional" or "mutual"; the empty mode turns TLS off.
+  # A running quorum must pass through "optional", or its first restarted node stays unready.
+  mode: ""
+  # The Secret has tls.crt, tls.key and ca.crt, as cert-manager writes them. A renewal needs no restart.
+  secretName: ""
+  # Only these callers may roll out versions and change members. With an empty list, all callers may.
+  operators: []
+  # This maps each service and leadership group to the callers that may write its keys. It needs `operators`.
+  services: {}
+
 # All keys are in memory. The quorum refuses writes above a third of the memory limit, or above 2 GiB.
 resources:
   requests: { cpu: 50m, memory: 128Mi }

@@ -1,3 +1,11 @@
+{{- /* With --reuse-values, a release of an older chart has no `tls`. */ -}}
+{{- $tls := .Values.tls | default dict -}}
+{{- if and (not $tls.mode) (or $tls.secretName $tls.operators) -}}
+{{- fail "tls.secretName and tls.operators need tls.mode: optional for a running quorum, mutual for a new one" -}}
+{{- end -}}
+{{- if and $tls.services (not $tls.operators) -}}
+{{- fail "tls.services needs tls.operators: without that list every caller is an operator" -}}
+{{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -13,6 +21,20 @@ data:
     secret      = "\u0024{OUTRIDER_CONTROL_SECRET}"
     {{- if .Values.join }}
     join        = true
+    {{- end }}
+    {{- if $tls.mode }}
+    tls         = {{ quote $tls.mode }}
+    {{- with $tls.operators }}
+    operators   = {{ toJson . }}
+    {{- end }}
+    {{- range $name, $callers := $tls.services }}
+    services.{{ quote $name }} = {{ toJson $callers }}
+    {{- end }}
+
+    [tls]
+    certificate = "/run/identity/tls.crt"
+    key         = "/run/identity/tls.key"
+    ca          = "/run/identity/ca.crt"
     {{- end }}
 
     [control.peers]                   # names of the headless Service, the same in every pod

@@ -1,3 +1,4 @@
+{{- $tls := .Values.tls | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,6 +18,10 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9902"
         prometheus.io/path: /metrics
+        {{- if $tls.mode }}
+        # A node reads its file only at its start, so other values must replace the pods.
+        checksum/tls: {{ toJson $tls | sha256sum | quote }}
+        {{- end }}
     spec:
       terminationGracePeriodSeconds: 20   # SIGTERM transfers leadership and exits within 5 s
       topologySpreadConstraints:          # one pod for each machine, if there are enough machines
@@ -77,9 +82,17 @@ spec:
           volumeMounts:
             - { name: configuration, mountPath: /etc/outrider, readOnly: true }
             - { name: data, mountPath: /var/lib/outrider }
+            {{- if $tls.mode }}
+            - { name: identity, mountPath: /run/identity, readOnly: true }
+            {{- end }}
       volumes:
         - name: configuration
           configMap: { name: outrider-control }
+        {{- if $tls.mode }}
+        - name: identity
+          secret:
+            secretName: {{ required "tls.mode needs tls.secretName" $tls.secretName | quote }}
+        {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
