@@ -71,9 +71,8 @@ Client::~Client() {
     calls_.clear();
     for (Endpoint& endpoint : endpoints_) {
         for (Endpoint::LaneState& state : endpoint.lanes) {
-            if (state.pipeline == nullptr) continue;
-            Pipeline* const pipeline = std::exchange(state.pipeline, nullptr);
-            pipeline->detach_owner();
+            if (state.pipeline != nullptr) state.pipeline->detach_owner();
+            if (state.retired != nullptr) state.retired->detach_owner();
         }
     }
 }
@@ -205,10 +204,27 @@ void Client::on_pipeline_open(Pipeline& pipeline) {
 void Client::on_pipeline_gone(Pipeline& pipeline, bool at_fault) {
     const std::size_t endpoint = pipeline.endpoint;
     const std::size_t lane = pipeline.lane;
-    endpoints_[endpoint].lanes[lane].pipeline = nullptr;
+    Endpoint::LaneState& state = endpoints_[endpoint].lanes[lane];
+    if (state.retired == &pipeline) {
+        state.retired = nullptr;
+        return;
+    }
+
+    state.pipeline = nullptr;
     if (pipeline.tls_refused()) was_denied_ = true;
     if (at_fault) picker_.failed(endpoint, loop_.now());
-    if (!endpoints_[endpoint].lanes[lane].waiting.empty()) on_connect_failed(endpoint, lane);
+    if (!state.waiting.empty()) on_connect_failed(endpoint, lane);
+}
+
+void Client::retire(Pipeline& pipeline) {
+    Endpoint::LaneState& state = endpoints_[pipeline.endpoint].lanes[pipeline.lane];
+    if (state.pipeline != &pipeline) return;
+    if (state.retired != nullptr) {
+        // A lane has at most two connections.
+        if (state.retired->has_waiting_requests()) return;
+        state.retired->detach_owner();
+    }
+    state.retired = std::exchange(state.pipeline, nullptr);
 }
 
 void Client::on_connect_failed(std::size_t endpoint, std::size_t lane) {

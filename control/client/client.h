@@ -235,6 +235,7 @@ class Client final : private PipelineOwner {
 
         struct LaneState {
             Pipeline* pipeline = nullptr;  // null: no connection
+            Pipeline* retired = nullptr;   // see retire()
             bool resolving = false;
             std::vector<CallId> waiting;  // calls awaiting the connection
         };
@@ -251,6 +252,11 @@ class Client final : private PipelineOwner {
     void attempt(PendingCall& call);
 
     void open(std::size_t endpoint, std::size_t lane);
+
+    // Gives later calls a new connection, while the calls in flight keep `pipeline`. Behind a balancer, calls
+    // that overlap would otherwise stay at a failed node for ever.
+    void retire(Pipeline& pipeline);
+
     void on_connect_failed(std::size_t endpoint, std::size_t lane);
 
     // Destroys the call and runs its callback, which may destroy the client. The caller must

@@ -111,7 +111,11 @@ void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason)
 void Client::PendingCall::cancel_request() {
     Pipeline* pipeline = std::exchange(pipeline_, nullptr);
     pipeline->cancel_request(request_id_);
-    if (!pipeline->has_waiting_requests()) pipeline->cancel();  // no call awaits its responses
+    if (pipeline->has_waiting_requests()) {
+        client_.retire(*pipeline);
+    } else {
+        pipeline->cancel();
+    }
 }
 
 // ---- results ----
@@ -210,6 +214,7 @@ void Client::PendingCall::on_response_end(std::span<const http::Field>) {
         return;
     }
     const v3::Refusal refusal = refusal_from(status_, response_body_);
+    if (refusal.error() == api::kNoLeader.text) client_.retire(*pipeline_);
     end_attempt(to_attempt_end(status_, refusal), refusal.message());
 }
 

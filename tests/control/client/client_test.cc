@@ -1,6 +1,8 @@
 // The client against real etcd-servers: one, and three of which some are killed, stopped and started.
 #include <set>
 
+#include <poll.h>
+
 #include "tests/base/uv/free_port.h"
 #include "tests/control/client/client_fixture.h"
 
@@ -161,6 +163,27 @@ TEST(Client, WithoutAnEndpointThatRespondsACallEndsAtItsDeadline) {
         for (int i = 0; i < 20; ++i)
             EXPECT_TRUE(bench.call(put("client/among", "x")).ok());
     }
+    ::close(listening);
+}
+
+TEST(Client, AfterATimeoutNewCallsGetANewConnectionAndEarlierOnesKeepTheirs) {
+    const int listening = http::test::listen_on_loopback();
+    const auto has_new_connection = [&] {
+        pollfd entry{.fd = listening, .events = POLLIN, .revents = 0};
+        return ::poll(&entry, 1, 0) == 1;
+    };
+    Bench bench({uv::local_address(listening).text()});
+    bool ended = false;
+    bench.client->call(put("x", "y"), {.timeout = 1h}, [&](const auto&) { ended = true; });
+    ASSERT_TRUE(bench.run.until(has_new_connection));
+    const int first = ::accept(listening, nullptr, nullptr);
+
+    for (int calls = 0; calls < 100 && !has_new_connection(); ++calls)
+        bench.call(get("x"), {.timeout = 20ms, .endpoint = 0});
+    EXPECT_TRUE(has_new_connection());
+    EXPECT_FALSE(ended);
+    ::close(first);
+    EXPECT_TRUE(bench.run.until([&] { return ended; }));
     ::close(listening);
 }
 
