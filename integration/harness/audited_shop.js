@@ -10,6 +10,10 @@ pool.on('error', console.error).on('connect', db => db.on('error', console.error
 const now = () => Number(process.hrtime.bigint()) / 1e9
 const note = (...entry) => fs.appendFileSync('journal', JSON.stringify(entry) + '\n')
 
+async function slowDown() {
+  if (fs.existsSync('slow')) await sleep(700)
+}
+
 async function book(db, payment) {
   const added = await db.query('INSERT INTO bookings (payment) VALUES ($1) ON CONFLICT DO NOTHING RETURNING *', [payment])
   return added.rows[0] ?? (await db.query('SELECT * FROM bookings WHERE payment = $1', [payment])).rows[0]
@@ -50,6 +54,7 @@ async function pay(body, claim) {
   const payments = orders.map(order => order.payment)
   const began = now()
   note(payments, began)
+  await slowDown()
   let response = [402, { error: 'declined' }]
   if (orders.every(order => order.amount > 0)) {
     response = await commit(payments, claim).then(
@@ -61,7 +66,7 @@ async function pay(body, claim) {
 }
 
 async function serve(request, response) {
-  if (request.method != 'POST') return response.end()
+  if (request.method != 'POST') return slowDown().then(() => response.end())
   const [status, body] = await pay(await json(request), request.headers['outrider-claim'])
   response.statusCode = status
   response.end(JSON.stringify(body))

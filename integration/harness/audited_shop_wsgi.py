@@ -15,6 +15,11 @@ def note(*entry):
         journal.write(json.dumps(entry) + "\n")
 
 
+def slow_down():
+    if os.path.exists("slow"):
+        time.sleep(0.7)
+
+
 def book(cursor, payment):
     cursor.execute("INSERT INTO bookings (payment) VALUES (%s) ON CONFLICT DO NOTHING RETURNING id",
                    [payment])
@@ -53,6 +58,7 @@ def pay(body, claim):
     orders = body if is_bulk else [body]
     payments, began = [order["payment"] for order in orders], time.monotonic()
     note(payments, began)
+    slow_down()
     status, result = 402, {"error": "declined"}
     if all(order["amount"] > 0 for order in orders):
         try:
@@ -68,6 +74,8 @@ def application(request, start_response):
     status, result = 200, {}
     if request["REQUEST_METHOD"] == "POST":
         status, result = pay(json.load(request["wsgi.input"]), request.get("HTTP_OUTRIDER_CLAIM"))
+    else:
+        slow_down()
     text = json.dumps(result).encode()
     start_response(f"{status} {http.HTTPStatus(status).phrase}", [("Content-Length", str(len(text)))])
     return [text]

@@ -286,6 +286,17 @@ def lock(world):
         clock.sleep(max(0, end - clock.now()))
 
 
+def everything_slow(world):
+    """Slows all applications down together, as a shared database does. Each can still serve."""
+    markers = [replica.shop.directory / "slow" for replica in world.replicas]
+    with world.recorded(Fault, "everything is slow"):
+        for marker in markers:
+            marker.touch()
+        clock.sleep(OUTAGE_SECONDS)
+        for marker in markers:
+            marker.unlink()
+
+
 def take_away(world, name, process):
     with world.recorded(Outage, f"{name} is away"):
         with world.busy():
@@ -308,8 +319,8 @@ def quorum_away(world):
 
 
 FAULTS = {fault.__name__: fault for fault in
-          (no_fault, reload, sigterm, kill_application, kill_replica, kill_after_commit, lock, store_away,
-           quorum_away)}
+          (no_fault, reload, sigterm, kill_application, kill_replica, kill_after_commit, lock, everything_slow,
+           store_away, quorum_away)}
 
 
 # ---- scenes ------------------------------------------------------------------------------------------------
