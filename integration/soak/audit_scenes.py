@@ -288,6 +288,8 @@ def lock(world):
 
 def everything_slow(world):
     """Slows all applications down together, as a shared database does. Each can still serve."""
+    # Three slow workers serve four payments a second, so the usual rate would be an overload.
+    world.payers.rate = RATE / 2
     markers = [replica.shop.directory / "slow" for replica in world.replicas]
     with world.recorded(Fault, "everything is slow"):
         for marker in markers:
