@@ -54,7 +54,7 @@ def test_each_value_reaches_its_object(namespace, tmp_path, major):
     values = {"image": "registry.example/a:1", "imagePullSecrets": [{"name": "pull"}], "join": True,
               "clientNamespaces": ["shop", "123"], "storage": {"size": "16Gi", "className": "fast"},
               "resources": {"requests": {"cpu": "1", "memory": "1Gi"}, "limits": {"memory": "6Gi"}},
-              "tls": {"mode": "optional", "secretName": "nodes", "operators": ["spiffe://a/ops/*"],
+              "tls": {"mode": "mutual", "secretName": "nodes", "operators": ["spiffe://a/ops/*"],
                       "services": {"default.shop": ["spiffe://a/shop"], "bank": ["spiffe://a/bank"]}},
               "nodeSelector": {"pool": "core"}, "tolerations": [{"key": "core", "operator": "Exists"}]}
     assert values.keys() == yaml.safe_load((CHART / "values.yaml").read_text()).keys()
@@ -69,7 +69,7 @@ def test_each_value_reaches_its_object(namespace, tmp_path, major):
     claim = objects["StatefulSet"]["spec"]["volumeClaimTemplates"][0]["spec"]
     assert (claim["storageClassName"], claim["resources"]["requests"]["storage"]) == ("fast", "16Gi")
     control = tomllib.loads(objects["ConfigMap"]["data"]["control.toml"])["control"]
-    assert control["join"] and control["tls"] == "optional"
+    assert control["join"] and control["tls"] == "mutual"
     assert all(control[key] == values["tls"][key] for key in ("operators", "services"))
     assert {"name": "identity", "secret": {"secretName": "nodes"}} in pod["volumes"]
     (clients,) = objects["NetworkPolicy"]["spec"]["ingress"][1]["from"]

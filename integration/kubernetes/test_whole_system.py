@@ -24,7 +24,7 @@ PAGE = "kubernetes-fleet"
 GUARDED_BY_THE_QUORUM = """
 [leadership."default.shop"]
 backend = "control"
-secret = "${OUTRIDER_GOSSIP_SECRET}"
+secret = "${OUTRIDER_GOSSIP_POOL_KEY}"
 
 [[route]]
 name = "app"
@@ -194,7 +194,7 @@ def prepare_tls(operator, recipe):
 @pytest.mark.whole_cluster
 def test_a_running_quorum_moves_to_tls_under_traffic(tmp_path):
     recipe = Section("quorum-tls", "In Kubernetes")
-    *steps, forward_port, export, fleet = recipe.commands
+    *first_steps, demand_tls, await_nodes, forward_port, export, fleet = recipe.commands
     in_sidecar = "kubectl exec deployment/shop -c outrider -- outrider ctl"
     with Cluster() as cluster:
         operator = Operator(cluster, tmp_path, helm_directory(4))
@@ -212,7 +212,11 @@ def test_a_running_quorum_moves_to_tls_under_traffic(tmp_path):
             prepare_tls(operator, recipe)
             operator.run("cat guard.toml >>shop.toml")
             with Load(operator.shop, "shop", 80, copies=2) as payments, payments.step("the three steps"):
-                operator.run(*steps)
+                operator.run(*first_steps)
+                # The old pods speak plain text until their drain has ended.
+                wait_until(lambda: operator.run("kubectl get pods -l app=shop -o name").count("pod/") == 2,
+                           TIMEOUT, "the end of the old pods", 1)
+                operator.run(demand_tls, await_nodes)
             print(payments.summary())
             assert not payments.failed() and not payments.doubled()
 

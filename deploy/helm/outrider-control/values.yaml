@@ -20,6 +20,7 @@ tls:
   mode: ""
   # The Secret has tls.crt, tls.key and ca.crt, as cert-manager writes them. A renewal needs no restart.
   secretName: ""
+  # The next two values apply only with "mutual".
   # Only these callers may roll out versions and change members. With an empty list, all callers may.
   operators: []
   # This maps each service and leadership group to the callers that may write its keys. It needs `operators`.

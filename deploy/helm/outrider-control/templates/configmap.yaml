@@ -24,11 +24,14 @@ data:
     {{- end }}
     {{- if $tls.mode }}
     tls         = {{ quote $tls.mode }}
+    {{- /* With "optional", the two lists would lock out each client that has no certificate yet. */}}
+    {{- if eq $tls.mode "mutual" }}
     {{- with $tls.operators }}
     operators   = {{ toJson . }}
     {{- end }}
     {{- range $name, $callers := $tls.services }}
     services.{{ quote $name }} = {{ toJson $callers }}
+    {{- end }}
     {{- end }}
 
     [tls]
