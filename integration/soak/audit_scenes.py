@@ -321,8 +321,8 @@ def quorum_away(world):
 
 
 FAULTS = {fault.__name__: fault for fault in
-          (no_fault, reload, sigterm, kill_application, kill_replica, kill_after_commit, lock, everything_slow,
-           store_away, quorum_away)}
+          (no_fault, reload, sigterm, kill_application, kill_replica, kill_after_commit, lock,
+           everything_slow, store_away, quorum_away)}
 
 
 # ---- scenes ------------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Health checks overlap (docs/explanations/resilience.md, "Slow is not dead"), and a changed one runs at once."""
+"""Health checks overlap (docs/explanations/resilience.md), and a changed one runs at once."""
 import contextlib
 
 import pytest
