@@ -266,9 +266,10 @@ int inject_manifests(const std::vector<std::string>& paths, const std::string& c
         const Result<std::string> changes = canonical_changes(*text, config_file);
         if (!changes) return failed(changes.error().message);
         options.changes = *changes;
+        options.changes_source = {.name = config_file, .text = *text};
     }
 
-    std::vector<ManifestFile> files;
+    std::vector<InputFile> files;
     for (const std::string& path : paths) {
         const std::set<std::string> names = manifest_files(path);
         if (names.empty()) return failed(path + " has no .yaml, .yml or .json file");

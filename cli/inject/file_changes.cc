@@ -1,6 +1,9 @@
 #include "cli/inject/file_changes.h"
 
 #include <algorithm>
+#include <charconv>
+#include <iterator>
+#include <map>
 #include <utility>
 #include <vector>
 
@@ -16,6 +19,7 @@ namespace {
 namespace file_changes {
 
 using config::Member;
+using config::Position;
 using config::Value;
 
 bool is_table(const Value& value) {
@@ -163,6 +167,51 @@ std::string document_text(const Value& root) {
     return loose_keys.empty() ? sections.erase(0, 1) : loose_keys + sections;
 }
 
+// ---- Finding the user's lines ----
+
+// Maps the positions of the merged file to those of the user's file.
+using Origins = std::map<Position, Position>;
+
+// `change` is the user's part of `merged`. Where the user wrote nothing, it is an empty table at the position
+// of the enclosing value.
+void find_origins(const Value& merged, const Value& change, Origins& origins) {
+    origins[merged.at] = change.at;
+    Value absent;
+    absent.at = change.at;
+    for (const Member& member : merged.members) {
+        const auto same = std::ranges::find(change.members, member.key, &Member::key);
+        const bool found = same != change.members.end();
+        origins[member.at] = found ? same->at : change.at;
+        find_origins(member.value, found ? same->value : absent, origins);
+    }
+
+    // The merge keeps the order of elements that have the same name, or none.
+    std::multimap<std::string, const Value*> unmatched;
+    for (const Value& element : change.elements)
+        unmatched.emplace(table_name(element), &element);
+    absent.at = {};
+    for (const Value& element : merged.elements) {
+        const auto [same, end] = unmatched.equal_range(table_name(element));
+        find_origins(element, same != end ? *same->second : absent, origins);
+        if (same != end) unmatched.erase(same);
+    }
+}
+
+// A reason may refer to a second place, as in "route 'all' (line 7) comes first".
+void translate_line(std::string& reason, const Origins& origins) {
+    constexpr std::string_view kLine = "line ";
+    const std::size_t begin = reason.rfind(kLine);
+    if (begin == std::string::npos) return;
+    unsigned line = 0;
+    const char* const end =
+        std::from_chars(&reason[begin + kLine.size()], reason.data() + reason.size(), line).ptr;
+    const auto origin = origins.lower_bound({.line = line});
+    if (line == 0 || *end != ')' || origin == origins.end()) return;
+    reason.replace(
+        begin, static_cast<std::size_t>(end - &reason[begin]),
+        origin->second.line == 0 ? "a line that inject adds" : fmt::format("line {}", origin->second.line));
+}
+
 }  // namespace file_changes
 }  // namespace
 
@@ -185,6 +234,25 @@ SidecarFile with_changes(std::string_view file, std::string_view changes,
     file_changes::merge(merged, config::parse_document(changes, none));
     OptOuts opt_outs = inherit_protections(merged, written, application);
     return {.text = file_changes::document_text(merged), .opt_outs = std::move(opt_outs)};
+}
+
+void point_at_changes(std::vector<config::Diagnostic>& diagnostics, std::string_view merged,
+                      std::string_view changes, const std::string& name) {
+    config::Diagnostics none("");
+    config::Value own = config::parse_document(changes, none);
+    own.at = {};
+    // With this first entry, each position has an entry at or before it.
+    file_changes::Origins origins{{config::Position{}, config::Position{}}};
+    file_changes::find_origins(config::parse_document(merged, none), own, origins);
+
+    for (config::Diagnostic& diagnostic : diagnostics) {
+        const config::Position origin =
+            std::prev(origins.upper_bound({diagnostic.line, diagnostic.column}))->second;
+        if (origin.line != 0) diagnostic.file = name;
+        diagnostic.line = origin.line;
+        diagnostic.column = origin.column;
+        file_changes::translate_line(diagnostic.reason, origins);
+    }
 }
 
 }  // namespace outrider::cli

@@ -9,8 +9,10 @@
 #include <set>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/result.h"
+#include "config/text/diagnostics.h"
 #include "config/text/values.h"
 
 namespace outrider::cli {
@@ -35,5 +37,11 @@ struct SidecarFile {
 // Both texts must be valid TOML. `application` is where the application listens.
 SidecarFile with_changes(std::string_view file, std::string_view changes,
                          const config::HostPort& application);
+
+// The user never sees the merged file. So this function moves the diagnostics of `merged` to their lines in
+// `changes`, the text of the user's file `name`. A setting that inject wrote gets the line of the user's
+// nearest table, or no line.
+void point_at_changes(std::vector<config::Diagnostic>& diagnostics, std::string_view merged,
+                      std::string_view changes, const std::string& name);
 
 }  // namespace outrider::cli

@@ -264,11 +264,11 @@ Result<Injected> inject(const std::string& text, const InjectOptions& options) {
     return inject_text(text, options, [&](std::size_t offset) { return position_in(text, offset); });
 }
 
-Result<Injected> inject_files(const std::vector<ManifestFile>& files, const InjectOptions& options) {
+Result<Injected> inject_files(const std::vector<InputFile>& files, const InjectOptions& options) {
     const bool several = files.size() > 1;
     std::string text;
     std::vector<std::size_t> starts;
-    for (const ManifestFile& file : files) {
+    for (const InputFile& file : files) {
         // The first file needs the marker too: kubectl reads all of a text as JSON if it begins with a brace.
         if (several) text += text.empty() || text.ends_with('\n') ? "---\n" : "\n---\n";
         starts.push_back(text.size());

@@ -17,6 +17,11 @@
 
 namespace outrider::cli {
 
+struct InputFile {
+    std::string name;
+    std::string text;
+};
+
 // Holds the options of the command line. An empty text means that the option was not given.
 struct InjectOptions {
     // The sidecar's image must pass is_image().
@@ -34,6 +39,8 @@ struct InjectOptions {
     std::string service{};
     std::string control{};  // the quorum's namespace
     bool no_keys = false;
+    // Holds --config-file as the user wrote it, so that messages can name its lines.
+    InputFile changes_source{};
     // Holds the text of --config-file, as canonical_changes() returns it.
     std::optional<std::string> changes{};
     bool fence = false;  // on_unknown = "fence"
@@ -55,12 +62,7 @@ bool is_secret_reference(std::string_view text);
 // that works. The error is "LINE:COLUMN: reason".
 Result<Injected> inject(const std::string& text, const InjectOptions& options = {});
 
-struct ManifestFile {
-    std::string name;
-    std::string text;
-};
-
 // Joins one or more files into one text, and injects that text. The error is "NAME:LINE:COLUMN: reason".
-Result<Injected> inject_files(const std::vector<ManifestFile>& files, const InjectOptions& options);
+Result<Injected> inject_files(const std::vector<InputFile>& files, const InjectOptions& options);
 
 }  // namespace outrider::cli

@@ -153,7 +153,7 @@ void require_choice_of_keys(const Workload& workload, const InjectPlan& plan) {
     throw InjectRefusal{fmt::format(
         "replicas must share their idempotency keys, or a retry at another pod is executed twice. Put the "
         "URL of a PostgreSQL or Redis into a Secret, and add --keys-secret {0}-keys:\n"
-        "  outrider schema postgres | psql \"$DATABASE_URL\"    # only for PostgreSQL\n"
+        "  outrider schema postgres | psql -v ON_ERROR_STOP=1 \"$DATABASE_URL\"    # only for PostgreSQL\n"
         "  kubectl create secret generic {0}-keys --from-literal=url=\"$DATABASE_URL\"\n"
         "deploy/kubernetes/example/keys.yaml has a small Redis. If retries need no protection, add "
         "--no-keys. "
@@ -199,6 +199,9 @@ bool take_options(const Workload& workload, const InjectOptions& options, Inject
         plan.file.clear();
     }
     plan.changes = changes_for(workload, options, plan);
+    plan.changes_source = options.changes
+                              ? options.changes_source
+                              : InputFile{kChangesAnnotation, workload.annotation(kChangesAnnotation)};
     const Manifest* const config_map =
         plan.config_map.empty() ? nullptr : workload.beside("ConfigMap", plan.config_map);
     if (config_map != nullptr) {

@@ -64,6 +64,7 @@ struct InjectPlan {
     bool own_file = false;
     // Holds the TOML of --config-file, which is merged into a file that inject writes.
     std::string changes;
+    InputFile changes_source;  // for messages
     OptOuts opt_outs;
     // Names the ConfigMap that has the own file, if any.
     std::string config_map;

@@ -198,6 +198,41 @@ std::string routing_tables(const Workload& workload, const InjectPlan& plan) {
     return text;
 }
 
+// Returns the settings with their warnings, or only errors.
+config::LoadResult parse_sidecar_file(const Workload& workload, const InjectPlan& plan) {
+    std::map<std::string, std::string> known{{"POD_NAME", name_of(workload.object()) + "-0"},
+                                             {"POD_NAMESPACE", "default"},
+                                             {"POD_IP", "192.0.2.1"},
+                                             {"OUTRIDER_PORT", std::to_string(plan.port)}};
+    if (plan.upstream) known["UPSTREAM"] = config::to_string(*plan.upstream);
+    if (!plan.control.empty()) known.merge(control_placeholders());
+
+    std::vector<config::Diagnostic> fewest;
+    // A Secret may hold the URL of either store. Each stand-in is also long enough for a group's secret.
+    for (const char* secret :
+         {"redis://a-value-that-only-the-cluster-knows", "postgres://a-value-that-only-the-cluster-knows"}) {
+        const auto lookup = [&](const std::string& name) -> std::optional<std::string> {
+            if (const auto found = known.find(name); found != known.end()) return found->second;
+            const Json& variable = named(at(workload.earlier_sidecar(), "env"), name);
+            const bool is_removed = name == kKeysVariable && plan.keys_secret.empty() &&
+                                    !at(variable, "valueFrom", "secretKeyRef").is_null();
+            if (is_removed) return std::nullopt;
+            if (variable.contains("valueFrom") || (name == kKeysVariable && !plan.keys_secret.empty()))
+                return secret;
+            return variable.is_null() ? std::nullopt : std::optional(text_of(at(variable, "value")));
+        };
+        config::LoadResult loaded = config::parse(plan.file, "sidecar.toml", lookup, known["POD_NAME"]);
+        if (!plan.changes.empty())
+            point_at_changes(loaded.diagnostics, plan.file, plan.changes_source.text,
+                             plan.changes_source.name);
+        if (loaded.settings) return loaded;
+        std::erase_if(loaded.diagnostics,
+                      [](const auto& one) { return one.severity != config::Diagnostic::Severity::kError; });
+        if (fewest.empty() || loaded.diagnostics.size() < fewest.size()) fewest = loaded.diagnostics;
+    }
+    return {.settings = std::nullopt, .diagnostics = std::move(fewest)};
+}
+
 }  // namespace
 
 std::string short_digest(std::string_view text) {
@@ -248,37 +283,17 @@ std::string lines_for_options(const InjectPlan& plan) {
 }
 
 Result<config::Settings> load_sidecar_file(const Workload& workload, const InjectPlan& plan) {
-    std::map<std::string, std::string> known{{"POD_NAME", name_of(workload.object()) + "-0"},
-                                             {"POD_NAMESPACE", "default"},
-                                             {"POD_IP", "192.0.2.1"},
-                                             {"OUTRIDER_PORT", std::to_string(plan.port)}};
-    if (plan.upstream) known["UPSTREAM"] = config::to_string(*plan.upstream);
-    if (!plan.control.empty()) known.merge(control_placeholders());
+    config::LoadResult loaded = parse_sidecar_file(workload, plan);
+    if (!loaded.settings) return Error{config::to_string(loaded.diagnostics.front())};
+    return std::move(*loaded.settings);
+}
 
-    std::vector<config::Diagnostic> fewest;
-    // A Secret may hold the URL of either store. Each stand-in is also long enough for a group's secret.
-    for (const char* secret :
-         {"redis://a-value-that-only-the-cluster-knows", "postgres://a-value-that-only-the-cluster-knows"}) {
-        const auto lookup = [&](const std::string& name) -> std::optional<std::string> {
-            if (const auto found = known.find(name); found != known.end()) return found->second;
-            const Json& variable = named(at(workload.earlier_sidecar(), "env"), name);
-            const bool is_removed = name == kKeysVariable && plan.keys_secret.empty() &&
-                                    !at(variable, "valueFrom", "secretKeyRef").is_null();
-            if (is_removed) return std::nullopt;
-            if (variable.contains("valueFrom") || (name == kKeysVariable && !plan.keys_secret.empty()))
-                return secret;
-            return variable.is_null() ? std::nullopt : std::optional(text_of(at(variable, "value")));
-        };
-        config::LoadResult loaded = config::parse(plan.file, "sidecar.toml", lookup, known["POD_NAME"]);
-        if (loaded.settings) return std::move(*loaded.settings);
-        std::erase_if(loaded.diagnostics,
-                      [](const auto& one) { return one.severity != config::Diagnostic::Severity::kError; });
-        if (fewest.empty() || loaded.diagnostics.size() < fewest.size()) fewest = loaded.diagnostics;
+void warn_about_sidecar_file(const Workload& workload, const InjectPlan& plan) {
+    for (config::Diagnostic& diagnostic : parse_sidecar_file(workload, plan).diagnostics) {
+        // The message would otherwise say "warning" twice.
+        diagnostic.severity = config::Diagnostic::Severity::kError;
+        workload.warn(config::to_string(diagnostic));
     }
-
-    // The user never sees the lines of a merged file.
-    if (!plan.changes.empty()) fewest.front().line = 0;
-    return Error{config::to_string(fewest.front())};
 }
 
 }  // namespace outrider::cli

@@ -25,4 +25,7 @@ std::string lines_for_options(const InjectPlan& plan);
 // Fails with the first error in the file.
 Result<config::Settings> load_sidecar_file(const Workload& workload, const InjectPlan& plan);
 
+// Records in `workload` the warnings that `outrider validate` has for `plan.file`, which must be valid.
+void warn_about_sidecar_file(const Workload& workload, const InjectPlan& plan);
+
 }  // namespace outrider::cli

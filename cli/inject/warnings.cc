@@ -198,6 +198,7 @@ void warn_about_cold_standby(const Workload& workload, const InjectPlan& plan) {
 }  // namespace
 
 void warn_about_plan(const Workload& workload, const InjectPlan& plan) {
+    if (plan.settings) warn_about_sidecar_file(workload, plan);
     warn_about_keys(workload, plan);
     warn_about_lost_keys(workload, plan);
     if (!plan.changes.empty()) warn_about_changes(workload, plan);

@@ -186,7 +186,7 @@ TEST(Inject, ErrorsHaveLineAndColumn) {
 }
 
 TEST(Inject, JoinsFilesAndNamesTheOneWithAnError) {
-    const ManifestFile first{"a.json", yaml(deployment(kNamedPort)).dump()};
+    const InputFile first{"a.json", yaml(deployment(kNamedPort)).dump()};
     EXPECT_PART(
         inject_files({first, {"b.yaml", "\xEF\xBB\xBF" + service("{ port: 8000 }")}}, {.no_keys = true})
             ->text,

@@ -15,6 +15,7 @@ std::string secret_of(const Output& out) {
 
 InjectOptions changing(const std::string& file, InjectOptions options = {.keys_secret = "keys"}) {
     options.changes = *canonical_changes(file, "shop.toml");
+    options.changes_source = {"shop.toml", file};
     return options;
 }
 
@@ -185,6 +186,49 @@ TEST(InjectChanges, AMistakeIsRefused) {
     EXPECT_PART(refusal(shop(), changing("listener = [{ name = 'inbound', listen = '[::]:81' }]")),
                 "must not change");
     EXPECT_PART(refusal(Output(shop(), {.config = "own"}).text, changing("")), "your own file");
+}
+
+TEST(InjectChanges, AnErrorNamesItsLineInTheUsersFile) {
+    EXPECT_PART(refusal(shop(), changing("# Logs\n\n[log]\n  levle = 'debug'")), "shop.toml:4:3: log.levle");
+    EXPECT_PART(refusal(shop(), changing("\n[[cluster]]\nname = 'app'\n[cluster.limits]\nhold = 'long'")),
+                "shop.toml:5:8: ");
+
+    // The merge moves `app` behind the two routes without a name.
+    const std::string app = "[[route]]\nname = 'app'\n";
+    const std::string other = "[[route]]\nlistener = 'inbound'\ncluster = 'app'\nmatch.path = '/a'\n";
+    const std::string mistake = "timeout = 'long'\n";
+    EXPECT_PART(refusal(shop(), changing(app + mistake + other + other)), "shop.toml:3:11: ");
+    EXPECT_PART(refusal(shop(), changing(app + other + mistake + other)), "shop.toml:7:11: ");
+    EXPECT_PART(refusal(shop(), changing(app + other + other + mistake)), "shop.toml:11:11: ");
+    EXPECT_PART(refusal(shop(), changing(app + "[[route]]\nlistener = 'inbound'")), "shop.toml:3:1: ");
+}
+
+std::string notes_of(const Result<Injected>& result) {
+    return result ? testing::PrintToString(result->notes) : result.error().message;
+}
+
+TEST(InjectChanges, TheWarningsOfValidateNameTheirLinesAlsoInALaterInjection) {
+    const Result<Injected> first = inject(
+        shop(),
+        changing("[[route]]\nname = 'app'\n[route.idempotency]\nscope = []\non_store_error = 'forward'"));
+    ASSERT_TRUE(first);
+    EXPECT_PART(notes_of(first), "shop.toml:4:9: route[1].idempotency.scope: is empty");
+    EXPECT_PART(notes_of(first), "shop.toml:5:18: route[1].idempotency.on_store_error");
+    EXPECT_PART(notes_of(inject(first->text)), "outrider/config-file:3:");
+}
+
+TEST(InjectChanges, AWarningAboutInjectsOwnRouteNamesOnlyTheUsersLine) {
+    const std::string file = "\n[[route]]\nname = 'all'\nlistener = 'inbound'\ncluster = 'app'";
+    EXPECT_PART(notes_of(inject(shop(), changing(file))),
+                "sidecar.toml: route[2]: route 'app' never matches: route 'all' (line 2)");
+}
+
+TEST(InjectChanges, AnOwnFileGetsTheWarningsOfValidateToo) {
+    const std::string file =
+        "listener = [{ name = 'in', listen = '[::]:${OUTRIDER_PORT}' }]\n"
+        "route = [{ listener = 'in', cluster = 'app', retry.attempts = 1 }]\n"
+        "cluster = [{ name = 'app', endpoints = ['${UPSTREAM}'] }]\n";
+    EXPECT_PART(notes_of(inject(shop() + config_map(file), {.config = "own"})), "sidecar.toml:2:");
 }
 
 TEST(InjectChanges, WhatWeakensTheOptionsGetsAWarning) {
