@@ -21,7 +21,7 @@ The file NOTICES has the licences of the libraries.
 ")
 install(DIRECTORY docs examples DESTINATION ${CMAKE_INSTALL_DOCDIR})
 install(FILES deploy/outrider.bash DESTINATION share/bash-completion/completions RENAME outrider)
-install(DIRECTORY deploy/grafana DESTINATION share/outrider)
+install(DIRECTORY deploy/grafana deploy/prometheus DESTINATION share/outrider)
 # The manual page comes from the program's --help, so it is made at install time.
 install(CODE "
   execute_process(COMMAND \"${CMAKE_SOURCE_DIR}/scripts/lib/manual-page\" ${CMAKE_CROSSCOMPILING_EMULATOR} \"$<TARGET_FILE:outrider>\"

@@ -96,3 +96,9 @@ def scrape(sidecar, accept=None, port=None):
         return Exposition(response.body.decode(), open_metrics=True)
     assert kind == b"text/plain; version=0.0.4; charset=utf-8", kind
     return Exposition(response.body.decode(), open_metrics=False)
+
+
+def severities(sidecar):
+    """Maps the id of each exported alert to its severity."""
+    alerts = [dict(labels) for name, labels in scrape(sidecar).samples if name == "outrider_alert"]
+    return {labels["id"]: labels["severity"] for labels in alerts}

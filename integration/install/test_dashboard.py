@@ -194,29 +194,19 @@ def test_the_first_row_shows_what_is_wrong(scene):
 @pytest.mark.needs("promtool")
 @pytest.mark.parametrize("neighbour", ['namespace="prod",job="catalog"', 'namespace="staging",job="pay"'])
 def test_a_busy_neighbour_hides_no_failing_service(tmp_path, neighbour):
-    page = (pathlib.Path(__file__).parents[2] / "docs/reference/metrics.md").read_text()
-    rules = "groups:" + "".join(re.findall(r"```yaml\ngroups:(.*?)```", page, re.S))
-    assert all(labels.startswith("namespace, job") for labels in re.findall(r" by \((.*?)\)", rules))
-
     def series(labels, requests, failures, generation):
         return [{"series": f"outrider_{name}{{{labels},{own}}}", "values": values} for name, own, values in (
             ("http_requests_total", 'route="app"', f"0+{requests}x30"),
             ("http_failures_total", 'route="app"', f"0+{failures}x30"),
             ("leader_generation", 'group="shop"', f"{generation}+0x30"))]
 
-    def fires(alert, **labels):
-        return {"eval_time": "25m", "alertname": alert,
-                "exp_alerts": [{"exp_labels": {"namespace": "prod", "job": "pay", **labels}}]}
-
     def shows_one(title):
         return {"eval_time": "25m", "expr": expand(PANELS[title]["targets"][0]["expr"]),
                 "exp_samples": [{"labels": "{}", "value": 1}]}
 
-    (tmp_path / "rules.yaml").write_text(rules)
-    (tmp_path / "test.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": [{
+    (tmp_path / "test.yaml").write_text(json.dumps({"tests": [{
         "interval": "1m",
         "input_series": series('namespace="prod",job="pay"', 25, 25, 0) + series(neighbour, 9000, 0, 7),
-        "alert_rule_test": [fires("OutriderErrorRate", route="app"), fires("OutriderNoLeader", group="shop")],
         "promql_expr_test": [shows_one("Failed requests"), shows_one("No leader")]}]}))
     subprocess.run(["promtool", "test", "rules", tmp_path / "test.yaml"], check=True, timeout=DEADLINE)
 

@@ -167,6 +167,7 @@ zgrep -q '^.SS ctl rollout apply' /usr/share/man/man1/outrider.1.gz
 . /usr/share/bash-completion/completions/outrider
 complete -p outrider
 test -f /usr/share/outrider/grafana/outrider.json
+test -f /usr/share/outrider/prometheus/rules.yaml
 grep -q '^ExecStart=/usr/bin/outrider ' /usr/lib/systemd/system/outrider.service
 test -z "$(find /etc/systemd -name 'outrider*')"
 

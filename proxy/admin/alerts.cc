@@ -159,7 +159,8 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
                        .failing = true,
                        .what = "Route " + name + ": a stored response cannot be read",
                        .action = std::string(kUnreadableResponse.advice),
-                       .details = {*why}});
+                       .details = {*why},
+                       .only_refusals = true});
     }
 
     const auto total = [&](filters::KeyOutcome outcome) { return route.idempotency->total(outcome); };
@@ -185,7 +186,8 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
              .failing = true,
              .what = "Route " + name + ": every delivery so far was refused for lack of a usable key",
              .action = "Compare the route's `key` with what the sender sends. The 400 in the sender's log "
-                       "names the value."});
+                       "names the value.",
+             .only_refusals = true});
     }
 }
 
@@ -355,6 +357,17 @@ std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now)
     return alerts;
 }
 
+void collect_alerts(const std::vector<Alert>& alerts, Samples& samples) {
+    // Two alerts can have one id, but a scrape must not repeat a series.
+    std::map<std::string, bool> critical_by_id;
+    for (const Alert& alert : alerts)
+        critical_by_id[alert.id] |= is_critical(alert);
+    for (const auto& [id, critical] : critical_by_id) {
+        samples.gauge("alert", "1 while the admin page shows this alert.", 1,
+                      {{"id", id}, {"severity", critical ? "critical" : "warning"}});
+    }
+}
+
 std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& traffic,
                                const std::vector<StoreReport>& stores, WallTime now) {
     std::vector<Alert> out;
@@ -391,7 +404,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
     if (const std::string& problem = server.certificates().problem(); !problem.empty()) {
         out.push_back(
             {.id = "certificates",
-             .failing = false,
+             .failing = !server.certificates().valid(),
              .what = "The files of [tls] cannot be used: " + problem,
              .action = "Look at the program that renews them. /certificates shows the certificates in use."});
     }

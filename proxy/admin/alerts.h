@@ -29,6 +29,10 @@ class AlertHistory {
     WallTime well_since_;
 };
 
+// Adds the gauge outrider_alert to a scrape. An id holds only names from the configuration, so no client can
+// add a series.
+void collect_alerts(const std::vector<Alert>& alerts, Samples& samples);
+
 // Returns this sidecar's current problems, unsorted. `traffic` is the result of traffic_alerts(), and is
 // included. The function reads the configuration file, to see whether it has changed.
 std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& traffic,

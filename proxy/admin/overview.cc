@@ -147,7 +147,10 @@ Json expiry_json(const uv::IdentityFiles& certificates, WallTime now) {
 }  // namespace
 
 Overview::Overview(Server& server) : server_(server), history_(server.loop().wall()) {
-    server_.metrics().collect([this](Samples& samples) { stores_.collect(samples); });
+    server_.metrics().collect([this](Samples& samples) {
+        stores_.collect(samples);
+        collect_alerts(alerts(), samples);
+    });
     server_.loop().after(0s, [this] { sample(); });
 }
 

@@ -16,7 +16,6 @@ namespace outrider::proxy {
 
 namespace {
 
-// This threshold matches the Prometheus rule OutriderKeyStoreFull.
 constexpr std::uint64_t kStoreFullPercent = 80;
 
 std::uint64_t percent_of(std::uint64_t used, std::uint64_t limit) {

@@ -13,13 +13,16 @@ namespace outrider::proxy {
 
 namespace {
 
-// These thresholds match the rules OutriderErrorRate and OutriderRetries in docs/reference/metrics.md.
 constexpr std::uint64_t kFailedPercent = 1;
 constexpr std::uint64_t kRetriedPercent = 5;
 // Any client can provoke one or two refusals, so they raise no alert.
 constexpr std::uint64_t kRefusalsMin = 3;
 // Retries and clients that leave are normal in small numbers.
 constexpr std::uint64_t kSymptomsMin = 10;
+// A search field abandons many of its requests, but an application that hangs loses nearly all.
+constexpr std::uint64_t kHungPercent = 90;
+// A long poll gets its first response sooner.
+constexpr Duration kHungWait = std::chrono::minutes(2);
 constexpr std::size_t kCausesMax = 5;
 
 using Causes = std::vector<std::pair<Ending, std::uint64_t>>;
@@ -68,8 +71,15 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
     const std::uint64_t failures = counts.failures();
     if (failures == 0 || failures * 100 < requests * kFailedPercent) return;
     const auto failed = [](const Ending& ending) { return outcome_of(ending) == RequestOutcome::kFailure; };
-    const auto refused = [&](const Ending& ending) { return failed(ending) && ending.status / 100 == 4; };
-    if (failures < kRefusalsMin && sum_of(causes_of(counts, refused)) == failures) return;
+    const auto refused = [&](const Ending& ending) {
+        return failed(ending) && ending.error && problem_for(*ending.error).status / 100 == 4;
+    };
+    const std::uint64_t refusals = sum_of(causes_of(counts, refused));
+    if (failures < kRefusalsMin && refusals == failures) return;
+
+    // A flood of refusals must not hide the failures among the other requests.
+    const bool others_fail =
+        failures > refusals && (failures - refusals) * 100 >= (requests - refusals) * kFailedPercent;
     const Causes causes = causes_of(counts, failed);
     const bool unmatched = causes.size() == 1 && causes.front().first.error == Failure::kNoRoute;
     out.push_back(
@@ -78,7 +88,8 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
          .what = fmt::format("{}: {} of {} {} in the last minute", subject_of(route), failures,
                              count_of(requests, "request"), unmatched ? "matched no route" : "failed"),
          .action = action_for(causes.empty() ? Ending{} : causes.front().first),
-         .details = cause_lines(causes)});
+         .details = cause_lines(causes),
+         .only_refusals = !others_fail});
 }
 
 // A single rejected or abandoned request is its client's fault. If half of all requests end so, the service
@@ -92,9 +103,12 @@ void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::ui
     });
     const std::uint64_t unserved = sum_of(causes);
     if (unserved < kSymptomsMin || unserved * 2 < requests) return;
+    const std::uint64_t gave_up = sum_of(causes_of(route.counts.outcomes, [](const Ending& ending) {
+        return ending.client == Ending::Client::kGaveUp;
+    }));
     out.push_back(
         {.id = rollout::alert_ids::kTrafficUnserved + route.name,
-         .failing = false,
+         .failing = gave_up * 100 >= requests * kHungPercent,
          .what = fmt::format("{}: {} of {} were refused or abandoned in the last minute", subject_of(route),
                              unserved, count_of(requests, "request")),
          .action = causes.front().first.client == Ending::Client::kGaveUp
@@ -197,9 +211,11 @@ std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
     std::erase_if(paths, [&](const PathReport& path) { return overdue_at(path) == 0; });
     std::ranges::stable_sort(paths, std::greater(), overdue_at);
     std::uint64_t overdue = 0;
+    bool hangs = false;
     std::vector<std::string> details;
     for (const PathReport& path : paths) {
         overdue += overdue_at(path);
+        hangs |= path.minute.gave_up != 0 || path.minute.longest_wait >= kHungWait;
         if (details.size() == kCausesMax) continue;
         details.push_back(fmt::format("{} {} on route {}: {} waited up to {:.0f} s", path.method, path.path,
                                       path.route, count_of(overdue_at(path), "request"),
@@ -209,7 +225,7 @@ std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
     if (overdue < kSymptomsMin) return std::nullopt;
     const std::string others = paths.size() > 1 ? " and " + count_of(paths.size() - 1, "other path") : "";
     return Alert{.id = rollout::alert_ids::kTrafficOverdue,
-                 .failing = false,
+                 .failing = hangs,
                  .what = fmt::format("{} {}{}: {} requests had no response in time in the last minute",
                                      paths.front().method, paths.front().path, others, overdue),
                  .action =
@@ -266,7 +282,8 @@ std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
     Alert more{.id = rollout::alert_ids::kTrafficMore,
                .failing = std::any_of(rest, out.end(), [](const Alert& alert) { return alert.failing; }),
                .what = fmt::format("{} more alerts about routes", out.end() - rest),
-               .action = "Look at the table of routes. So many alerts usually have one cause."};
+               .action = "Look at the table of routes. So many alerts usually have one cause.",
+               .only_refusals = std::none_of(rest, out.end(), is_critical)};
     out.erase(rest, out.end());
     out.push_back(std::move(more));
     return out;

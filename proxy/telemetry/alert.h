@@ -27,6 +27,9 @@ struct Alert {
 
     // The alert is hidden until the problem has lasted this long.
     Duration grace{0};
+
+    // True if the alert is `failing` only because outrider itself refuses requests with a 4xx.
+    bool only_refusals = false;
 };
 
 // These alerts mean that a payment can be executed twice, so each is a finding of `outrider check`. They are
@@ -42,6 +45,12 @@ inline constexpr std::string_view kNoteAlerts[] = {"risks", "schema", "restart",
 inline bool is_alert_of(std::span<const std::string_view> kinds, std::string_view id) {
     return std::ranges::any_of(
         kinds, [id](std::string_view kind) { return kind == id || kind == id.substr(0, id.rfind(' ')); });
+}
+
+// A critical alert wakes somebody: requests fail, or payments can double. Outrider's own 4xx never counts,
+// because any stranger can provoke one.
+inline bool is_critical(const Alert& alert) {
+    return (alert.failing && !alert.only_refusals) || is_alert_of(kFindingAlerts, alert.id);
 }
 
 }  // namespace outrider::proxy

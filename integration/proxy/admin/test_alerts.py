@@ -9,7 +9,7 @@ import pytest
 
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.exposition import scrape
+from harness.exposition import scrape, severities
 from harness.grpc_peers import GrpcServer, call, fails
 from harness.ledger_group import Group
 from harness.pki import DOMAIN, ROOT, TlsSidecar
@@ -77,6 +77,10 @@ def test_each_kind_of_failure_is_an_alert_that_names_its_setting():
         assert "route.match" in alert(sidecar, "requests matched no route")["action"]
         assert "hangs" in alert(sidecar, "Route hangs: 10 of 10 requests were refused or abandoned")["action"]
         assert not [one for one in alerts(sidecar) if "absent" in one["what"]]
+        assert severities(sidecar).items() >= {
+            "traffic failures cut": "critical", "traffic failures grpc": "critical",
+            "traffic unserved hangs": "critical", "traffic failures limited": "warning",
+            "traffic failures (no route)": "warning"}.items()
         shown = routes(sidecar)
         assert (shown["absent"]["minute"]["failures"], shown["absent"]["minute"]["rejections"]) == (0, 3)
         assert shown["(no route)"]["newest_failures"][0]["path"] == "/typo"
@@ -118,6 +122,14 @@ def test_failed_handshakes_and_a_certificate_near_its_end_are_alerts():
                 plain.recv(100)
         alert(sidecar, "A certificate of [tls] expires")
         assert "listener.tls" in alert(sidecar, "3 of 3 TLS handshakes failed")["action"]
+
+
+def test_a_certificate_is_critical_once_it_has_expired():
+    old = ROOT.issue(DOMAIN + "/old", begins=-86400, lasts=3600)
+    with TlsSidecar(route(respond={"status": 200}), old) as sidecar:
+        assert severities(sidecar) == {"expiry": "warning"}
+        clock.advance(3610)
+        wait_until(lambda: severities(sidecar).get("certificates") == "critical")
 
 
 def test_a_dead_application_shows_although_nothing_asks_for_readiness():

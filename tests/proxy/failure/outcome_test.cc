@@ -189,6 +189,45 @@ TEST(TrafficAlerts, AbandonedRequestsAreAnAlertWhenTheyAreHalf) {
     EXPECT_THAT(headlines({minute("a", {{gave_up, 10}, {kOk, 10}})}), ElementsAre(HasSubstr("10 of 20")));
 }
 
+bool wakes_somebody(std::vector<RouteMinute> routes) {
+    const std::vector<Alert> alerts = traffic_alerts(std::move(routes));
+    EXPECT_FALSE(alerts.empty());
+    return std::ranges::any_of(alerts, is_critical);
+}
+
+TEST(TrafficAlerts, NoOwnRefusalWithA4xxIsCritical) {
+    for (std::size_t i = 0; i < kFailureCount; ++i) {
+        const auto failure = static_cast<Failure>(i);
+        const int status = problem_for(failure).status;
+        if (status >= 500) continue;
+        for (const Alert& alert :
+             traffic_alerts({minute("a", {{{.status = status, .error = failure}, 100}})}))
+            EXPECT_FALSE(is_critical(alert)) << alert.details.at(0);
+    }
+}
+
+TEST(TrafficAlerts, RefusalsNeitherHideNorInflateOtherFailures) {
+    EXPECT_TRUE(wakes_somebody({minute("a", {{kLimited, 1000}, {kOk, 99}, {kCut, 1}})}));
+    EXPECT_FALSE(wakes_somebody({minute("a", {{kLimited, 1000}, {kOk, 100}, {kCut, 1}})}));
+
+    std::vector<RouteMinute> routes(2 * kTrafficAlertsMax, minute("a", {{kLimited, 9}}));
+    EXPECT_FALSE(wakes_somebody(routes));
+    routes.push_back(minute("b", {{kCut, 1}}));
+    EXPECT_TRUE(wakes_somebody(routes));
+}
+
+TEST(TrafficAlerts, AbandonedRequestsAreCriticalWhenTheyAreNineInTen) {
+    const Ending gave_up{.client = Client::kGaveUp};
+    EXPECT_FALSE(wakes_somebody({minute("a", {{gave_up, 89}, {kOk, 11}})}));
+    EXPECT_TRUE(wakes_somebody({minute("a", {{gave_up, 90}, {kOk, 10}})}));
+}
+
+TEST(TrafficAlerts, AMissingMarkIsCriticalAlthoughNoRequestFails) {
+    RouteMinute route = minute("a", {{kOk, 1}});
+    route.counts.unmarked = 1;
+    EXPECT_TRUE(wakes_somebody({route}));
+}
+
 TEST(TrafficAlerts, RetriesAndFailedHandshakesAreAlertsFromTheirShare) {
     RouteMinute route = minute("a", {{kOk, 220}});
     route.counts.retries = route.counts.handshakes_failed = 10;

@@ -78,6 +78,19 @@ TEST_F(Paths, TenRequestsWithoutAHeadForFiveSecondsWarn) {
     EXPECT_TRUE(warns_about_ten(waiting("/export", 5s)));
 }
 
+TEST_F(Paths, OverdueRequestsAreCriticalAfterTwoMinutesOrWhenAClientGivesUp) {
+    const auto critical_after = [&](Duration wait) {
+        return is_critical(overdue_alert(report(std::vector(10, waiting("/poll", wait)))).value());
+    };
+    EXPECT_FALSE(critical_after(119s));
+    EXPECT_TRUE(critical_after(120s));
+
+    PathRequest abandoned = waiting("/poll", 10s);
+    abandoned.gave_up = true;
+    table_.record(abandoned, kRejection, now_);
+    EXPECT_TRUE(critical_after(5s));
+}
+
 TEST_F(Paths, ClientsThatGaveUpCountForAMinuteOverAllPaths) {
     for (int i = 0; i < 10; ++i)
         table_.record(waiting(i < 7 ? "/export/1" : "/other", 10s), kRejection, now_);
