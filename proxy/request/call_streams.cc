@@ -18,12 +18,6 @@ constexpr std::size_t kOwnFieldsMax = 512;
 
 constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
 
-// A response with a length ends by itself, whatever its type.
-bool is_event_stream(const http::ResponseHead& head) {
-    if (head.framing == http::Framing::kLength || head.framing == http::Framing::kNone) return false;
-    return http::is_media_type(head.value_of(http::FieldId::kContentType), http::kEventStreamType);
-}
-
 // A client that names localhost or an IP address means this sidecar, and no public server knows that name.
 bool is_localhost_or_ip(std::string_view authority) {
     const std::string_view host = authority.substr(0, authority.find(':'));
@@ -223,7 +217,7 @@ Call::Response Call::kind_of(const http::ResponseHead& head) const {
     if (request_->context.grpc && head.status == 200 && !grpc::code_of(head))
         return grpc::is_content_type(head.value_of(http::FieldId::kContentType)) ? Response::kGrpc
                                                                                  : Response::kNotGrpc;
-    return is_event_stream(head) ? Response::kEventStream : Response::kPlain;
+    return http::is_event_stream(head) ? Response::kEventStream : Response::kPlain;
 }
 
 // Makes the attempt's response the call's response. No retry follows.

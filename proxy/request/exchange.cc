@@ -3,6 +3,7 @@
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
 #include "base/http/linger.h"
+#include "base/http/media_type.h"
 #include "base/http/service_field.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
@@ -270,6 +271,8 @@ void Exchange::on_head(http::ResponseHead& head) {
     if (http::is_server_error(head.status)) drain_if_application_is_down();
     const bool tunnel = head.status == 101;
     if (tunnel) worker_.loop().cancel(request_deadline_);
+    if (tunnel || http::is_event_stream(head))
+        request_->stream_latency = worker_.loop().now() - client_->began();
     if (!client_->request_complete() && accepts_upload(head) && !context().grpc)
         delivery_.keeps_receiving = client_->keep_receiving();
 

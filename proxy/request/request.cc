@@ -155,10 +155,11 @@ void Request::count() {
 
     metrics.requests->add(client->status);
     if (grpc_result) metrics.grpc->by_code[static_cast<std::size_t>(grpc_result->code)].add();
-    metrics.duration->observe(client->took);
+    const Duration latency = stream_latency.value_or(client->took);
+    metrics.duration->observe(latency);
 
     RouteOutcomes& outcomes = route == nullptr ? *listener->unrouted_outcomes : *route->outcomes;
-    if (outcomes.add(worker, ending, client->took) == RequestOutcome::kFailure) [[unlikely]]
+    if (outcomes.add(worker, ending, latency) == RequestOutcome::kFailure) [[unlikely]]
         outcomes.remember(worker, as_failure());
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line(observed_repeat);
 }

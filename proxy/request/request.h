@@ -77,6 +77,9 @@ struct RequestClient {
     // Measures the time from `last_received` until the client got the response head.
     std::optional<Duration> head_wait;
 
+    // A tunnel or an event stream lasts as long as its client likes, so its latency ends at the head.
+    std::optional<Duration> stream_latency;
+
     // Holds the code of a gRPC call and the HTTP status that the code counts as.
     struct GrpcResult {
         grpc::Code code;

@@ -39,9 +39,10 @@ std::vector<RouteMetrics> route_metrics(Registry& registry, unsigned workers, co
                                         const std::string& route, const std::string& cluster) {
     auto& requests = registry.status_counters("http_requests_total", "Requests completed, by status.",
                                               {"listener", "route", "cluster"});
-    auto& duration = registry.histogram("http_request_duration_seconds",
-                                        "From the request's head to the response's last byte.",
-                                        {"listener", "route", "cluster"});
+    auto& duration = registry.histogram(
+        "http_request_duration_seconds",
+        "From the request's head to the response's last byte, or to the head of a tunnel or an event stream.",
+        {"listener", "route", "cluster"});
     auto& calls = registry.grpc_counters("grpc_requests_total",
                                          "gRPC calls, by the status that their client got.", {"route"});
     std::vector<RouteMetrics> metrics;

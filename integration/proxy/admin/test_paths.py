@@ -1,10 +1,12 @@
 """An engineer on call finds the path that hangs, the requests in flight, and a customer's repeats."""
 import contextlib
+import threading
 
 import pytest
 
 from harness import clock, free_port
 from harness.clock import DEADLINE
+from harness.exposition import scrape, severities
 from harness.keyed import post_bytes
 from harness.resilience import Gate
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
@@ -27,6 +29,8 @@ def shop(exchange):
         return exchange.reply(500 if target.endswith(b"/refund") else 200)
     if target == b"/events":
         exchange.send(CHUNKED + b"Content-Type: text/event-stream\r\n\r\n")
+    if target == b"/socket":
+        exchange.send(b"HTTP/1.1 101 Switching\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
     if target == b"/download":
         exchange.send(CHUNKED + b"\r\n")
     exchange.connection.wait_closed(DEADLINE)
@@ -75,8 +79,36 @@ def test_a_path_that_hangs_warns_before_and_after_its_clients_give_up(keep, upst
         client.reset()
     wait_until(lambda: not any(one["has_client"] for one in sidecar.json("/requests")["requests"]))
     assert warnings(sidecar) == expected
+    assert severities(sidecar)["traffic overdue"] == "critical"
     clock.advance(60)
     assert warnings(sidecar) == []
+    assert "traffic overdue" not in severities(sidecar)
+
+
+@pytest.mark.parametrize("target, fields, seconds", [
+    ("/events", [], 1), ("/socket", [("Connection", "Upgrade"), ("Upgrade", "websocket")], 1),
+    ("/download", [("Accept", "text/event-stream")], 9)])
+def test_only_the_latency_of_tunnels_and_event_streams_ends_at_the_head(keep, send, target, fields, seconds):
+    def slow_shop(exchange):
+        may_respond.wait(DEADLINE)
+        shop(exchange)
+
+    may_respond = threading.Event()
+    upstream = keep(app(script=slow_shop))
+    sidecar = keep(serving(upstream))
+    with clock.stopped():
+        (client,) = send(sidecar, [request_bytes(target, fields=fields)])
+        assert upstream.wait_for(lambda: upstream.heads)
+        clock.advance(1)
+        may_respond.set()
+        assert client.wire.fill()
+        clock.advance(8)
+        client.reset()
+        wait_until(lambda: scrape(sidecar).sum("outrider_http_request_duration_seconds_count"))
+        assert round(scrape(sidecar).sum("outrider_http_request_duration_seconds_sum")) == seconds
+        clock.advance(6)
+        p99_us = wait_until(lambda: sidecar.json("/overview?brief")["minute"]["p99_us"])
+        assert seconds / 2 <= p99_us / 1e6 <= seconds * 2
 
 
 def test_streams_downloads_uploads_and_quick_cancels_never_warn(keep, upstream, send):
