@@ -117,6 +117,10 @@ struct Recovery {
         Index segment;
         std::uint64_t offset = 0;       // of the first loss
         std::uint64_t records_max = 0;  // upper bound on lost records
+
+        // True if no valid record follows the damage. The file may then have lost any number of records at
+        // its end, which records_max does not count.
+        bool reaches_end = false;
     };
 
     std::uint64_t records = 0;

@@ -150,6 +150,7 @@ Result<SegmentReader::Step> Wal::read_records(Segment& segment, std::string_view
         next_index_ = reader.next_index();
         if (step.kind == SegmentReader::Kind::kRecord) {
             ++recovery_.records;
+            if (segment.damaged) recovery_.damaged.back().reaches_end = false;
             const Result<void> taken =
                 on_entry({.index = header_.first_index + step.record.ordinal,
                           .type = step.record.type,
@@ -173,6 +174,7 @@ void Wal::note_damage(Segment& segment, std::uint64_t offset, std::uint64_t reco
         recovery_.damaged.push_back({.segment = segment.first_index, .offset = offset});
     }
     recovery_.damaged.back().records_max += records_max;
+    recovery_.damaged.back().reaches_end = true;
 }
 
 // Truncates a torn tail and makes the delivered records durable. wal.h ("Errors") explains the rewrite.

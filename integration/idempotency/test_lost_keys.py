@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from harness import clock, faulty_disk
+from harness.exposition import severities
 from harness.keyed import (ALL_KINDS, SHARED, StoreKind, assert_replay, key_path, keyed_body, post, posted,
                            problem_of, sidecar_with, store_page)
 from harness.postgres import Postgres
@@ -34,6 +35,8 @@ def test_a_store_keeps_its_identity_as_long_as_its_keys(kind, shop):
     with StoreKind(kind) as store:
         for _ in range(2):
             with sidecar_with(store, keyed_body(shop.port)) as sidecar:
+                wait_until(lambda: sidecar.json("/overview?brief")["stores"])
+                assert "store keys" not in severities(sidecar), "a start must wake nobody"
                 pages.append(store_page(sidecar))
             clock.advance(1000)
     assert all(page["ok"] for page in pages)
@@ -90,6 +93,35 @@ def test_a_log_whose_folder_vanishes_refuses_new_keys(shop):
         problem_of(post(sidecar, "new"), 503, "store")
         assert "has vanished" in store_page(sidecar)["problem"]
         assert_replay(post(sidecar, "old"), first)
+
+
+@pytest.mark.parametrize("damage, loss", [
+    (lambda data: b"", "an unknown number"), (lambda data: bytes(len(data)), "an unknown number"),
+    (lambda data: data[:100] + b"damage" + data[106:], "at most 1"),
+    (lambda data: data[:100] + b"damage" * 100, "an unknown number")],
+    ids=["emptied", "zeroed", "hole", "cut"])
+def test_a_damaged_log_bounds_its_loss_only_if_a_later_record_proves_the_bound(shop, damage, loss):
+    with StoreKind("log") as store:
+        with sidecar_with(store, keyed_body(shop.port)) as sidecar:
+            assert {post(sidecar, f"order-{n}").status for n in range(20)} == {200}
+            sidecar.kill()
+        (segment,) = pathlib.Path(store.directory).glob("*.wal")
+        segment.write_bytes(damage(segment.read_bytes()))
+        with sidecar_with(store, keyed_body(shop.port)) as sidecar:
+            wait_until(lambda: f"{loss} of its records are lost" in sidecar.log(None))
+            wait_until(lambda: severities(sidecar).get("damaged keys") == "critical")
+
+
+def test_only_the_creation_of_a_log_at_a_relative_path_warns(shop, tmp_path):
+    def log_of_start(path):
+        with StoreKind("log", path=path) as store, \
+                sidecar_with(store, keyed_body(shop.port), prefix=["env", "-C", str(tmp_path)]) as sidecar:
+            wait_until(lambda: "1 worker" in sidecar.log(None), what="the last line of the start")
+            return sidecar.log(None)
+
+    assert f"an empty store in {tmp_path.resolve()}/keys, from the relative path" in log_of_start("./keys")
+    assert "relative path" not in log_of_start("./keys")
+    assert "relative path" not in log_of_start(str(tmp_path / "other"))
 
 
 def test_a_log_moves_as_the_recipe_says(shop, tmp_path):

@@ -20,6 +20,8 @@ constexpr std::uint8_t kRecordType = 2;
 constexpr Duration kPresenceCheckInterval = std::chrono::seconds(1);
 
 std::string loss_text(const wal::Recovery::Damage& damage) {
+    if (damage.reaches_end)
+        return fmt::format("an unknown number of its records are lost, from offset {} on", damage.offset);
     return fmt::format("at most {} of its records are lost, from offset {} on", damage.records_max,
                        damage.offset);
 }

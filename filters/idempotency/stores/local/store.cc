@@ -63,6 +63,14 @@ Result<std::unique_ptr<LocalStore>> LocalStore::open(const config::StoreSettings
                  count_of(status.in_flight + status.done + status.unknown.value_or(0), "key"),
                  count_of(log->recovery().records, "record"), settings.path,
                  millis_of(uv::read_clock() - begin));
+        if (log->recovery().created && std::filesystem::path(settings.path).is_relative()) {
+            std::error_code ignored;
+            log_warning(
+                "store {}: created an empty store in {}, from the relative path {}. A start in another "
+                "folder finds no keys, and executes retries again; use the absolute path",
+                settings.name, std::filesystem::weakly_canonical(settings.path, ignored).string(),
+                settings.path);
+        }
     }
     return std::unique_ptr<LocalStore>(new LocalStore(std::move(*engine), settings, main));
 }
