@@ -237,6 +237,34 @@ void add_routes(Screen& out, const Overview& overview, std::size_t columns) {
     add_table(out, "<>>>>>", rows, columns);
 }
 
+void add_repeats(Screen& out, const Overview& overview) {
+    Screen lines;
+    if (const Overview duplicates = overview.value("duplicates", Overview()); !duplicates.is_null()) {
+        for (const Overview& path : duplicates.at("paths")) {
+            lines.push_back(
+                {text_at(path, "summary"), number_at(path, "repeats") != 0 ? Tone::kWarning : Tone::kPlain});
+            if (const std::string details = path.value("details", ""); !details.empty())
+                lines.push_back({"    " + details, Tone::kSoft});
+        }
+    }
+    for (const Overview& route : overview.at("routes")) {
+        const Overview keys = route.value("keys", Overview());
+        if (!keys.contains("other_credentials") || number_at(keys, "other_credentials") == 0) continue;
+        lines.push_back(
+            {fmt::format(
+                 "Route {} has refused {} of its retries with 409, because their credentials had changed",
+                 text_at(route, "name"), number_at(keys, "other_credentials")),
+             Tone::kWarning});
+        if (const std::string fields = keys.value("compared_fields", ""); !fields.empty())
+            lines.push_back({"    The latest was compared in: " + fields, Tone::kSoft});
+    }
+    if (lines.empty()) return;
+
+    out.push_back({});
+    out.push_back({"DUPLICATES, SINCE THE START", Tone::kHeading});
+    out.insert(out.end(), lines.begin(), lines.end());
+}
+
 void add_paths(Screen& out, const Overview& overview, std::size_t columns) {
     std::vector<TableRow> rows{{{"PATH, LAST MINUTE", "REQUESTS", "FAILED", "OVERDUE", "MEAN WAIT"}}};
     for (const Overview& path : overview.value("paths", Overview::array())) {
@@ -378,6 +406,7 @@ Result<Screen> overview_lines(std::string_view json, std::size_t columns) {
         add_chart(out, overview.at("hour"), width);
         add_routes(out, overview, width);
         add_clusters(out, overview, width);
+        add_repeats(out, overview);
         add_paths(out, overview, width);
         add_requests(out, overview, width);
         add_leaders(out, overview, width);

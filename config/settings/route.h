@@ -225,7 +225,7 @@ struct RouteSettings {
     bool upgrade_with_body = false;
     bool safe = false;
     bool upstream_deduplicates = false;
-    bool observe_duplicates = false;
+    bool observe_duplicates = true;
     RewriteSettings rewrite;
     HeaderRules request_headers;   // headers.request
     HeaderRules response_headers;  // headers.response
@@ -239,7 +239,9 @@ struct RouteSettings {
     std::string leader_guard;
 
     // Returns whether duplicate requests on this route are counted.
-    bool is_observed() const { return observe_duplicates || (idempotency && idempotency->content()); }
+    bool is_observed() const {
+        return (observe_duplicates && !clusters.empty()) || (idempotency && idempotency->content());
+    }
 
     Duration timeout_or_default() const { return timeout.value_or(default_timeout); }
 

@@ -23,7 +23,7 @@ def respond(exchange):
 @contextlib.contextmanager
 def observing(more="", workers=1, **keys):
     with app(script=respond) as upstream:
-        body = route("app", cluster="app", observe_duplicates=True, **keys) + cluster("app", upstream.port)
+        body = route("app", cluster="app", **keys) + cluster("app", upstream.port)
         with Sidecar(body + more, workers=workers) as sidecar:
             sidecar.upstream = upstream
             yield sidecar
@@ -67,6 +67,13 @@ def test_repeats_are_found_across_workers_protocols_and_framings_and_all_are_for
         assert found["paths"][0]["summary"] in page.split("</noscript>")[0]
         assert scrape(sidecar).value("outrider_observed_requests_total", route="app", key="no",
                                      outcome="repeat") == 2
+
+
+def test_a_route_that_opts_out_or_has_no_cluster_is_not_observed():
+    with observing(route("rest", respond={"status": 200}), match={"path": "/pay"},
+                   observe_duplicates=False) as sidecar:
+        assert twice(sidecar, "key") == twice(sidecar, "key", target="/other") == [200, 200]
+        assert sidecar.json("/overview")["duplicates"] is None
 
 
 def test_only_the_same_key_or_the_same_credentials_method_target_and_body_are_a_repeat():

@@ -300,6 +300,7 @@ config::RouteSettings forwarding_route(const config::RouteSettings& guarded) {
     route.default_timeout = Duration(0);
     route.timeout = guarded.timeout;
     route.safe = guarded.safe;
+    route.observe_duplicates = false;  // the leader observes
     route.clusters = {{.name = leader_cluster(guarded.leader_guard), .weight = 1}};
     return route;
 }

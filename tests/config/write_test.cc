@@ -60,7 +60,8 @@ Settings unusual_settings() {
         "*.a.example", "", "/pay", {"GET", "HEAD", "M-SEARCH"}, {{"X-A", "${x} \\ \" \t."}, {"B", ""}}};
     forward.clusters = {{"a", 0}, {"b", 9}};
     forward.timeout = 0s;
-    forward.upgrade_with_body = forward.observe_duplicates = true;
+    forward.upgrade_with_body = true;
+    forward.observe_duplicates = false;
     forward.buffer_body = Bytes{4096};
     forward.safe = true;
     forward.rewrite = {"/", "b.example:81"};
