@@ -2,18 +2,22 @@
 import collections
 import os
 import re
+import shlex
 import subprocess
 
 import pytest
 
 from apps.real_servers import DOCS
 from apps.recipes import configuration
-from harness import Process, accepts, clock, free_port, toml_table
+from harness import Process, accepts, clock, free_port
 from harness.built import PROGRAM
-from harness.keyed import assert_replay, keyed_body, listed, post
+from harness.keyed import assert_replay, listed, post
 from harness.postgres import MISSING, Postgres
-from harness.sidecar import Sidecar, app, apps, request_bytes
+from harness.sidecar import Sidecar, app, apps, request_bytes, run, wait_until
 from harness.wire import RawClient
+
+README = (DOCS.parent / "README.md").read_text()
+README_FILE = re.search(r"```toml\n(.*?)```", README, re.S)[1]
 
 
 class Ledger(Process):
@@ -30,47 +34,88 @@ class Ledger(Process):
         return accepts(self.port)
 
 
+class FirstCommand(Process):
+    """Runs the README's `outrider run --to`, on free ports."""
+
+    name = "outrider"
+
+    def __init__(self, application_port, home):
+        super().__init__()
+        self.port = free_port()
+        options = re.search(r"(?m)^outrider run (--to .*)", README)[1]
+        self.options = options.replace("3000", str(application_port)).replace("${HOME}", str(home))
+
+    def command(self):
+        return [PROGRAM, "run", *shlex.split(self.options), "--listen", str(self.port),
+                "--admin", str(free_port())]
+
+    def ready(self):
+        return accepts(self.port)
+
+
 def running(text, **options):
     return Sidecar("", listeners=lambda sidecar: text.replace(":8080", f":{sidecar.port}"), **options)
 
 
-@pytest.mark.skipif(bool(MISSING), reason=MISSING)
-def test_the_readme_stops_duplicates_at_one_replica_and_then_at_two(tmp_path):
-    readme = (DOCS.parent / "README.md").read_text()
-    with app() as shop, Postgres() as database:
-        text = re.search(r"```toml\n(.*?)```", readme, re.S)[1].replace(":3000", f":{shop.port}")
-        with running(text.replace("./keys", str(tmp_path / "keys"))) as sidecar:
-            first = post(sidecar, "order-1")
-            assert_replay(post(sidecar, "order-1"), first)
-            assert post(sidecar, "order-2").one("idempotent-replayed") is None
+def with_readme_file(application_port, home):
+    return running(README_FILE.replace(":3000", f":{application_port}"), environment={"HOME": str(home)})
 
-        text = "\n".join([*text.splitlines()[:-2], re.search(r"last two lines with `(.*?)`", readme)[1], ""])
+
+def transfer(sidecar, key, **options):
+    return post(sidecar, key, target="/transfers", **options)
+
+
+@pytest.mark.skipif(bool(MISSING), reason=MISSING)
+def test_the_readme_stops_duplicates_at_two_replicas():
+    with app() as shop, Postgres() as database:
+        lines = README_FILE.replace(":3000", f":{shop.port}").splitlines()
+        text = "\n".join([*lines[:-2], re.search(r"last two lines with `(.*?)`", README)[1], ""])
         environment = {"DATABASE_URL": database.url()}
         with running(text, environment=environment) as one, running(text, environment=environment) as two:
-            first = post(one, "order-1")
-            assert_replay(post(two, "order-1"), first)
+            first = transfer(one, "order-1")
+            assert_replay(transfer(two, "order-1"), first)
+            assert transfer(two, "order-2").one("idempotent-replayed") is None
 
 
-def test_the_readme_begins_with_a_real_terminal(tmp_path):
-    lines = re.search(r"```console\n(.*?)```", (DOCS.parent / "README.md").read_text(), re.S)[1].splitlines()
+def test_the_readmes_command_gives_its_example_and_its_file_finds_the_keys_from_another_folder(tmp_path):
+    lines = re.search(r"```console\n(.*?)```", README, re.S)[1].splitlines()
+    expected = [line for line in lines if not line.startswith("$ ")]
     port = free_port()
-    store = toml_table("[store.keys]", {"kind": "log", "path": str(tmp_path / "keys")})
-    with Ledger(port), Sidecar(keyed_body(port) + store) as sidecar:
+
+    def example_through(sidecar):
         script = "\n".join(line[2:] for line in lines if line.startswith("$ "))
         script = script.replace("pay 3000", f"pay {port}").replace("pay 8080", f"pay {sidecar.port}")
-        output = subprocess.check_output(["sh", "-c", script], text=True, timeout=clock.DEADLINE,
-                                         env={"PATH": os.environ["PATH"]})
-    assert output.splitlines() == [line for line in lines if not line.startswith("$ ")]
+        return subprocess.check_output(["sh", "-c", script], text=True, timeout=clock.DEADLINE,
+                                       env={"PATH": os.environ["PATH"]}).splitlines()
+
+    with Ledger(port):
+        with FirstCommand(port, tmp_path) as sidecar:
+            assert example_through(sidecar) == expected
+        with with_readme_file(port, tmp_path) as sidecar:
+            assert example_through(sidecar)[2:] == expected[2:]
+
+
+def test_with_the_readmes_file_top_shows_repeats_and_refused_retries(tmp_path):
+    def top():
+        return " ".join(run("top", "--admin", f"127.0.0.1:{sidecar.admin_port}").stdout.split())
+
+    with app() as shop, with_readme_file(shop.port, tmp_path) as sidecar:
+        assert "DUPLICATES" not in top()
+        for token in "old", "new":
+            post(sidecar, "order-1", target="/api/pay")
+            transfer(sidecar, "order-2", fields=[("Authorization", f"Bearer {token}")])
+        wait_until(lambda: "POST /api/pay: 1 of 2 requests" in top())
+        wait_until(lambda: "Route payments has refused 1 of its retries with 409" in top())
 
 
 def test_the_site_begins_as_the_readme_does():
-    introduction = (DOCS.parent / "README.md").read_text().split("\n## ")[0]
+    introduction = README.split("\n## ")[0]
     assert (DOCS / "index.md").read_text().startswith(introduction.replace("](docs/", "]("))
 
 
 def test_the_production_recipe_bounds_what_a_stranger_stores_and_serves_only_its_paths(tmp_path):
     with app() as shop:
-        text = configuration("production", {":3000": f":{shop.port}", "./keys": str(tmp_path / "keys")})
+        text = configuration("production", {":3000": f":{shop.port}", "${HOME}": str(tmp_path)})
         shop.defer_accepts()
         with running(text) as sidecar, clock.stopped():
             assert [post(sidecar, f"order-{n}").status for n in range(21)] == [200] * 20 + [429]

@@ -27,7 +27,7 @@ ADMIN_REFERENCE = "docs/reference/admin.md"
 NOT_WHOLE = {"docs/reference/configuration.md"}
 SECRETS = ("OUTRIDER_CONTROL_SECRET", "OUTRIDER_GOSSIP_KEY", "GROUP_SECRET", "LEDGER_SECRET", "ROOMS_SECRET")
 # A reader sets these variables. The public key is the first one of RFC 8032, section 7.1.
-VARIABLES = {"DATABASE_URL": "postgres://shop@db/shop",
+VARIABLES = {"DATABASE_URL": "postgres://shop@db/shop", "HOME": "/home/shop",
              **dict.fromkeys(SECRETS, "k" * 32), "POD_IP": "10.0.0.7",
              "ROLLOUT_PUBLIC_KEY": "ed25519:d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"}
 SOURCE_FOLDERS = ("base", "config", "filters", "proxy", "control", "cli")
