@@ -126,7 +126,7 @@ def test_only_the_creation_of_a_log_at_a_relative_path_warns(shop, tmp_path):
 
 def test_a_log_moves_as_the_recipe_says(shop, tmp_path):
     command = re.search(r"`(cp -a .*?)`", RECIPE.read_text())[1]
-    with StoreKind("log", max_memory="1MiB", path=str(tmp_path / "keys")) as store:
+    with StoreKind("log", max_memory="1MiB", path=str(tmp_path / "shop-keys")) as store:
         with sidecar_with(store, keyed_body(shop.port)) as sidecar:
             responses = {key: post(sidecar, key, body=key.encode() * 20_000) for key in "abcdefghijkl"}
             identity = store_page(sidecar)["identity"]
