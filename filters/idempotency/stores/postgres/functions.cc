@@ -255,8 +255,7 @@ bool read_overtake(const Rows& rows) {
 Statement call_inspect(const Digest& key) {
     return Statement(
                "SELECT id, route, client_key, request_id, state, cause, status, replayable, generation, "
-               "claimed, "
-               "attempt_end, expires, lease_end, response_bytes FROM outrider.inspect($1)")
+               "claimed, attempt_end, expires, lease_end, response_bytes FROM outrider.inspect($1)")
         .bytes(key.raw());
 }
 
@@ -268,8 +267,7 @@ Result<KeyView> read_inspect(const Rows& rows) {
 Statement call_list(const KeyQuery& query, const std::optional<Digest>& after) {
     return Statement(
                "SELECT id, route, client_key, request_id, state, cause, status, replayable, generation, "
-               "claimed, "
-               "attempt_end, expires, lease_end, response_bytes FROM outrider.list($1, $2, $3, $4)")
+               "claimed, attempt_end, expires, lease_end, response_bytes FROM outrider.list($1, $2, $3, $4)")
         .optional_bytes(query.phase ? std::optional(state_name(*query.phase)) : std::nullopt)
         .optional_bytes(query.key)
         .optional_bytes(after ? std::optional(after->raw()) : std::nullopt)
