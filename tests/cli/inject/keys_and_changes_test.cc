@@ -133,11 +133,15 @@ TEST(InjectChanges, ChangedKeysOfAppAreInheritedWithinItsPaths) {
 
 TEST(InjectChanges, ARouteThatInheritsReexecuteAlsoInheritsUpstreamDeduplicates) {
     const std::string app = "\n[[route]]\nname = 'app'\nidempotency.on_unknown = 'reexecute'\n";
+    // Output would refuse the warning that `reexecute` alone deserves.
     const auto deduplicates = [&](const std::string& own,
                                   const std::string& of_app = "upstream_deduplicates = true") {
-        return Output(shop(), changing(new_route("pay") + own + app + of_app))
-            .settings.routes.at(0)
-            .upstream_deduplicates;
+        const Result<Injected> result =
+            inject(shop(), with_choice_of_keys(changing(new_route("pay") + own + app + of_app)));
+        if (!result) throw std::runtime_error(result.error().message);
+        const std::string& text = result->text;
+        const std::string from_pay = text.substr(text.find("name = \"pay\"", text.find("[[listener]]")));
+        return from_pay.find("upstream_deduplicates = true") < from_pay.find("[[route]]");
     };
     EXPECT_TRUE(deduplicates("timeout = '30s'"));
     EXPECT_TRUE(deduplicates("idempotency.window = '48h'"));
