@@ -190,9 +190,15 @@ void find_origins(const Value& merged, const Value& change, Origins& origins) {
     for (const Value& element : change.elements)
         unmatched.emplace(table_name(element), &element);
     absent.at = {};
+    // The copies that --fence makes stand right before their original, and share its lines.
+    std::vector<const Value*> copies;
     for (const Value& element : merged.elements) {
         const auto [same, end] = unmatched.equal_range(table_name(element));
-        find_origins(element, same != end ? *same->second : absent, origins);
+        copies.push_back(&element);
+        if (same == end && table_name(element).starts_with("fence-")) continue;
+        for (const Value* const copy : copies)
+            find_origins(*copy, same != end ? *same->second : absent, origins);
+        copies.clear();
         if (same != end) unmatched.erase(same);
     }
 }

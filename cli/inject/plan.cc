@@ -317,14 +317,23 @@ Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
     return {};
 }
 
-// Returns a path of --fence that no fenced route of the loaded file matches, or "".
+// Returns a path of --fence whose requests reach no fenced route of the loaded file, or "".
 std::string unfenced_path(const InjectPlan& plan) {
     for (const std::string& path : plan.fence.paths) {
         const auto fences = [&path](const config::RouteSettings& route) {
             return route.idempotency && route.idempotency->on_unknown == config::OnUnknown::kFence &&
                    path_matches(route.match.path, route.match.path_prefix, path);
         };
-        if (std::ranges::none_of(plan.settings->routes, fences)) return path;
+        const auto fenced = std::ranges::find_if(plan.settings->routes, fences);
+        if (fenced == plan.settings->routes.end()) return path;
+
+        const auto takes_each_post = [&](const config::RouteSettings& route) {
+            const config::MatchSettings& match = route.match;
+            return route.listener == fenced->listener && match.host.empty() && match.headers.empty() &&
+                   (match.methods.empty() || contains(match.methods, std::string("POST"))) &&
+                   path_matches(match.path, match.path_prefix, path);
+        };
+        if (std::any_of(plan.settings->routes.begin(), fenced, takes_each_post)) return path;
     }
     return "";
 }

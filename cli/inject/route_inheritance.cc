@@ -203,6 +203,8 @@ bool has_only_fenced_paths(const Value& route, const Words& patterns) {
 
 void turn_fence_on(Value& route) {
     set_string(set_default(route, kKeys, {}), "on_unknown", "fence");
+    // That setting allows a resend, but each claim may be sent only once.
+    std::erase_if(route.members, [](const Member& one) { return one.key == kDeduplicates; });
 }
 
 Value fenced_copy(Value route, const std::string& path, std::size_t number) {

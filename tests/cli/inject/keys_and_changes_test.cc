@@ -211,6 +211,24 @@ TEST(InjectFence, APathWhoseRouteCannotBeFencedNeedsItsOwn) {
     }
 }
 
+TEST(InjectFence, AnEarlierRouteWithoutKeysMustNotTakeThePosts) {
+    const std::string file = api_route("match = { path = '/pay', methods = ['POST'] }\nidempotency = false");
+    EXPECT_PART(refusal(shop(), changing(file, fencing({"/pay"}))), "no route with keys");
+}
+
+TEST(InjectFence, AnErrorInACopyNamesTheLineOfItsOriginal) {
+    const std::string file = "[[route]]\nname = 'app'\ntimeout = 'x'";
+    EXPECT_PART(refusal(shop(), changing(file, fencing({"/pay"}))), "shop.toml:3");
+}
+
+TEST(InjectFence, AFencedPathIsNotResent) {
+    const std::string file =
+        "[[route]]\nname = 'app'\nidempotency.on_unknown = 'reexecute'\nupstream_deduplicates = true";
+    const Output out(shop(), changing(file, fencing({"/pay"})));
+    EXPECT_FALSE(out.settings.routes.at(0).upstream_deduplicates);
+    EXPECT_TRUE(out.settings.routes.at(1).upstream_deduplicates);
+}
+
 TEST(InjectFence, AnEditedFileMustFenceEachPath) {
     std::string text = Output(shop(), fencing({"/pay"})).text;
     text.insert(text.find("fence-1"), "my-");
