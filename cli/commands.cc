@@ -134,6 +134,20 @@ int run_file_with_command(const std::string& config_path, const std::vector<std:
                             .config_name = config_path});
 }
 
+// The store warns of a file's relative path, but it gets that of --keys as an absolute one.
+void warn_of_new_relative_store(const config::Shorthand& options, const std::string& directory) {
+    const std::optional<std::string> path =
+        config::relative_keys_directory(options, directory, config::process_environment());
+    std::error_code ignored;
+    if (!path || (std::filesystem::exists(*path, ignored) && !std::filesystem::is_empty(*path, ignored)))
+        return;
+    std::fprintf(
+        stderr,
+        "outrider: warning: creating an empty store in %s, from the relative path of --keys. A start "
+        "in another folder finds no keys, and executes retries again; use the absolute path\n",
+        path->c_str());
+}
+
 }  // namespace
 
 int failed(const std::string& reason) {
@@ -176,6 +190,7 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
     }
     if (options.fence.all)
         std::fprintf(stderr, "outrider: warning: %s: --fence /pay\n", config::kFenceAllWarning);
+    if (!print_only) warn_of_new_relative_store(options, directory);
     if (!print_only && options.command.empty()) {
         init_log();
         return serve(kShorthandName, *text);

@@ -229,4 +229,12 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     return text;
 }
 
+std::optional<std::string> relative_keys_directory(const Shorthand& options, const std::string& directory,
+                                                   const EnvLookup& env) {
+    const Result<StoreTable> store = store_for(options.keys, directory, env);
+    const std::string path = expand_environment(options.keys, env).text;
+    if (!store || store->shared || path.starts_with('/')) return std::nullopt;
+    return absolute_path(path, directory);
+}
+
 }  // namespace outrider::config

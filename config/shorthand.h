@@ -6,6 +6,7 @@
 //   * No error quotes a URL, which may contain a password.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -40,5 +41,10 @@ struct Shorthand {
 // resolved against `directory`, which must be absolute. A ${NAME} in a store's URL is checked against `env`,
 // but stays unexpanded in the text.
 Result<std::string> file_for(const Shorthand& options, const std::string& directory, const EnvLookup& env);
+
+// Returns the absolute path of the store if `keys` is a relative path. The same options then find other keys
+// in another `directory`, which the text of the file cannot show.
+std::optional<std::string> relative_keys_directory(const Shorthand& options, const std::string& directory,
+                                                   const EnvLookup& env);
 
 }  // namespace outrider::config

@@ -245,6 +245,11 @@ void add_repeats(Screen& out, const Overview& overview) {
                 {text_at(path, "summary"), number_at(path, "repeats") != 0 ? Tone::kWarning : Tone::kPlain});
             if (const std::string details = path.value("details", ""); !details.empty())
                 lines.push_back({"    " + details, Tone::kSoft});
+            const std::string advice =
+                path.value("lines", "").empty()
+                    ? path.value("advice", "")
+                    : "No route stops them. The admin page has the lines for one that does.";
+            if (!advice.empty()) lines.push_back({"    " + advice, Tone::kSoft});
         }
     }
     for (const Overview& route : overview.at("routes")) {

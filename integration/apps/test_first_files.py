@@ -95,6 +95,23 @@ def test_the_readmes_command_gives_its_example_and_its_file_finds_the_keys_from_
             assert example_through(sidecar)[2:] == expected[2:]
 
 
+def test_the_command_warns_only_when_it_creates_a_store_at_a_relative_path(tmp_path):
+    class InFolder(FirstCommand):
+        def command(self):
+            return ["env", "-C", str(tmp_path), *super().command()]
+
+    def log_of_start(home):
+        with InFolder(free_port(), home) as sidecar:
+            wait_until(lambda: " serves with " in sidecar.log(None), what="the last line of the start")
+            return sidecar.log(None)
+
+    assert f"an empty store in {tmp_path.resolve()}/shop-keys, from the relative path" in log_of_start(".")
+    assert "relative path" not in log_of_start(".")
+    (tmp_path / "prepared/shop-keys").mkdir(parents=True)
+    assert "relative path" in log_of_start("prepared")
+    assert "relative path" not in log_of_start(tmp_path / "other")
+
+
 def test_with_the_readmes_file_top_shows_repeats_and_refused_retries(tmp_path):
     def top():
         return " ".join(run("top", "--admin", f"127.0.0.1:{sidecar.admin_port}").stdout.split())
@@ -105,6 +122,7 @@ def test_with_the_readmes_file_top_shows_repeats_and_refused_retries(tmp_path):
             post(sidecar, "order-1", target="/api/pay")
             transfer(sidecar, "order-2", fields=[("Authorization", f"Bearer {token}")])
         wait_until(lambda: "POST /api/pay: 1 of 2 requests" in top())
+        assert "No route stops them" in top()
         wait_until(lambda: "Route payments has refused 1 of its retries with 409" in top())
 
 
