@@ -115,12 +115,16 @@ class Process:
     def ready(self):
         raise NotImplementedError
 
+    def extra_environment(self):
+        return {}
+
     def start(self):
         with open(self.log_path, "ab") as log:
             # The child dies with the test, also when that test is killed.
             command = ["setpriv", "--pdeathsig", "KILL", *self.command()]
             self.child = children.Child(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                        cwd=self.directory, process_group=0, pass_fds=self.pass_fds)
+                                        cwd=self.directory, process_group=0, pass_fds=self.pass_fds,
+                                        env={**os.environ, **self.extra_environment()})
         self.child.read_log = self.log
         RUNNING.append(self)
         deadline = clock.now() + DEADLINE

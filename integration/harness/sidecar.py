@@ -125,15 +125,18 @@ class Sidecar(Process):
     def command(self):
         return [*self.prefix, self.program, "run", "-c", str(self.config)]
 
+    def extra_environment(self):
+        # The recipes keep their keys below ${HOME}, and two sidecars must not share them.
+        return {"HOME": str(self.directory), **self.environment}
+
     def start(self):
         for attempt in range(3):
             self.write()
-            with changed_environment(self.environment):
-                try:
-                    return super().start()
-                except RuntimeError as error:
-                    if attempt == 2 or "in use" not in str(error).lower():
-                        raise
+            try:
+                return super().start()
+            except RuntimeError as error:
+                if attempt == 2 or "in use" not in str(error).lower():
+                    raise
             self.choose_ports()
 
     def stop(self):
