@@ -1,4 +1,4 @@
-"""Upgrades replicas, a group and a quorum, one process after the other.
+"""Upgrades replicas, a fleet, a group and a quorum, one process after the other.
 
 OUTRIDER_PREVIOUS_BIN names the program of the previous release. `.ci/release upgrade` builds that program.
 """
@@ -17,9 +17,11 @@ from harness import not_applicable
 from harness.backends import MEMBERS, OUTRIDER_NODE
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.keyed import SHARED, StoreKind, keyed_body, listed, post, store_page
+from harness.coordination import OutriderCluster
+from harness.keyed import SHARED, StoreKind, assert_replay, keyed_body, listed, post, store_page
 from harness.ledger_group import Group, ctl, settle
 from harness.quorum import QUORUM_SECRET, Quorum
+from harness.service import Service, says
 from harness.sidecar import Sidecar, app, wait_until
 
 PREVIOUS = os.environ.get("OUTRIDER_PREVIOUS_BIN")
@@ -61,6 +63,12 @@ def test_no_payment_fails_and_none_doubles(kind, on_unknown):
         wanted = len(paid) + 500
         wait_until(lambda: len(paid) >= wanted or any(client.done() for client in clients))
 
+    def replace_with(program):
+        for number, old in enumerate(replicas):
+            replicas[number] = start(program)
+            old.stop()
+            await_payments()
+
     with StoreKind(kind) as store, app(script=book) as shop, contextlib.ExitStack() as stack:
         if store.postgres:
             store.postgres.sql("DROP SCHEMA outrider CASCADE")
@@ -71,12 +79,12 @@ def test_no_payment_fails_and_none_doubles(kind, on_unknown):
         stack.callback(ended.set)
         clients = [pool.submit(pay_twice_each, number) for number in range(CLIENTS)]
         await_payments()
+        # The operator upgrades before the schema, goes back, and upgrades after it.
+        replace_with(PROGRAM)
         if store.postgres:
             store.postgres.sql(subprocess.check_output([PROGRAM, "schema", "postgres"], text=True))
-        for number, old in enumerate(replicas):
-            replicas[number] = start(PROGRAM)
-            old.stop()
-            await_payments()
+        replace_with(PREVIOUS)
+        replace_with(PROGRAM)
         ended.set()
         for client in clients:
             client.result()
@@ -85,6 +93,40 @@ def test_no_payment_fails_and_none_doubles(kind, on_unknown):
         print(f"{kind}: {len(paid)} payments, each sent three times")
         assert collections.Counter(booked) == {key.encode(): 1 for key in paid}
         assert not listed(replicas[0], "--state", "unknown") and store_page(replicas[0])["identity"]
+
+
+def test_both_programs_replay_the_keys_of_a_log_at_a_relative_path():
+    responses = {}
+    with StoreKind("log", path="./keys") as store, app() as shop, contextlib.ExitStack() as stack:
+        sidecar = Sidecar(keyed_body(shop.port) + store.table())
+        stack.callback(sidecar.kill)
+        for turn, program in enumerate([PREVIOUS, PROGRAM] * 2):
+            sidecar.program = program
+            sidecar.start()
+            for key, first in responses.items():
+                assert_replay(post(sidecar, key), first)
+            for key in (f"{turn}-{number}" for number in range(50)):
+                responses[key] = post(sidecar, key)
+            sidecar.kill()
+        assert {response.status for response in responses.values()} == {200}
+
+
+def test_a_mixed_fleet_takes_each_rollout():
+    with Service(OutriderCluster(1)) as service:
+        service.sidecars = [service.new(f"ledger-{number}") for number in range(3)]
+        for sidecar in service.sidecars:
+            sidecar.program = PREVIOUS
+            sidecar.start()
+        for sidecar in service.sidecars:
+            service.registered()
+            with service.traffic() as statuses:
+                service.apply(says(sidecar.member), "--canary", 1, "--watch", "5s").ends(0)
+                service.all_say(sidecar.member)
+            assert set(statuses) == {200}
+            sidecar.end()
+            sidecar.program = PROGRAM
+            sidecar.start()
+            service.all_say(sidecar.member)
 
 
 def test_a_quorum_with_a_secret_stays_whole():
