@@ -62,6 +62,11 @@ TEST_F(FineTimersTest, ACallbackMayCancelDestroyAndScheduleTimers) {
 }
 
 TEST_F(FineTimersTest, ATimerFiresWithoutAFreeDescriptor) {
+    // UndefinedBehaviorSanitizer needs a pipe when it first meets a type, so it meets them all before the limit.
+    FineTimers other_timers(run_.loop());
+    Alarm other_alarm;
+    other_timers.schedule(other_alarm, 1h);
+
     rlimit usual{};
     ASSERT_EQ(::getrlimit(RLIMIT_NOFILE, &usual), 0);
     const rlimit none{.rlim_cur = 0, .rlim_max = usual.rlim_max};
