@@ -28,6 +28,14 @@ build_sanitized() {
     fixed_addresses scripts/build "$@"
 }
 
+# step COMMAND…: if the command fails, its stage goes on and fails at the end. So one failure hides no other.
+step() {
+    "$@" || {
+        echo "ci: FAILED: $*"
+        step_status=1
+    }
+}
+
 # run_stages stop|continue STAGE…: the first argument says what happens after a failed stage.
 run_stages() {
     local on_failure=$1 stage began status failed='' summary=''
@@ -43,7 +51,7 @@ run_stages() {
         began=$SECONDS
         # Inside an `if` or before `||`, bash would ignore `set -e` for the whole stage.
         set +e
-        (set -e; "stage_$stage")
+        (set -e; step_status=0; "stage_$stage"; exit $step_status)
         status=$?
         set -e
         summary+=$(printf '\nci: %-9s %5d s' "$stage" $((SECONDS - began)))
