@@ -36,7 +36,7 @@ from harness.service import Service, SigningKey, says
 from harness.sidecar import Sidecar, run, wait_until
 
 HERE = pathlib.Path(__file__).parent
-RELEASES = ["0.4", "0.5", "0.6"]
+RELEASES = ["0.4", "0.5", "0.6", "0.7"]
 STORES = ("log", "redis", "postgres")
 WRITTEN_AT = 4102444800  # 1 January 2100
 RECEIPT = b"receipt \x00\xff" * 100  # long enough to be compressed
