@@ -11,6 +11,7 @@ constexpr Duration kLingerMin = std::chrono::milliseconds(250);
 constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
 // A connection with streams may be evicted once its socket or an unfinished head has stopped them this long.
 constexpr Duration kStuckAfter = std::chrono::seconds(1);
+constexpr std::size_t kLightConnectionBytes = 32 * http::kStreamBytes;
 }  // namespace
 
 http::AcceptedConnection* ServerHandler::switch_to_http2(http::ServerConnection& from,
@@ -84,6 +85,18 @@ Ref<RefCounted> ServerConnection::hold_stream_slot() {
     return Ref<RefCounted>(new StreamSlot(slots_));
 }
 
+bool ServerConnection::admits_parallel_stream(std::size_t more_bytes) {
+    const Budget& budget = loop().budget();
+    if (budget.admits_parallel_request(more_bytes)) return true;
+
+    // One read of a flood can take all room below that mark before anything is evicted. So half of the
+    // remaining room is reserved for connections with a few small requests.
+    const bool is_light = open_streams() * http::kStreamBytes + decoded_bytes() <= kLightConnectionBytes;
+    const auto unreserved = static_cast<std::size_t>(budget.bytes_max() / 16);
+    return is_light && !budget.above(Budget::Level::kFull, more_bytes + unreserved) &&
+           !budget.sockets_scarce();
+}
+
 Stream* ServerConnection::accept_stream() {
     if (peer_expired()) {
         drain();
@@ -93,7 +106,7 @@ Stream* ServerConnection::accept_stream() {
     if (open_streams() + (slots_ ? slots_->count : 0) >= streams_max()) return nullptr;
 
     // With HPACK one read can hold many large heads, and they are charged only when they are dispatched.
-    if (open_streams() != 0 && !loop().budget().admits_parallel_request(decoded_bytes())) {
+    if (open_streams() != 0 && !admits_parallel_stream(decoded_bytes())) {
         loop().budget().record_shortage(loop().now());
         return nullptr;
     }

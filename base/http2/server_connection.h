@@ -78,6 +78,9 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     // it is due.
     void watch(ServerStream::Watched& stream);
 
+    // Returns true if the budget, with `more_bytes`, allows another stream beside the open ones.
+    bool admits_parallel_stream(std::size_t more_bytes = 0);
+
     // Counts one more stream against the limit while the result is held. The result may
     // outlive the connection.
     Ref<RefCounted> hold_stream_slot();

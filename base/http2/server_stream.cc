@@ -60,7 +60,7 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
 
     // accept_stream() has checked the budget already. Since then, earlier streams of the same read have
     // started and taken memory and sockets, so the check is repeated.
-    if (connection_->open_streams() > 1 && !budget.admits_parallel_request()) {
+    if (connection_->open_streams() > 1 && !connection_->admits_parallel_stream()) {
         budget.record_shortage(began_);
         owner.on_violation(Violation::kRefusedStream);
         reset(ErrorCode::kRefusedStream);

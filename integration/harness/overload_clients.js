@@ -63,7 +63,8 @@ function send(caller, path, headers, body) {
     const timer = setTimeout(resolve, HANG_MS, ["hangs"]);
     const end = (...result) => (clearTimeout(timer), resolve(result));
     let code;
-    request.on("error", error => end(error.code)).on("trailers", fields => code = fields["grpc-status"]);
+    request.on("error", error => end(error.message.match(/NGHTTP2_\w+/)?.[0] ?? error.code));
+    request.on("trailers", fields => code = fields["grpc-status"]);
     request.on("close", () => setImmediate(end, "cut")).on("response", head => {
       const status = head[":status"] ?? head.statusCode;
       let text = "";

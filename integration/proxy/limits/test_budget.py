@@ -94,6 +94,21 @@ def test_streams_that_wait_for_their_upstream_stay_and_new_ones_are_refused(star
 
 
 @pytest.mark.needs("namespaces")
+def test_light_connections_have_a_reserve_beside_a_flood_but_cannot_fill_the_budget(start, stack, tmp_path):
+    sidecar = start(prefix=memory_limit(tmp_path, 5))
+    clients = greedy, customer, *others = [stack.enter_context(FrameClient(sidecar.port)) for _ in range(6)]
+    for client in clients:
+        client.fence()
+    assert open_streams(greedy, 500, "/wait")[-1].reset == f.REFUSED_STREAM
+    assert {stream.reset for stream in open_streams(customer, 10, "/wait")} == {None}
+    assert open_streams(greedy, 1, "/wait")[0].reset == f.REFUSED_STREAM
+    for client in others:
+        assert open_streams(client, 25, "/wait")[-1].reset == f.REFUSED_STREAM
+    assert sidecar.get().status == 200
+    assert_all_is_released(sidecar, clients)
+
+
+@pytest.mark.needs("namespaces")
 def test_a_flood_of_silent_calls_ends_and_an_upload_at_the_other_worker_stays(start, stack, tmp_path):
     sidecar = start(prefix=memory_limit(tmp_path, 5), workers=2)
     steady, greedy = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
