@@ -62,7 +62,7 @@ TEST_F(FineTimersTest, ACallbackMayCancelDestroyAndScheduleTimers) {
 }
 
 TEST_F(FineTimersTest, ATimerFiresWithoutAFreeDescriptor) {
-    // UndefinedBehaviorSanitizer needs a pipe when it first meets a type, so it meets them all before the limit.
+    // UBSan needs a pipe when it first meets a type, so it meets them all before the limit.
     FineTimers other_timers(run_.loop());
     Alarm other_alarm;
     other_timers.schedule(other_alarm, 1h);
