@@ -90,11 +90,14 @@ class Http2Socket:
                             named.get(b"host"))
             yield from self._payload(stream, length, True,
                                      f.headers(stream, fields, end=not length and not chunked))
+            ended = False
             while chunked and (size := int((yield from self._line()).split(b";")[0], 16)):
-                yield from self._payload(stream, size, False)
+                # What the test wrote at once ends at once. Otherwise a quick response may precede the end.
+                ended = self.written.startswith(b"\r\n0\r\n\r\n", size)
+                yield from self._payload(stream, size, ended)
                 yield from self._line()
-            if chunked:
-                trailers = yield from self._fields()
+            trailers = (yield from self._fields()) if chunked else []
+            if chunked and not ended:
                 self._write(f.headers(stream, trailers) if trailers else f.data(stream, b"", end=True))
 
     def _payload(self, stream, size, end, frames=b""):
