@@ -11,6 +11,7 @@ constexpr Duration kLingerMin = std::chrono::milliseconds(250);
 constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
 // A connection with streams may be evicted once its socket or an unfinished head has stopped them this long.
 constexpr Duration kStuckAfter = std::chrono::seconds(1);
+// A connection whose streams and new heads take at most this much may use the reserve of the budget.
 constexpr std::size_t kLightConnectionBytes = 32 * http::kStreamBytes;
 }  // namespace
 
@@ -89,7 +90,7 @@ bool ServerConnection::admits_parallel_stream(std::size_t more_bytes) {
     const Budget& budget = loop().budget();
     if (budget.admits_parallel_request(more_bytes)) return true;
 
-    // One read of a flood can take all room below that mark before anything is evicted. So half of the
+    // One read of a flood can take all room below kNearlyFull before anything is evicted. So half of the
     // remaining room is reserved for connections with a few small requests.
     const bool is_light = open_streams() * http::kStreamBytes + decoded_bytes() <= kLightConnectionBytes;
     const auto unreserved = static_cast<std::size_t>(budget.bytes_max() / 16);

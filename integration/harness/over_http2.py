@@ -92,7 +92,7 @@ class Http2Socket:
                                      f.headers(stream, fields, end=not length and not chunked))
             ended = False
             while chunked and (size := int((yield from self._line()).split(b";")[0], 16)):
-                # What the test wrote at once ends at once. Otherwise a quick response may precede the end.
+                # END_STREAM goes with the last bytes. In its own frame, it could arrive after the response.
                 ended = self.written.startswith(b"\r\n0\r\n\r\n", size)
                 yield from self._payload(stream, size, ended)
                 yield from self._line()
