@@ -212,6 +212,13 @@ def accepts(port):
         return False
 
 
+def accepts_unix(path):
+    """Returns whether the Unix socket accepts connections. Its file exists earlier, from bind() on."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)
+        return probe.connect_ex(str(path)) == 0
+
+
 class Haproxy(Process):
     name = "haproxy"
 

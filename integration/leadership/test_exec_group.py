@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from harness import accepts_unix
 from harness.backends import MEMBERS, OUTRIDER, on_backends
 from harness.notes import notes
 from harness.sidecar import run, wait_until
@@ -100,7 +101,7 @@ def test_a_failed_start_and_a_failed_readiness_probe_make_a_member_unready(tmp_p
 def test_a_wrapper_connects_by_the_admin_socket():
     member = ColdGroup(notes).members[0]
     path = member.directory / "admin.sock"
-    member.admin_keys, member.ready = {"listen": f"unix:{path}"}, path.exists
+    member.admin_keys, member.ready = {"listen": f"unix:{path}"}, lambda: accepts_unix(path)
     with member, Wrapper(f"unix:{path}", ["true"]) as wrapper:
         wrapper.wait_for_log("connected to the sidecar")
 

@@ -11,7 +11,7 @@ import threading
 
 import pytest
 
-from harness import free_port, toml_table
+from harness import accepts_unix, free_port, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, cluster, route, wait_until
@@ -192,7 +192,7 @@ def test_the_admin_interface(tmp_path):
                       + body(tmp_path / "app.sock"))
     with subprocess.Popen([PROGRAM, "run", "-c", str(config)], stderr=subprocess.DEVNULL) as sidecar:
         try:
-            wait_until(admin.exists)
+            wait_until(lambda: accepts_unix(admin))
             wait_until(lambda: ask(admin, "/ready?sidecar")[0] == 200)
             assert ask(admin, "/reload", "POST")[0] == 200
             for where in (["-c", str(config)], ["--admin", f"unix:{admin}"]):
