@@ -30,7 +30,7 @@ class Budget {
         kHalfFull = 4,
         // The costliest requests that wait for their clients are ended.
         kEviction = 6,
-        // A connection gets no second request, and no body is kept for a resend.
+        // Only a light HTTP/2 connection gets a second request, and no body is kept for a resend.
         kNearlyFull = 7,
         // All new requests are refused.
         kFull = 8,
@@ -103,7 +103,7 @@ class Budget {
     // Returns true if upstream sockets have taken three quarters of the descriptors that clients leave.
     bool sockets_scarce() const { return sockets_above(/*sixteenths=*/12); }
 
-    // Returns true if a connection that has a request in flight may start another.
+    // Returns true if any connection with a request in flight may start another. HTTP/2 also has a reserve.
     bool admits_parallel_request(std::size_t more_bytes = 0) const {
         return !above(Level::kNearlyFull, more_bytes) && !sockets_above(/*sixteenths=*/13);
     }

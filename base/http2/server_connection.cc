@@ -11,7 +11,8 @@ constexpr Duration kLingerMin = std::chrono::milliseconds(250);
 constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
 // A connection with streams may be evicted once its socket or an unfinished head has stopped them this long.
 constexpr Duration kStuckAfter = std::chrono::seconds(1);
-// A connection whose streams and new heads take at most this much may use the reserve of the budget.
+// A connection may use the budget's reserve if its requests' fixed bytes and the heads of this read take at
+// most this much. Earlier heads and bodies do not count here.
 constexpr std::size_t kLightConnectionBytes = 32 * http::kStreamBytes;
 }  // namespace
 
@@ -91,8 +92,9 @@ bool ServerConnection::admits_parallel_stream(std::size_t more_bytes) {
     if (budget.admits_parallel_request(more_bytes)) return true;
 
     // One read of a flood can take all room below kNearlyFull before anything is evicted. So half of the
-    // remaining room is reserved for connections with a few small requests.
-    const bool is_light = open_streams() * http::kStreamBytes + decoded_bytes() <= kLightConnectionBytes;
+    // remaining room is reserved for connections with few requests. A request may outlive its stream.
+    const std::size_t requests = open_streams() + (slots_ ? slots_->count : 0);
+    const bool is_light = requests * http::kStreamBytes + decoded_bytes() <= kLightConnectionBytes;
     const auto unreserved = static_cast<std::size_t>(budget.bytes_max() / 16);
     return is_light && !budget.above(Budget::Level::kFull, more_bytes + unreserved) &&
            !budget.sockets_scarce();

@@ -14,7 +14,7 @@ from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.http2_upstream import Http2Upstream
 from harness.keyed import assert_replay, listed, post, post_bytes, problem_of
-from harness.resilience import echo
+from harness.resilience import Gate, echo
 from harness.resources import MIB, memory_limit, open_files, peak_memory, raise_open_files
 from harness.sidecar import Sidecar, app, cluster, is_closed, is_sanitized, request_bytes, route, wait_until
 
@@ -106,6 +106,28 @@ def test_light_connections_have_a_reserve_beside_a_flood_but_cannot_fill_the_bud
         assert open_streams(client, 25, "/wait")[-1].reset == f.REFUSED_STREAM
     assert sidecar.get().status == 200
     assert_all_is_released(sidecar, clients)
+
+
+@pytest.mark.needs("namespaces")
+def test_requests_that_outlive_their_streams_count_against_the_reserve(stack, tmp_path):
+    gate = Gate()
+    upstream = stack.enter_context(app(script=gate))
+    stack.callback(gate.open)
+    body = (route("wait", match={"path": "/wait"}, cluster="app", timeout="5m", fault={"delay": "1m"})
+            + route(cluster="app", idempotency={"store": "keys"})
+            + cluster("app", upstream.port) + '[store.keys]\nkind = "memory"\n')
+    with Sidecar(body, prefix=memory_limit(tmp_path, 5)) as sidecar, \
+         FrameClient(sidecar.port) as greedy, FrameClient(sidecar.port) as canceling:
+        ids = [canceling.new_id() for _ in range(40)]
+        for n in ids:
+            canceling.send(f.headers(n, f.head("/", "POST", [("idempotency-key", f"canceled-payment-{n}")])))
+        wait_until(lambda: gate.waiting == len(ids))
+        canceling.send(b"".join(map(f.reset, ids)))
+        assert open_streams(canceling, 1, "/wait")[0].reset is None
+
+        assert open_streams(greedy, 500, "/wait")[-1].reset == f.REFUSED_STREAM
+        assert open_streams(canceling, 10, "/wait")[-1].reset == f.REFUSED_STREAM
+        gate.open()
 
 
 @pytest.mark.needs("namespaces")
