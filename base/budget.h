@@ -30,7 +30,7 @@ class Budget {
         kHalfFull = 4,
         // The costliest requests that wait for their clients are ended.
         kEviction = 6,
-        // Only a light HTTP/2 connection gets a second request, and no body is kept for a resend.
+        // Only HTTP/2 connections with few requests get parallel ones, and no body is kept for a resend.
         kNearlyFull = 7,
         // All new requests are refused.
         kFull = 8,

@@ -92,9 +92,8 @@ bool ServerConnection::admits_parallel_stream(std::size_t more_bytes) {
     if (budget.admits_parallel_request(more_bytes)) return true;
 
     // One read of a flood can take all room below kNearlyFull before anything is evicted. So half of the
-    // remaining room is reserved for connections with few requests. A request may outlive its stream.
-    const std::size_t requests = open_streams() + (slots_ ? slots_->count : 0);
-    const bool is_light = requests * http::kStreamBytes + decoded_bytes() <= kLightConnectionBytes;
+    // remaining room is reserved for connections with few requests.
+    const bool is_light = active_requests() * http::kStreamBytes + decoded_bytes() <= kLightConnectionBytes;
     const auto unreserved = static_cast<std::size_t>(budget.bytes_max() / 16);
     return is_light && !budget.above(Budget::Level::kFull, more_bytes + unreserved) &&
            !budget.sockets_scarce();
@@ -106,7 +105,7 @@ Stream* ServerConnection::accept_stream() {
         return nullptr;
     }
 
-    if (open_streams() + (slots_ ? slots_->count : 0) >= streams_max()) return nullptr;
+    if (active_requests() >= streams_max()) return nullptr;
 
     // With HPACK one read can hold many large heads, and they are charged only when they are dispatched.
     if (open_streams() != 0 && !admits_parallel_stream(decoded_bytes())) {

@@ -94,6 +94,9 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     };
     class StreamSlot;
 
+    // Counts the open streams, and the requests that go on after their streams have closed.
+    std::size_t active_requests() const { return open_streams() + (slots_ ? slots_->count : 0); }
+
     const http::ParserLimits& head_limits() const override { return owner_.limits()->parser; }
     Stream* accept_stream() override;
     bool tolerates_reset(Stream* stream) override;
