@@ -267,15 +267,25 @@ class World(ColdGroup):
         self.freeze_sidecar(member.wrapper)
 
     def signal_program(self, member, *numbers):
+        """Returns whether a program was running."""
+        signaled = False
         with contextlib.suppress(OSError, ValueError):  # it does not run
             pid = int((self.shared / f"pid-{member.application_port}").read_text())
             for number in numbers:
                 if str(self.shared) in pathlib.Path(f"/proc/{pid}/cmdline").read_text():
                     os.kill(pid, number)
+                    signaled = True
                     self.a_while()
+        return signaled
 
     def kill_program(self, member):
-        self.signal_program(member, signal.SIGKILL)
+        """Waits until the wrapper has seen the end. If it got SIGTERM earlier, it would exit with 137."""
+        def logged(text):
+            return member.wrapper.log(None).count(f"outrider exec: {text}", member.wrapper.log_before)
+
+        starts = logged("starting sh")
+        if self.signal_program(member, signal.SIGKILL):
+            wait_until(lambda: logged("sh ended") + logged("sh was killed") >= starts, what="its end")
 
     def freeze_program(self, member):
         self.signal_program(member, signal.SIGSTOP, signal.SIGCONT)
