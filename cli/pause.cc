@@ -136,7 +136,10 @@ Result<pid_t> spawn_command(const std::vector<std::string>& command, const Block
     const int error = ::posix_spawnp(&pid, argv[0], nullptr, &attributes, argv.data(), environ);
     ::posix_spawnattr_destroy(&attributes);
     if (error == 0) return pid;
-    const bool is_script = error == ENOENT && command[0].find(' ') != std::string::npos;
+
+    // A missing program gives EACCES if the user may not search some folder of PATH (exec(3)).
+    const bool may_be_missing = error == ENOENT || error == EACCES;
+    const bool is_script = may_be_missing && command[0].find(' ') != std::string::npos;
     return Error{"cannot start " + command[0] + ": " + uv::error_text(-error) +
                  (is_script ? "; a shell command needs a shell: -- sh -c '...'" : "")};
 }
