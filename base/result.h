@@ -25,7 +25,7 @@ struct Error {
     // Add a code only when a caller must tell that failure from the others.
     enum class Code : std::uint8_t {
         kOther,
-        kNotFound,       // a server lacks the object
+        kNotFound,       // the object or file does not exist
         kDamaged,        // stored data is corrupt
         kSecretRefused,  // the quorum refused the secret
     };

@@ -22,6 +22,7 @@
 #include "base/uv/loop.h"
 #include "base/uv/rotation_signal.h"
 #include "cli/common/admin_client.h"
+#include "cli/common/executable.h"
 #include "cli/exec/application.h"
 #include "cli/inject/file_changes.h"
 #include "cli/inject/inject.h"
@@ -376,6 +377,7 @@ int wait_and_exec(const AdminTarget& target, Duration timeout, const std::vector
         delay_for(kAdminPollInterval);
     }
     if (command.empty()) return 0;
+    if (const auto checked = check_executable(command[0]); !checked) return failed(checked.error().message);
 
     std::vector<char*> argv;
     for (const std::string& word : command)

@@ -1,7 +1,6 @@
 // `outrider pause` asks the sidecar to hold requests, runs a command, and waits for the sidecar to resume.
 // The sidecar keeps all deadlines (proxy/request/pause_policy.h), so it resumes even if this process dies.
 #include <algorithm>
-#include <cerrno>
 #include <chrono>
 #include <csignal>
 #include <cstdio>
@@ -22,6 +21,7 @@
 #include "base/uv/loop.h"
 #include "cli/common/admin_client.h"
 #include "cli/common/commands.h"
+#include "cli/common/executable.h"
 #include "proxy/request/pause_policy.h"
 
 namespace outrider::cli {
@@ -136,12 +136,7 @@ Result<pid_t> spawn_command(const std::vector<std::string>& command, const Block
     const int error = ::posix_spawnp(&pid, argv[0], nullptr, &attributes, argv.data(), environ);
     ::posix_spawnattr_destroy(&attributes);
     if (error == 0) return pid;
-
-    // A missing program gives EACCES if the user may not search some folder of PATH (exec(3)).
-    const bool may_be_missing = error == ENOENT || error == EACCES;
-    const bool is_script = may_be_missing && command[0].find(' ') != std::string::npos;
-    return Error{"cannot start " + command[0] + ": " + uv::error_text(-error) +
-                 (is_script ? "; a shell command needs a shell: -- sh -c '...'" : "")};
+    return Error{"cannot start " + command[0] + ": " + uv::error_text(-error)};
 }
 
 // Returns the command's exit code as a shell reports it, or 1 if the pause did not last until its end.
@@ -200,6 +195,8 @@ int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clu
                   const std::vector<std::string>& command) {
     const auto address = admin_address(target);
     if (!address) return failed(address.error().message);
+    // A mistyped command must not hold any request.
+    if (const auto checked = check_executable(command[0]); !checked) return failed(checked.error().message);
 
     const BlockedSignals signals;
     RemotePause remote(*address);

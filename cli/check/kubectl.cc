@@ -12,6 +12,7 @@
 #include "base/printable.h"
 #include "base/uv/loop.h"
 #include "cli/common/admin_client.h"
+#include "cli/common/executable.h"
 
 namespace outrider::cli {
 namespace {
@@ -48,6 +49,7 @@ class CapturedOutput {
 }  // namespace
 
 Result<Json> run_kubectl(std::vector<std::string> arguments) {
+    if (const auto checked = check_executable("kubectl"); !checked) return checked.error();
     arguments.insert(arguments.begin(), "kubectl");
     std::vector<char*> argv;
     for (std::string& word : arguments)

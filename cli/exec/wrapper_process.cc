@@ -2,10 +2,6 @@
 
 #include <cerrno>
 #include <csignal>
-#include <cstdlib>
-#include <filesystem>
-#include <sstream>
-#include <vector>
 
 #include <fcntl.h>
 #include <sys/prctl.h>
@@ -14,43 +10,13 @@
 
 #include "base/uv/loop.h"
 #include "cli/common/admin_client.h"
+#include "cli/common/executable.h"
 #include "cli/exec/descendants.h"
 #include "cli/exec/supervisor.h"
 
 namespace outrider::cli {
 
 namespace {
-
-// Returns 0, or the exit code of a shell that cannot run `name`. The check comes early, because a standby
-// must not discover a missing program only when it has to take over.
-int check_program(const std::string& name) {
-    std::vector<std::filesystem::path> candidates;
-    if (name.find('/') != std::string::npos) {
-        candidates.emplace_back(name);
-    } else {
-        const char* const path = std::getenv("PATH");
-        std::istringstream directories(std::string(path != nullptr ? path : "/bin:/usr/bin") + ":");
-        for (std::string directory; std::getline(directories, directory, ':');)
-            candidates.push_back(std::filesystem::path(directory) / name);
-    }
-
-    bool exists = false;
-    for (const std::filesystem::path& candidate : candidates) {
-        std::error_code error;
-        if (!std::filesystem::is_regular_file(candidate, error)) continue;
-        if (::access(candidate.c_str(), X_OK) == 0) return 0;
-        exists = true;
-    }
-
-    if (exists) {
-        failed("cannot start " + name + ": the file is not executable");
-        return kExitNotExecutable;
-    }
-    const bool is_script = name.find(' ') != std::string::npos;
-    failed("cannot start " + name + ": no such program; " +
-           (is_script ? "a shell command needs a shell: -- sh -c '...'" : "check its name and PATH"));
-    return kExitNotFound;
-}
 
 // Opens /dev/null for each closed standard stream, so that no descriptor of the wrapper gets its number.
 void open_standard_streams() {
@@ -83,7 +49,11 @@ Result<int> take_signals() {
 }
 
 int prepare_for_program(const std::string& name) {
-    if (const int code = check_program(name); code != 0) return code;
+    // A standby must not discover a missing program only when it has to take over.
+    if (const auto checked = check_executable(name); !checked) {
+        failed(checked.error().message);
+        return checked.error().code == Error::Code::kNotFound ? kExitNotFound : kExitNotExecutable;
+    }
     if (!can_list_descendants())
         return failed("cannot watch the program's processes: mount /proc for this PID namespace");
     if (::prctl(PR_SET_CHILD_SUBREAPER, 1) != 0)

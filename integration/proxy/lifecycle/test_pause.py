@@ -437,6 +437,11 @@ def test_a_key_with_little_time_left_is_not_sent(keep, app):
     assert state_of(sidecar, "k") == "absent" and not app.requests
 
 
+def test_a_missing_command_is_reported_before_the_sidecar_is_asked_to_pause():
+    missing = run("pause", "--admin", "127.0.0.1:1", "--", "no-such-program")
+    assert missing.returncode == 1 and "cannot start no-such-program: no such program" in missing.stderr
+
+
 def test_a_command_that_fails_or_gets_a_signal(keep, app, send):
     sidecar = keep(Sidecar(plain(app.port)))
     missing = run("pause", "-c", sidecar.config, "--", "/no/such/program")
@@ -452,7 +457,7 @@ def test_a_command_that_fails_or_gets_a_signal(keep, app, send):
     send(sidecar, "/slow", **POST)
     app.wait_for_request("/slow")
     pause = keep(Pause(sidecar))
-    wait_until_holding(sidecar, 5)
+    wait_until_holding(sidecar, 3)
     pause.child.send_signal(signal.SIGTERM)
     assert pause.exit_code() == 1 and "the command did not run" in pause.errors
     assert sidecar.get().status == 200
