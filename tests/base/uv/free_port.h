@@ -17,6 +17,15 @@
 
 namespace outrider::uv {
 
+// Binds without SO_REUSEADDR, so an earlier test's connection in TIME_WAIT counts as a use of the address.
+inline bool is_unused(const SocketAddress& address) {
+    const int probe = ::socket(address.raw()->sa_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    require(probe >= 0, "a socket can be made");
+    const bool bound = ::bind(probe, address.raw(), address.size()) == 0;
+    ::close(probe);
+    return bound;
+}
+
 // Returns an unused port below the kernel's ephemeral range. No other test gets it until this process ends.
 // The lock is an abstract Unix socket, with the same name as in free_port() of integration/harness.
 inline std::uint16_t free_port() {
@@ -31,7 +40,7 @@ inline std::uint16_t free_port() {
         const int lock = ::socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
         require(lock >= 0, "a socket can be made");
         if (::bind(lock, reinterpret_cast<const sockaddr*>(&at), size) == 0 &&
-            check_can_listen(*SocketAddress::parse("127.0.0.1", port)))
+            is_unused(*SocketAddress::parse("127.0.0.1", port)))
             return port;
         ::close(lock);
     }
