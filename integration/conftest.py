@@ -15,6 +15,8 @@ from harness.under_test import Bench  # noqa: E402
 
 pytest_plugins = ["harness.tiers"]
 
+PARAMETER_ID_MAX = 200
+
 # Some tests start a module of harness/ or soak/ as a process.
 os.environ["PYTHONPATH"] = os.path.dirname(os.path.abspath(__file__))
 # All traffic stays on this machine.
@@ -90,6 +92,16 @@ def pytest_configure(config):
 def pytest_xdist_auto_num_workers():
     """Most tests wait, so a core has several workers. More than 16 would only wait for the longest file."""
     return min(16, 4 * int(os.environ.get("OUTRIDER_TEST_JOBS") or len(os.sched_getaffinity(0))))
+
+
+def pytest_make_parametrize_id(val, argname):
+    """Keeps long values out of a test's name.
+
+    pytest exports that name as PYTEST_CURRENT_TEST, and execve(2) refuses a variable above 128 KiB.
+    """
+    if isinstance(val, (str, bytes)) and len(val) > PARAMETER_ID_MAX:
+        return f"{argname} of length {len(val)}"
+    return None
 
 
 def pytest_collection_finish():
