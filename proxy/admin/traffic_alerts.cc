@@ -208,30 +208,33 @@ void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
 
 std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
     const auto overdue_at = [](const PathReport& path) { return path.minute.overdue; };
+    const bool any_succeeded =
+        std::ranges::any_of(paths, [](const PathReport& path) { return path.minute.successes != 0; });
     std::erase_if(paths, [&](const PathReport& path) { return overdue_at(path) == 0; });
     std::ranges::stable_sort(paths, std::greater(), overdue_at);
-    std::uint64_t overdue = 0;
-    bool hangs = false;
+    PathCounts all;
     std::vector<std::string> details;
     for (const PathReport& path : paths) {
-        overdue += overdue_at(path);
-        hangs |= path.minute.gave_up != 0 || path.minute.longest_wait >= kHungWait;
+        all += path.minute;
         if (details.size() == kCausesMax) continue;
         details.push_back(fmt::format("{} {} on route {}: {} waited up to {:.0f} s", path.method, path.path,
                                       path.route, count_of(overdue_at(path), "request"),
                                       seconds_of(path.minute.longest_wait)));
     }
 
-    if (overdue < kSymptomsMin) return std::nullopt;
+    // A quiet service never has kSymptomsMin requests, even while its application hangs.
+    const bool serves_nobody = all.gave_up != 0 && !any_succeeded;
+    if (all.overdue < kSymptomsMin && !serves_nobody) return std::nullopt;
     const std::string others = paths.size() > 1 ? " and " + count_of(paths.size() - 1, "other path") : "";
-    return Alert{.id = rollout::alert_ids::kTrafficOverdue,
-                 .failing = hangs,
-                 .what = fmt::format("{} {}{}: {} requests had no response in time in the last minute",
-                                     paths.front().method, paths.front().path, others, overdue),
-                 .action =
-                     "/requests shows what each request in flight waits for. If that is the response head, "
-                     "look at the application.",
-                 .details = std::move(details)};
+    return Alert{
+        .id = rollout::alert_ids::kTrafficOverdue,
+        .failing = all.gave_up != 0 || all.longest_wait >= kHungWait,
+        .what = fmt::format("{} {}{}: {} had no response in time in the last minute", paths.front().method,
+                            paths.front().path, others, count_of(all.overdue, "request")),
+        .action =
+            "/requests shows what each request in flight waits for. If that is the response head, "
+            "look at the application.",
+        .details = std::move(details)};
 }
 
 std::optional<Alert> eviction_alert(const EvictionCounts& evictions) {

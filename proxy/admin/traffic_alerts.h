@@ -34,8 +34,9 @@ inline constexpr std::size_t kTrafficAlertsMax = 20;
 // Returns at most kTrafficAlertsMax alerts. Those of the routes with the most failures come first.
 std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes);
 
-// Returns an alert that names the paths if at least ten requests are overdue (path_table.h), and otherwise
-// nullopt. All paths count together, because an application that hangs as a whole affects many paths.
+// Returns an alert that names the paths with overdue requests (path_table.h), or nullopt. The alert needs ten
+// such requests. One is enough if its client gave up, and no request has succeeded in the last minute.
+// All paths count together, because an application that hangs as a whole affects many paths.
 std::optional<Alert> overdue_alert(std::vector<PathReport> paths);
 
 // Returns an alert that names the clients and routes with the most evictions, or nullopt if there was none.

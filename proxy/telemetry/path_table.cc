@@ -60,6 +60,7 @@ void clear_new_steps(Ring& ring, Duration step, Instant before, Instant now) {
 
 PathCounts& PathCounts::operator+=(const PathCounts& other) {
     requests += other.requests;
+    successes += other.successes;
     failures += other.failures;
     overdue += other.overdue;
     gave_up += other.gave_up;
@@ -107,6 +108,7 @@ void PathTable::record(const PathRequest& request, RequestOutcome outcome, Insta
     step.weight += weight;
     step.counts += {.requests = 1, .total_wait = request.wait, .longest_wait = request.wait};
     if (outcome == RequestOutcome::kSuccess) row.succeeded_at = now;
+    if (outcome == RequestOutcome::kSuccess || outcome == RequestOutcome::kRedirect) ++step.counts.successes;
     if (outcome == RequestOutcome::kFailure) ++step.counts.failures;
     if (is_overdue(request, &row)) step.counts += {.overdue = 1, .gave_up = request.gave_up ? 1U : 0U};
     row.stored_bytes[hour_step_] += request.stored_bytes;

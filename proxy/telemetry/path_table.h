@@ -63,7 +63,8 @@ struct PathRequest {
 };
 
 struct PathCounts {
-    std::uint32_t requests = 0;  // only finished ones
+    std::uint32_t requests = 0;   // only finished ones
+    std::uint32_t successes = 0;  // with redirects
     std::uint32_t failures = 0;
     std::uint32_t overdue = 0;  // also those in flight
     std::uint32_t gave_up = 0;  // a part of `overdue`

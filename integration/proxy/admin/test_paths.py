@@ -85,6 +85,21 @@ def test_a_path_that_hangs_warns_before_and_after_its_clients_give_up(keep, upst
     assert "traffic overdue" not in severities(sidecar)
 
 
+@pytest.mark.parametrize("key", [None, "k"], ids=["plain", "keyed"])
+def test_a_quiet_service_that_hangs_is_critical_until_a_request_succeeds(keep, upstream, send, key):
+    sidecar = keep(serving(upstream))
+    (client,) = send(sidecar, [post_bytes(key, "/pay")])
+    clock.advance(5.1)
+    assert warnings(sidecar) == []
+
+    client.reset()
+    assert wait_until(lambda: severities(sidecar).get("traffic overdue")) == "critical"
+    assert "POST /pay: 1 request had no response in time" in top(sidecar)
+
+    assert sidecar.get("/ok").status == 200
+    wait_until(lambda: not warnings(sidecar))
+
+
 @pytest.mark.parametrize("target, fields, seconds", [
     ("/events", [], 1), ("/socket", [("Connection", "Upgrade"), ("Upgrade", "websocket")], 1),
     ("/download", [("Accept", "text/event-stream")], 9)])

@@ -91,6 +91,34 @@ TEST_F(Paths, OverdueRequestsAreCriticalAfterTwoMinutesOrWhenAClientGivesUp) {
     EXPECT_TRUE(critical_after(5s));
 }
 
+TEST_F(Paths, OneClientThatGivesUpIsCriticalWhileNoRequestSucceeds) {
+    PathRequest abandoned = waiting("/pay", 5s);
+    abandoned.gave_up = true;
+    table_.record(served("/favicon.ico"), kRejection, now_);
+    table_.record(abandoned, kRejection, now_);
+    const Alert alert = overdue_alert(report()).value();
+    EXPECT_TRUE(is_critical(alert));
+    EXPECT_EQ(alert.what, "GET /pay: 1 request had no response in time in the last minute");
+
+    for (const RequestOutcome outcome : {kSuccess, kRedirect}) {
+        now_ += 1min;
+        table_.record(abandoned, kRejection, now_);
+        other_worker_.record(served("/other"), outcome, now_);
+        EXPECT_FALSE(overdue_alert(report()));
+    }
+}
+
+TEST_F(Paths, AQuietServiceRaisesNoAlertForAQuickCancelOrAnAbandonedLongPoll) {
+    table_.record(served("/poll", 30s), kSuccess, now_);
+    now_ += 2min;
+    for (PathRequest abandoned : {waiting("/search", 4s), waiting("/poll", 29s)}) {
+        abandoned.gave_up = true;
+        table_.record(abandoned, kRejection, now_);
+        other_worker_.record(abandoned, kRejection, now_);
+    }
+    EXPECT_FALSE(overdue_alert(report()));
+}
+
 TEST_F(Paths, ClientsThatGaveUpCountForAMinuteOverAllPaths) {
     for (int i = 0; i < 10; ++i)
         table_.record(waiting(i < 7 ? "/export/1" : "/other", 10s), kRejection, now_);
