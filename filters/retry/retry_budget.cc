@@ -29,7 +29,6 @@ void count(std::uint32_t& in_bucket, std::uint64_t& sum) {
 
 RetryBudget::RetryBudget(double ratio, double min_per_second) {
     configure(ratio, min_per_second);
-    tokens_ = tokens_max(min_per_second_);
 }
 
 void RetryBudget::configure(double ratio, double min_per_second) {
@@ -41,7 +40,9 @@ void RetryBudget::configure(double ratio, double min_per_second) {
 void RetryBudget::advance(Instant now) {
     const std::int64_t slot = std::chrono::floor<Slots>(now.time_since_epoch()).count();
     if (!started_) {
+        // The tokens come with the first use, because a reload may have raised the floor until then.
         started_ = true;
+        tokens_ = tokens_max(min_per_second_);
         latest_ = now;
         slot_ = slot;
         return;

@@ -253,6 +253,12 @@ TEST(RetryBudget, ANewFloorFillsWithTime) {
     EXPECT_EQ(grants(budget, t0 + 500ms, 10), 2);
 }
 
+TEST(RetryBudget, AnUnusedBudgetHasAllOfItsNewFloor) {
+    RetryBudget budget(0, 0);
+    budget.configure(0, 4);
+    EXPECT_EQ(grants(budget, t0, 10), 4);
+}
+
 TEST(RetryBudget, AJumpFarAheadClearsAndTimeBackwardsIsTakenAsTheLatest) {
     RetryBudget budget(0.2, 1);
     requests(budget, t0, 100);
