@@ -105,6 +105,9 @@ for _, name in ipairs(redis.call('KEYS', '*')) do
 end
 return 1
 """
+# Outrider adds a millisecond whenever it reads an entry's remaining life, so that no attempt ends early.
+# While the clock stands, only pass_time() can make up for that.
+REDIS_ROUNDING_MS = 10
 
 
 class StoreKind:
@@ -156,7 +159,7 @@ class StoreKind:
         """Makes all keys older by this much. A local store's whole sidecar skips the time."""
         self.seconds_passed += seconds
         if self.redis:
-            assert self.redis.ask("EVAL", AGE_ENTRIES, "0", str(seconds * 1000)) == b":1"
+            assert self.redis.ask("EVAL", AGE_ENTRIES, "0", str(seconds * 1000 + REDIS_ROUNDING_MS)) == b":1"
         elif self.postgres:
             self.postgres.advance_clock(self.seconds_passed)
         else:
