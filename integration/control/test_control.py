@@ -342,8 +342,9 @@ def test_unknown_clients_on_the_peer_port_do_no_harm(quorum):
 
 def test_health_version_and_metrics_endpoints(quorum):
     node = quorum.nodes[1]
+    # A new node knows its leader before it has caught up.
+    wait_until(lambda: node.get("/ready")[0] == 200, DEADLINE, "readiness")
     assert node.get("/health") == (200, b'{"health":"true"}')
-    assert node.get("/ready")[0] == 200
     assert json.loads(node.get("/version")[1])["etcdcluster"] == "3.5.0"
     for name in ("control_commit_index", "control_term", "control_apply_seconds_count",
                  "wal_sync_seconds_count"):
