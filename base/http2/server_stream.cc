@@ -294,7 +294,13 @@ void ServerStream::on_stream_closed(ErrorCode) {
 Instant ServerStream::check(Instant now) {
     watched_.leave_list();
     if (stream_closed()) return Instant::max();
-    count_memory(shrink_output());
+
+    // The memory of an evicted stream already serves others, so its 503 cannot wait for a closed window.
+    if (state_.evicted && !end_sent()) {
+        reset(ErrorCode::kCancel);
+        return Instant::max();
+    }
+    if (!state_.evicted) count_memory(shrink_output());
     if (end_sent() && response_finished_) return check_linger(now);
     if (send_blocked() && !state_.blocked_notified) {
         state_.blocked_notified = true;
@@ -354,7 +360,7 @@ void ServerStream::evict() {
     state_.evicted = true;
     reject(503, http::kEvictedReason);
 
-    // check_linger() ends the stream.
+    // check() ends the stream.
     fixed_charge_.clear();
     charge_.clear();
 }
