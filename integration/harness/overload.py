@@ -17,6 +17,7 @@ from harness.resources import memory_limit
 from harness.sidecar import cluster, request_bytes, route
 
 HERE = pathlib.Path(__file__).parent
+LOOPBACK = "127.0.0.1"
 LIMIT_MIB = 256  # as `outrider inject` sets it
 RESULT_SECONDS = 150
 TLS_CONNECTIONS_MAX = 1000  # more handshakes would take minutes on a slow machine
@@ -25,24 +26,29 @@ TLS_CONNECTIONS_MAX = 1000  # more handshakes would take minutes on a slow machi
 class Shop(Process):
     name = "shop"
 
-    def __init__(self, http2=False):
+    def __init__(self, http2=False, host=LOOPBACK):
         super().__init__()
-        self.http2, self.port = http2, free_port()
+        self.http2, self.host, self.port = http2, host, free_port()
 
     def command(self):
-        return ["node", HERE / "overload_shop.js", str(self.port), "http2" if self.http2 else "http"]
+        protocol = "http2" if self.http2 else "http"
+        return ["node", HERE / "overload_shop.js", self.host, str(self.port), protocol]
 
     def ready(self):
         return accepts(self.port)
 
 
-def limited_sidecar(shop, tls=False, limit=LIMIT_MIB):
-    """Returns a sidecar with default settings and keys, and a batch on /rows. Its limit is only shown."""
-    body = (route("rows", match={"path": "/rows"}, cluster="app", batch={"format": "lines"})
+def routes_to(shop):
+    """Returns routes with default settings and keys, and a batch on /rows."""
+    return (route("rows", match={"path": "/rows"}, cluster="app", batch={"format": "lines"})
             + route(cluster="app", idempotency={"store": "keys"})
             + cluster("app", shop.port, protocol="http2" if shop.http2 else "http1")
             + toml_table("[store.keys]", {"kind": "memory"}))
-    sidecar = pki.TlsSidecar(body, tls="public" if tls else "off", workers=0)
+
+
+def limited_sidecar(shop, tls=False, limit=LIMIT_MIB):
+    """Returns a sidecar whose limit is shown to it, but not enforced."""
+    sidecar = pki.TlsSidecar(routes_to(shop), tls="public" if tls else "off", workers=0)
     sidecar.prefix = memory_limit(sidecar.directory, limit)
     return sidecar
 
@@ -82,6 +88,7 @@ class Clients:
     http2: bool = False
     tls: bool = False
     replays: bool = True  # false for a proxy that knows no keys
+    host: str = LOOPBACK
 
     @contextlib.contextmanager
     def _node(self, role, **options):
@@ -128,7 +135,7 @@ class Clients:
             one.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20 if self.http2 else 4096)
             one.settimeout(2)
             with contextlib.suppress(OSError):
-                one.connect(("127.0.0.1", self.port))
+                one.connect((self.host, self.port))
                 if self.tls:
                     one = stack.enter_context(context.wrap_socket(one, server_hostname="localhost"))
                 if self.http2:
@@ -187,6 +194,24 @@ class Clients:
 
         self._hold(8, [write(b"row\n")], 0.5)
         self._hold(count, [write((b"x" * 2999 + b"\n") * 20)], seconds, pause=0.05)
+
+
+def draw_event(rng, port, host=LOOPBACK):
+    """Returns a function that runs a random kind of client for some seconds."""
+    http1 = Clients(port, host=host)
+    clients, seconds = Clients(port, host=host, http2=rng.random() < 0.5), rng.randint(1, 4)
+    count = rng.randint(300, 2000)
+    return rng.choice([
+        lambda: clients.unread_pages(count, seconds, key=f"page-{count}"),
+        lambda: clients.unread_pages(count // 2, seconds),
+        lambda: clients.unfinished_heads(2 * count, seconds),
+        lambda: clients.slow_uploads(count // 7, seconds),
+        lambda: clients.keyed_heads(2 * count, seconds),
+        lambda: clients.downloads(count // 50, rate=4_000_000),
+        lambda: http1.input_behind_streams(count // 2, seconds),
+        lambda: http1.stalled_writers(count, seconds),
+        lambda: clients.burst(callers=3, each=count // 20, size=300_000, work=200, keyed=True),
+    ])
 
 
 def fill_store(sidecar, tls=False, limit=LIMIT_MIB):

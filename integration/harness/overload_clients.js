@@ -4,7 +4,7 @@ const {randomUUID} = require("crypto");
 const {setTimeout: sleep} = require("timers/promises");
 
 const options = JSON.parse(process.argv[2]);
-const origin = `${options.tls ? "https" : "http"}://127.0.0.1:${options.port}`;
+const origin = `${options.tls ? "https" : "http"}://${options.host}:${options.port}`;
 const HANG_MS = 60_000;
 const outcomes = {};
 

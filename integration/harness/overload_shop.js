@@ -1,11 +1,11 @@
-// The application of the overload scenes: node overload_shop.js PORT http|http2
+// The application of the overload scenes: node overload_shop.js HOST PORT http|http2
 //
 // /page has 200 KB, and /file has 12 MB. /events and upgrades stay open. /rows stalls at a large body.
 // Any other path books a payment after ?work= milliseconds, and returns a new receipt.
 // A body is read with ?rate= bytes a second.
 const {randomUUID} = require("crypto");
 
-const [port, protocol] = process.argv.slice(2);
+const [host, port, protocol] = process.argv.slice(2);
 const page = Buffer.alloc(200_000, "x");
 const file = Buffer.alloc(12_000_000, "x");
 
@@ -39,4 +39,4 @@ server.on("upgrade", (_, socket) => {
   socket.on("error", () => {}).write("HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n");
 });
 server.keepAliveTimeout = 600_000;
-server.listen({port, host: "127.0.0.1", backlog: 4096});
+server.listen({port, host, backlog: 4096});

@@ -19,22 +19,6 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("node
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 20))
 
 
-def draw_event(rng, sidecar):
-    clients, seconds = overload.Clients(sidecar.port, http2=rng.random() < 0.5), rng.randint(1, 4)
-    count = rng.randint(300, 2000)
-    return rng.choice([
-        lambda: clients.unread_pages(count, seconds, key=f"page-{count}"),
-        lambda: clients.unread_pages(count // 2, seconds),
-        lambda: clients.unfinished_heads(2 * count, seconds),
-        lambda: clients.slow_uploads(count // 7, seconds),
-        lambda: clients.keyed_heads(2 * count, seconds),
-        lambda: clients.downloads(count // 50, rate=4_000_000),
-        lambda: overload.Clients(sidecar.port).input_behind_streams(count // 2, seconds),
-        lambda: overload.Clients(sidecar.port).stalled_writers(count, seconds),
-        lambda: clients.burst(callers=3, each=count // 20, size=300_000, work=200, keyed=True),
-    ])
-
-
 def test_payments_go_on_and_nothing_hangs(rng):
     raise_open_files()
     with contextlib.ExitStack() as stack:
@@ -48,10 +32,13 @@ def test_payments_go_on_and_nothing_hangs(rng):
                 overload.Clients(sidecar.port, http2=True).customers() as http2_payments:
             for store_is_full in False, True:
                 if store_is_full:
+                    # The requests of clients that have closed stay for a second, and leave no room for pages.
+                    wait_until(lambda: scrape(sidecar).value("outrider_budget_bytes") < 8 * MIB,
+                               what="the end of the last events")
                     overload.fill_store(sidecar)
                 until = clock.now() + SECONDS / 2
                 while clock.now() < until:
-                    events = [threads.submit(draw_event(rng, sidecar)) for _ in range(3)]
+                    events = [threads.submit(overload.draw_event(rng, sidecar.port)) for _ in range(3)]
                     clock.sleep(rng.random())
                     assert sidecar.reload()[0] == 200
                     # Beside an attack, a large request may be refused.
