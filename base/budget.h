@@ -52,6 +52,7 @@ class Budget {
         std::atomic<std::int64_t> bytes{0};
         std::atomic<std::int64_t> fixed_bytes{0};
         std::atomic<std::int64_t> retry_bytes{0};
+        std::atomic<std::int64_t> unread_bytes{0};
         std::atomic<std::int64_t> sockets{0};
 
         // Approximates the highest value of `bytes` since the owner last lowered this one.
@@ -82,6 +83,23 @@ class Budget {
     bool above(Level level, std::size_t more_bytes = 0) const {
         const std::int64_t total = bytes_.total(shared_->bytes) + static_cast<std::int64_t>(more_bytes);
         return 8 * total > bytes_max() * static_cast<std::int64_t>(level);
+    }
+
+    // Counts input that waits in the kernel for a busy worker. That input is usually gone by the turn's end,
+    // so above() ignores it, and no new request is refused for it.
+    void add_unread_bytes(std::int64_t change) {
+        if (unread_bytes_.add(change)) unread_bytes_.publish(shared_->unread_bytes, step_for(bytes_max()));
+    }
+
+    // Returns what the memory in use and the unread input leave of the limit. The result may be negative.
+    std::int64_t free_bytes() const {
+        return bytes_max() - bytes_.total(shared_->bytes) - unread_bytes_.total(shared_->unread_bytes);
+    }
+
+    // Returns true if requests must end before `more_bytes` fit. Unread input may use the room above
+    // kEviction.
+    bool needs_eviction(std::size_t more_bytes = 0) const {
+        return above(Level::kEviction, more_bytes) || free_bytes() < static_cast<std::int64_t>(more_bytes);
     }
 
     // Counts bytes that an open connection or stream needs even while it is idle.
@@ -135,8 +153,9 @@ class Budget {
     // Returns one worker's equal part of that limit.
     std::size_t worker_share() const { return static_cast<std::size_t>(bytes_max()) / shared_->workers; }
 
-    // These two return this worker's exact usage.
+    // These three return this worker's exact usage.
     std::int64_t bytes() const { return bytes_.own(); }
+    std::int64_t unread_bytes() const { return unread_bytes_.own(); }
     std::int64_t sockets() const { return sockets_.own(); }
 
     // A shortage outlasts the interval of the minimum-rate checks, so each slow client is checked once in it.
@@ -191,6 +210,7 @@ class Budget {
     Meter bytes_;
     Meter fixed_bytes_;
     Meter retry_bytes_;
+    Meter unread_bytes_;
     Meter sockets_;
 };
 
@@ -223,5 +243,6 @@ class BasicCharge {
 
 using Charge = BasicCharge<&Budget::add_bytes>;
 using FixedCharge = BasicCharge<&Budget::add_fixed_bytes>;
+using UnreadCharge = BasicCharge<&Budget::add_unread_bytes>;
 
 }  // namespace outrider

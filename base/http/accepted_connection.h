@@ -29,6 +29,10 @@ class AcceptedConnection : public Linked {
     // are queued, or the connection is ending.
     virtual std::optional<Instant> idle_since() const = 0;
 
+    // Returns true if the connection only seems idle, because its worker has not read it yet. This is a
+    // system call, so ask right before closing an idle connection. More bytes of a slow head do not count.
+    virtual bool next_request_arrived() const = 0;
+
     // Returns since when all requests in flight have been stalled (RequestHandler::stalled_since). Returns
     // nullopt if there is no request, or if one is not stalled. HTTP/1.1 reports only a single request.
     virtual std::optional<Instant> stalled_since() = 0;

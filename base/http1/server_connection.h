@@ -195,6 +195,9 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
         return idle() && !closing() && state_ != State::kLingering && !blocked() ? std::optional(phase_began_)
                                                                                  : std::nullopt;
     }
+    bool next_request_arrived() const override {
+        return idle_since() && input_ != Input::kHead && input_arrived();
+    }
 
     std::optional<Instant> stalled_since() override {
         return stream_count_ == 1 ? front_->stalled_since() : std::nullopt;

@@ -6,8 +6,11 @@ namespace outrider::http {
 // Returns for how long the connection has waited for input, or has held pipelined input. Returns nullopt if
 // its only request waits for the application.
 std::optional<Duration> ServerConnection::input_wait() {
+    // The next request has arrived, and must not pay for the idle time before it.
+    if (unread_memory() != 0 && next_request_arrived()) return Duration(0);
     if (front_ == nullptr) return loop().now() - phase_began_;
-    if (front_ != back_ || has_next_request()) return loop().now() - back_->began();
+    const bool has_unread_request = !delivers_body() && unread_memory() != 0;
+    if (front_ != back_ || has_next_request() || has_unread_request) return loop().now() - back_->began();
     if (!delivers_body()) return std::nullopt;
     if (front_->holding().waits_for_memory || expects_body()) return loop().now() - front_->began();
     if (body_read_disabled_ || awaits_continue_) return std::nullopt;
@@ -34,7 +37,8 @@ void ServerConnection::add_eviction_candidates(std::vector<EvictionCandidate>& c
 std::optional<std::string> ServerConnection::evict(std::int32_t) {
     if (closing()) return std::nullopt;
     const bool has_output = unsent() != 0;
-    const bool has_request = front_ != nullptr || input_ == Input::kHead || has_output;
+    const bool has_request =
+        front_ != nullptr || input_ == Input::kHead || has_output || next_request_arrived();
     const std::string route(front_ != nullptr ? front_->holding().route : "");
 
     // If the newest request can still be refused, the requests before it keep their responses.
@@ -42,7 +46,9 @@ std::optional<std::string> ServerConnection::evict(std::int32_t) {
     const bool has_unparsed_request = back_ != nullptr && !back_->request_.upgrade && has_next_request();
     const bool can_refuse =
         input_ == Input::kBody ? !back_->response_started_ : waits_to_start_ || has_unparsed_request;
-    if (can_refuse && !has_output) {
+
+    // A refused client may go on sending, and a worker that has fallen behind cannot discard that in time.
+    if (can_refuse && !has_output && unread_memory() == 0) {
         reject(503, kEvictedReason);
         advance_queue();
     } else {

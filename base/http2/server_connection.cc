@@ -178,16 +178,19 @@ void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandida
 
     // A front proxy carries customers beside slow readers, so the streams go first while they hold more.
     if (has_request && (stuck < kStuckAfter || evictable_bytes > buffered)) return;
+
+    // A request that has arrived must not pay for the idle time before it.
+    const bool is_idle = open_streams() == 0 && (unread_memory() == 0 || !next_request_arrived());
     candidates.push_back({.connection = this,
                           .fixed_bytes = fixed_charge_.bytes(),
-                          .buffered_bytes = buffered,
-                          .waited = open_streams() != 0 ? stuck : std::max(stuck, now - idle_since_)});
+                          .buffered_bytes = buffered + unread_memory(),
+                          .waited = is_idle ? std::max(stuck, now - idle_since_) : stuck});
 }
 
 std::optional<std::string> ServerConnection::evict(std::int32_t id) {
     if (closing()) return std::nullopt;
     if (id == 0) {
-        const bool has_request = open_streams() != 0 || unsent() != 0;
+        const bool has_request = open_streams() != 0 || unsent() != 0 || next_request_arrived();
         kill(has_request ? http::AbortReason::kReadTimeout : http::AbortReason::kShutdown);
         fixed_charge_.clear();
         head_charge_.clear();
@@ -301,6 +304,10 @@ void ServerConnection::on_linger_timeout(Instant now) {
 
 std::optional<Instant> ServerConnection::idle_since() const {
     return open_streams() == 0 && !ended() && !blocked() ? std::optional(idle_since_) : std::nullopt;
+}
+
+bool ServerConnection::next_request_arrived() const {
+    return idle_since() && !frames_.head_began() && input_arrived();
 }
 
 void ServerConnection::drain() {

@@ -57,6 +57,7 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
 
     const uv::TcpStream& transport() const override { return *this; }
     std::optional<Instant> idle_since() const override;
+    bool next_request_arrived() const override;
     std::optional<Instant> stalled_since() override;
     void add_eviction_candidates(std::vector<http::EvictionCandidate>& candidates) override;
     std::optional<std::string> evict(std::int32_t id) override;

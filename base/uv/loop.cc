@@ -98,6 +98,29 @@ Loop::~Loop() {
     require(uv_loop_close(&loop_) == 0, "every handle is closed before its loop");
 }
 
+// Clients may send faster than this loop reads, and cgroup v2 charges the process for the input that waits.
+// A turn reads every ready socket, so input piles up only during a long turn. It is measured when it could
+// have filled the rest of the budget.
+void Loop::measure_unread_input_if_due(bool socket_drained) {
+    constexpr std::int64_t kInputBytesPerNanosecond = 4;  // 32 Gbit/s
+    const Duration time_to_fill = std::chrono::nanoseconds(budget_.free_bytes() / kInputBytesPerNanosecond);
+    const Instant due = std::max(now(), measured_at_) + time_to_fill;
+    const Instant began = read_clock();
+    if (began < due || began < measuring_pauses_until_) return;
+
+    // Connections that another loop has accepted for this one wait among the tasks, and receive input too.
+    // No task may run between two reads of one socket, because it could give that socket a new request.
+    if (socket_drained) run_tasks();
+    for (Reader& reader : readers_)
+        reader.stream.measure_unread_input();
+    measured_at_ = read_clock();
+
+    // A measurement is a system call for each socket, and may take only a fifth of the loop's time. The bound
+    // covers a process that lost its CPU meanwhile.
+    constexpr Duration kPauseMax = std::chrono::milliseconds(50);
+    measuring_pauses_until_ = measured_at_ + std::min(4 * (measured_at_ - began), kPauseMax);
+}
+
 TlsLoopState& Loop::tls_state() {
     if (!tls_state_) tls_state_ = std::make_unique<TlsLoopState>(*this);
     return *tls_state_;

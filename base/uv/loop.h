@@ -177,8 +177,8 @@ class Loop {
     // Counts the memory and the sockets that the requests of this loop hold.
     Budget& budget() { return budget_; }
 
-    // `evict` runs after each read and each turn that leaves the budget above Budget::Level::kEviction. It
-    // runs outside any event, so it may end any request.
+    // `evict` runs after each read and each turn if Budget::needs_eviction() is true. It runs outside any
+    // event, so it may end any request.
     void set_evictor(std::function<void()> evict) { evict_ = std::move(evict); }
 
     // Marks the scope of one event. Scopes may nest. When the outermost scope ends, the loop frees the
@@ -236,13 +236,30 @@ class Loop {
     void run_tasks();
     void run_turn_ends();
     void arm_timer();
+    void after_read(bool socket_drained) {
+        if (evict_) measure_unread_input_if_due(socket_drained);
+        evict_if_needed();
+    }
+    void measure_unread_input_if_due(bool socket_drained);
     void evict_if_needed() {
-        if (budget_.above(Budget::Level::kEviction) && evict_) [[unlikely]]
+        if (budget_.needs_eviction() && evict_) [[unlikely]]
             evict_();
     }
 
     Budget budget_;
     std::function<void()> evict_;
+
+    // Lists the streams whose sockets are polled for input.
+    struct Reader : Linked {
+        explicit Reader(TcpStream& of) : stream(of) {}
+        TcpStream& stream;
+    };
+    List<Reader> readers_;
+
+    // These two pace measure_unread_input_if_due().
+    Instant measured_at_{};
+    Instant measuring_pauses_until_{};
+
     uv_loop_t loop_{};
     uv_timer_t timer_{};
     uv_prepare_t prepare_{};

@@ -45,6 +45,11 @@ std::array<std::uint32_t, SK_MEMINFO_VARS> socket_memory(int fd) {
     return memory;
 }
 
+std::size_t readable_bytes(int fd) {
+    int waiting = 0;
+    return ::ioctl(fd, FIONREAD, &waiting) == 0 ? static_cast<std::size_t>(waiting) : 0;
+}
+
 }  // namespace
 
 // Holds the part of a write that the kernel did not take, in one allocation with libuv's request.
@@ -233,8 +238,11 @@ void TcpStream::start_reading() {
 void TcpStream::poll_input(bool on) {
     if (!on) {
         uv_read_stop(reinterpret_cast<uv_stream_t*>(&tcp_));
+        reader_.leave_list();
+        unread_.clear();
         return;
     }
+    loop_.readers_.push_back(reader_);
     uv_read_start(
         reinterpret_cast<uv_stream_t*>(&tcp_),
         [](uv_handle_t* handle, std::size_t, uv_buf_t* buffer) {
@@ -245,9 +253,16 @@ void TcpStream::poll_input(bool on) {
             if (stream->tls_ && stream->tls_->holds_output()) buffer->len = Secure::kHandshakeRead;
         },
         [](uv_stream_t* handle, ssize_t size, const uv_buf_t* buffer) {
+            // After a read that fills the buffer, libuv reads the same socket again.
+            const bool is_drained = size < static_cast<ssize_t>(buffer->len);
+            static_cast<TcpStream*>(handle->data)->release_unread_input(is_drained ? SIZE_MAX : buffer->len);
             read_done(handle, size, buffer);
-            static_cast<Loop*>(handle->loop->data)->evict_if_needed();
+            static_cast<Loop*>(handle->loop->data)->after_read(is_drained);
         });
+}
+
+void TcpStream::release_unread_input(std::size_t bytes) {
+    if (unread_.bytes() != 0) unread_.set(loop_.budget(), unread_.bytes() - std::min(unread_.bytes(), bytes));
 }
 
 void TcpStream::stop_reading() {
@@ -293,6 +308,7 @@ void TcpStream::read_done(uv_stream_t* handle, ssize_t size, const uv_buf_t* buf
 
 void TcpStream::notify_end(int error) {
     reading_ = false;
+    reader_.leave_list();
     if (tls_) error = tls_->on_end(error);
     if (error == 0) {
         on_eof();
@@ -497,7 +513,11 @@ void TcpStream::set_queued(std::size_t bytes) {
 }
 
 void TcpStream::count_memory() {
-    memory_.set(loop_.budget(), closing_ ? 0 : input_memory() + output_memory());
+    memory_.set(loop_.budget(), closing_ ? 0 : kernel_input_ + output_memory());
+}
+
+void TcpStream::measure_unread_input() {
+    unread_.set(loop_.budget(), socket_memory(fd())[SK_MEMINFO_RMEM_ALLOC]);
 }
 
 [[gnu::noinline]] void TcpStream::measure_kernel_memory() {
@@ -570,6 +590,8 @@ void TcpStream::close(bool reset) {
     reading_ = false;
     loop_.cancel(measure_timer_);
     memory_.clear();
+    unread_.clear();
+    reader_.leave_list();
     if (!has_handle_) {
         init_handle();  // on_closed() needs a handle
     }
@@ -604,8 +626,11 @@ bool TcpStream::end_arrived() {
 
 std::size_t TcpStream::unread() const {
     if (secured()) return tls_->undelivered();  // ignores unread session tickets
-    int waiting = 0;
-    return ::ioctl(fd(), FIONREAD, &waiting) == 0 ? static_cast<std::size_t>(waiting) : 0;
+    return readable_bytes(fd());
+}
+
+bool TcpStream::input_arrived() const {
+    return readable_bytes(fd()) != 0;
 }
 
 bool TcpStream::peer_gone(bool fin_counts) const {

@@ -160,8 +160,19 @@ class TcpStream {
 
     // These two return the memory that waiting bytes hold. cgroup v2 charges a container for the kernel's
     // buffers, so those are included. They were measured at most a second ago.
-    std::size_t input_memory() const { return kernel_input_; }
+    std::size_t input_memory() const { return kernel_input_ + unread_memory(); }
     std::size_t output_memory() const { return queued_ + kernel_output_; }
+
+    // Returns the part of input_memory() that waits for the loop, and not for the end of a pause. Only a loop
+    // that has fallen behind measures that part.
+    //
+    // A network card may use a whole page for a tiny packet. The result is 0 for a few such packets, so that
+    // a small request does not look large.
+    std::size_t unread_memory() const { return unread_.bytes() > kFewPacketsBytes ? unread_.bytes() : 0; }
+    static constexpr std::size_t kFewPacketsBytes = 14 * 1024;
+
+    // Returns true if the kernel holds input for the next read, with or without TLS. This is a system call.
+    bool input_arrived() const;
 
     // Returns for how long the peer has left output waiting. Reading a little does not reset that time.
     Duration output_wait() const { return backlog_ ? loop_.now() - backlog_->since : Duration(0); }
@@ -271,6 +282,8 @@ class TcpStream {
     void queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes);
     void set_queued(std::size_t bytes);
     void measure_kernel_memory();
+    void measure_unread_input();
+    void release_unread_input(std::size_t bytes);
     void count_memory();
 
     // Tells the owner of a write error, or of a change of blocked(). The loop calls this at the end of an
@@ -295,6 +308,8 @@ class TcpStream {
     };
     std::optional<Backlog> backlog_;
     Charge memory_;
+    UnreadCharge unread_;
+    Loop::Reader reader_{*this};
     MemberTimer<&TcpStream::measure_kernel_memory> measure_timer_{*this};
     std::uint64_t measured_at_ = 0;  // a value of bytes_written_
     std::uint32_t kernel_input_ = 0;

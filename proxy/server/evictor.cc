@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include <malloc.h>
+
 #include "base/http/accepted_connection.h"
 #include "base/log.h"
 #include "base/log_throttle.h"
@@ -11,6 +13,10 @@ namespace {
 
 constexpr Duration kSearchPause = std::chrono::milliseconds(50);
 constexpr Duration kPeerCostAgeMax = std::chrono::milliseconds(250);
+
+std::int64_t held_bytes(const Budget& budget) {
+    return budget.bytes() + budget.unread_bytes();
+}
 
 }  // namespace
 
@@ -23,26 +29,35 @@ void Evictor::make_room() {
     // one is repeated only after a pause, or after this much growth.
     const Budget& budget = loop_.budget();
     const std::int64_t batch_bytes = budget.bytes_max() / 32;
-    if (scheduled() && budget.bytes() - bytes_at_pause_ < batch_bytes / 2) return;
+    if (scheduled() && held_bytes(budget) - bytes_at_pause_ < batch_bytes / 2) return;
 
     const Candidates candidates = rank();
     std::optional<double> peer_cost = highest_cost_of_peers();
 
     // A peer may have no CPU for a while. A worker that holds more than its part then does not wait for it.
-    const bool holds_most = 4 * static_cast<std::size_t>(budget.bytes()) > 3 * budget.worker_share();
-    if (holds_most && budget.above(Budget::Level::kNearlyFull, static_cast<std::size_t>(batch_bytes)))
-        peer_cost = 0;
+    const bool holds_most = 4 * static_cast<std::size_t>(held_bytes(budget)) > 3 * budget.worker_share();
+    const bool is_urgent = budget.free_bytes() < budget.bytes_max() / 8 + batch_bytes;
+    if (holds_most && is_urgent) peer_cost = 0;
+
+    // Above the limit, no worker waits for a peer that does not respond.
+    if (!peer_cost && budget.free_bytes() < 0) peer_cost = 0;
 
     auto next = candidates.begin();
     while (next != candidates.end() && peer_cost && 2 * next->cost() >= *peer_cost &&
-           budget.above(Budget::Level::kEviction, static_cast<std::size_t>(batch_bytes))) {
+           budget.needs_eviction(static_cast<std::size_t>(batch_bytes))) {
         evict(*next);
         ++next;
     }
     highest_cost_ = next != candidates.end() ? next->cost() : 0;
 
-    bytes_at_pause_ = budget.bytes();
-    if (budget.above(Budget::Level::kEviction)) {
+    // The room may go to the kernel's buffers or to another worker, and neither can use this worker's heap.
+    if (evicted_since_trim_ > budget.worker_share() / 8) {
+        evicted_since_trim_ = 0;
+        ::malloc_trim(0);
+    }
+
+    bytes_at_pause_ = held_bytes(budget);
+    if (budget.needs_eviction()) {
         loop_.schedule(*this, kSearchPause);
     } else {
         loop_.cancel(*this);
@@ -75,6 +90,10 @@ std::optional<double> Evictor::highest_cost_of_peers() {
 }
 
 void Evictor::evict(const http::EvictionCandidate& candidate) {
+    // The candidate's cost was only its idle time, which is over.
+    if (candidate.buffered_bytes == 0 && candidate.connection->next_request_arrived()) return;
+
+    evicted_since_trim_ += candidate.bytes();
     const uv::Loop::Event event(loop_);
     const std::string client = candidate.connection->transport().peer().ip();
     const std::optional<std::string> route = candidate.connection->evict(candidate.stream);

@@ -45,6 +45,7 @@ class Evictor final : private Timer {
     const std::function<Candidates()> list_;
     std::vector<Evictor*> peers_;
     std::int64_t bytes_at_pause_ = 0;
+    std::size_t evicted_since_trim_ = 0;  // bytes
     RecentEvictions recent_;
 
     // Other threads use these.

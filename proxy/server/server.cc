@@ -411,7 +411,7 @@ void Server::fit_budget() {
     Budget::Shared& budget = placement_->budget;
     budget.bytes_max =
         static_cast<std::int64_t>(config::budget_bytes_max(memory_limit(), stores_->local_memory()).value);
-    if (budget.bytes > budget.bytes_max / 2) ::malloc_trim(0);
+    if (budget.bytes + budget.unread_bytes > budget.bytes_max / 2) ::malloc_trim(0);
     trim_after_burst(budget.bytes_max / 8);
     loop_.after(kBudgetInterval, [this] { fit_budget(); });
 }

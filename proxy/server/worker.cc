@@ -99,8 +99,8 @@ class Worker::Listener final : public http2::ServerHandler {
             if (c == nullptr) break;
             connections_.push_back(*c);  // rotates the list
             const std::optional<Instant> since = since_of(*c);
-            if (since && worker_.loop().now() - *since >= kIdleMin && *since < oldest.since)
-                oldest = {c, *since};
+            if (!since || worker_.loop().now() - *since < kIdleMin || *since >= oldest.since) continue;
+            if (!c->next_request_arrived()) oldest = {c, *since};
         }
     }
 
@@ -148,7 +148,8 @@ class Worker::Listener final : public http2::ServerHandler {
             const Downstream* const client = downstream_of(connection);
             if (client != nullptr && client->speaks_http2()) continue;
             const std::optional<Instant> idle_since = connection.idle_since();
-            if (idle_since && worker_.loop().now() - *idle_since >= kClosedPortIdle)
+            if (idle_since && worker_.loop().now() - *idle_since >= kClosedPortIdle &&
+                !connection.next_request_arrived())
                 connection.kill(http::AbortReason::kShutdown);
         }
     }

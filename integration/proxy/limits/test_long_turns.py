@@ -1,0 +1,116 @@
+"""A worker that finds much input at once stays within its memory, and ends the right connections."""
+import contextlib
+import os
+import signal
+import socket
+
+import pytest
+
+from harness import clock, frames as f
+from harness.exposition import scrape
+from harness.frames import FrameClient
+from harness.keyed import post_bytes
+from harness.resilience import echo
+from harness.resources import memory_limit, raise_open_files
+from harness.sidecar import Sidecar, app, cluster, is_closed, request_bytes, route
+
+
+@pytest.fixture
+def stack():
+    with contextlib.ExitStack() as one:
+        yield one
+
+
+@pytest.fixture
+def start(stack):
+    """Returns a function that starts a sidecar with keys. A request for /wait never leaves."""
+    raise_open_files()
+    body = (route("wait", match={"path": "/wait"}, cluster="app", timeout="5m", fault={"delay": "1m"})
+            + route(cluster="app", idempotency={"store": "keys"})
+            + cluster("app", stack.enter_context(app(script=echo)).port) + '[store.keys]\nkind = "memory"\n')
+    return lambda **options: stack.enter_context(
+        Sidecar(body, drain={"timeout": "100ms"}, inbound={"header_timeout": "10m"}, **options))
+
+
+@contextlib.contextmanager
+def in_one_turn(sidecar):
+    """The worker finds all input of the block at once, in the order in which it was sent."""
+    sidecar.signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, sidecar.child.pid, os.WSTOPPED | os.WNOWAIT)
+    try:
+        yield
+    finally:
+        sidecar.signal(signal.SIGCONT)
+
+
+def connect(stack, sidecar, count):
+    clients = [stack.enter_context(sidecar.client()) for _ in range(count)]
+    assert clients[-1].request(request_bytes()).status == 200
+    return clients
+
+
+def test_at_max_connections_an_idle_connection_stays_if_its_request_has_arrived(start, stack):
+    sidecar = start(runtime={"max_connections": 2})
+    payer, = connect(stack, sidecar, 1)
+    clock.advance(1)
+    idle, = connect(stack, sidecar, 1)
+    clock.advance(1)
+    with in_one_turn(sidecar):
+        newcomer = stack.enter_context(sidecar.client())
+        payer.send(post_bytes())
+    assert payer.response().status == newcomer.request(request_bytes()).status == 200
+    assert is_closed(idle.sock)
+
+
+@pytest.mark.needs("namespaces")
+def test_without_memory_an_idle_connection_stays_if_its_request_has_arrived(start, stack, tmp_path):
+    sidecar = start(prefix=memory_limit(tmp_path, 5))
+    payer, idle = connect(stack, sidecar, 2)
+    clock.advance(40)
+    crowd = connect(stack, sidecar, 600)
+    clock.advance(1)
+    with clock.stopped():
+        with in_one_turn(sidecar):
+            for client in crowd[:60]:
+                client.send(b"GET / HTTP/1.1\r\nCookie: " + b"a" * 31_000)
+            payer.send(post_bytes())
+        clock.settle()
+    assert payer.response().status == 200
+    assert is_closed(idle.sock)
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.realtime
+def test_unread_input_ends_its_connections_but_no_small_request(start, stack, tmp_path):
+    """A pipelined request that has been read gets 503, so only unread input causes a reset."""
+    sidecar = start(prefix=memory_limit(tmp_path, 16))
+    *crowd, payer = connect(stack, sidecar, 500)
+    for client in crowd:
+        client.send(request_bytes("/wait"))
+    assert payer.request(request_bytes()).status == 200
+    with in_one_turn(sidecar):
+        for client in crowd:
+            client.send(post_bytes(body=bytes(60_000)))
+        payer.send(post_bytes(body=bytes(3_000)))
+    assert payer.response().status == 200
+    assert any(client.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) for client in crowd)
+
+
+@pytest.mark.needs("namespaces")
+def test_an_evicted_stream_does_not_wait_for_a_closed_window(start, stack, tmp_path):
+    """Such streams once counted again at the turn's end, and so filled the budget for everyone."""
+    sidecar = start(prefix=memory_limit(tmp_path, 5))
+    client = stack.enter_context(FrameClient(sidecar.port))
+    client.send(f.setting(f.INITIAL_WINDOW_SIZE, 0))
+    fields = [("idempotency-key", "k"), ("content-length", "100"), ("cookie", "a" * 15_000)]
+    streams = []
+    with clock.stopped():
+        while not any(stream.heads for stream in streams):
+            assert len(streams) < 300, "no stream was evicted"
+            streams.append(client.streams[client.request("/pay", "POST", fields, end=False)])
+            client.fence()
+        clock.settle()
+        client.fence()
+    refused = [stream for stream in streams if stream.heads]
+    assert {(stream.status, stream.reset) for stream in refused} == {(503, f.CANCEL)}
+    assert scrape(sidecar).value("outrider_stalled_requests_evicted_total") == len(refused)
