@@ -41,7 +41,11 @@ async function writeSlowly(request, body, rate) {
 function download(rate) {
   return new Promise(resolve => {
     const request = newCaller()("/file", {"content-length": 0});
-    request.on("error", () => resolve("cut")).on("response", head => {
+
+    // Node reports no error for a stream that is cancelled before its response's head.
+    const cut = () => resolve("cut");
+    request.on("error", cut).on("close", cut).on("response", head => {
+      request.off("close", cut);
       const response = options.http2 ? request : head;
       let bytes = 0;
       response.on("close", () => resolve(bytes == 12_000_000 ? "ok" : "cut")).on("data", data => {
