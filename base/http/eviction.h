@@ -35,6 +35,13 @@ struct EvictionCandidate {
 // A WebSocket or a gRPC stream may be silent for hours, and counts as having waited only this long.
 inline constexpr Duration kSilentStreamWait = std::chrono::seconds(1);
 
+// Returns the `spared_bytes` for a worker that uses `used_bytes` of its `share_bytes` of the budget.
+//
+// That is half of the share, unless memory that no candidate holds leaves too little room for new requests.
+// A quarter is always spared, so that a stalled application cannot end every WebSocket.
+std::size_t bytes_to_spare(const std::vector<EvictionCandidate>& candidates, std::size_t used_bytes,
+                           std::size_t share_bytes);
+
 // Sorts the candidates, costliest first. Those that buffer next to nothing are removed, cheapest first, up to
 // a total of `spared_bytes`. So idle connections, silent streams and small requests are not ended for others.
 void rank_for_eviction(std::vector<EvictionCandidate>& candidates, std::size_t spared_bytes);

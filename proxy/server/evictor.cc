@@ -66,7 +66,9 @@ void Evictor::make_room() {
 
 Evictor::Candidates Evictor::rank() {
     Candidates candidates = list_();
-    http::rank_for_eviction(candidates, /*spared_bytes=*/loop_.budget().worker_share() / 2);
+    const Budget& budget = loop_.budget();
+    const auto used_bytes = static_cast<std::size_t>(budget.bytes());
+    http::rank_for_eviction(candidates, http::bytes_to_spare(candidates, used_bytes, budget.worker_share()));
     highest_cost_ = candidates.empty() ? 0 : candidates.front().cost();
     ranked_at_ = loop_.now();
     return candidates;

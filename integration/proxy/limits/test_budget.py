@@ -307,6 +307,21 @@ def test_a_stalled_batch_refuses_further_writers_and_leaves_room_for_other_route
 
 
 @pytest.mark.needs("namespaces")
+def test_idle_connections_and_held_requests_together_leave_room_for_a_payment(start, stack, tmp_path):
+    """A stalled batch may hold half of the budget. Idle connections were once spared in the other half."""
+    sidecar = start(prefix=memory_limit(tmp_path, 8))
+    front_proxy = stack.enter_context(FrameClient(sidecar.port))
+    held = []
+    while metric(sidecar, "budget_bytes") < 3.1 * MIB:
+        held += open_streams(front_proxy, 10, "/wait")
+    for _ in range(150):
+        stack.enter_context(FrameClient(sidecar.port)).fence()
+    assert post(sidecar, target="/keyed").status == 200
+    held += open_streams(front_proxy, 1, "/wait")
+    assert not any(stream.reset for stream in held)
+
+
+@pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("target", ["/", "/events"])
 def test_idle_connections_and_silent_streams_let_the_windows_of_others_grow(limited, stack, target):
     while metric(limited, "budget_bytes") < 1.6 * MIB:

@@ -34,5 +34,19 @@ TEST(Eviction, TooManyRequestsThatBufferNothingLoseTheirOldest) {
               (std::vector<std::int32_t>{kOldReader, kSilentUpload, kNewReader, kMobileUpload}));
 }
 
+TEST(Eviction, LessIsSparedBesideMemoryThatCannotBeEvicted) {
+    const std::vector<EvictionCandidate> idle = {{.fixed_bytes = 500}, {.fixed_bytes = 300}};
+    EXPECT_EQ(bytes_to_spare(idle, /*used_bytes=*/1'300, /*share_bytes=*/1'600), 800U);
+    EXPECT_EQ(bytes_to_spare(idle, /*used_bytes=*/1'600, /*share_bytes=*/1'600), 500U);
+}
+
+TEST(Eviction, AQuarterIsSparedHoweverFullTheBudgetIs) {
+    EXPECT_EQ(bytes_to_spare({}, /*used_bytes=*/5'000, /*share_bytes=*/1'600), 400U);
+}
+
+TEST(Eviction, CandidatesMayClaimMoreThanTheBudgetCounts) {
+    EXPECT_EQ(bytes_to_spare({{.buffered_bytes = 2'000}}, /*used_bytes=*/1'300, /*share_bytes=*/1'600), 800U);
+}
+
 }  // namespace
 }  // namespace outrider::http::eviction_test
