@@ -86,7 +86,7 @@ class Budget {
     }
 
     // Counts input that waits in the kernel for a busy worker. That input is usually gone by the turn's end,
-    // so above() ignores it, and no new request is refused for it.
+    // so above() ignores it. Only a busy HTTP/2 connection is refused new requests for it.
     void add_unread_bytes(std::int64_t change) {
         if (unread_bytes_.add(change)) unread_bytes_.publish(shared_->unread_bytes, step_for(bytes_max()));
     }

@@ -183,6 +183,10 @@ class ClientStream {
     // Returns the request bytes that are buffered because the upstream does not accept them.
     virtual std::size_t queued() const = 0;
 
+    // Returns how many response bytes wait for a busy loop, if uv::TcpStream::unread_memory() counts them.
+    // The result is 0 on a shared connection, where ending one stream would not free those bytes.
+    virtual std::size_t unread_response_bytes() const { return 0; }
+
     // These pause and resume the response. Bytes that are already on their way may still be delivered.
     virtual void read_disable_response() = 0;
     virtual void read_enable_response() = 0;

@@ -24,6 +24,9 @@ struct EvictionCandidate {
     std::size_t fixed_bytes = 0;
     std::size_t buffered_bytes = 0;
 
+    // True if some of `buffered_bytes` wait in the kernel for a busy worker.
+    bool has_unread_input = false;
+
     Duration waited{};
 
     std::size_t bytes() const { return fixed_bytes + buffered_bytes; }

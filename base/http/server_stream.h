@@ -95,8 +95,9 @@ class RequestHandler {
 
     // Describes the handler's part of a request, for the choice of requests to evict.
     struct Holding {
-        std::size_t bytes = 0;          // of bodies and copied fields
-        bool waits_for_memory = false;  // and has paused the body
+        std::size_t bytes = 0;                  // of bodies and copied fields
+        std::size_t unread_response_bytes = 0;  // in the upstream's socket
+        bool waits_for_memory = false;          // and has paused the body
         std::string_view route{};
     };
     virtual Holding holding() const { return {}; }

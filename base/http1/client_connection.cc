@@ -80,7 +80,8 @@ void ClientConnection::abandon() {
 
 bool ClientConnection::detach() {
     const bool in_progress = request_ == Request::kFinished && response_ == Response::kAwaited &&
-                             write_failure_ == WriteFailure::kNone && read_timeout_ != Duration(0);
+                             unread_memory() == 0 && write_failure_ == WriteFailure::kNone &&
+                             read_timeout_ != Duration(0);
     if (!in_progress) {
         abandon();
         return false;

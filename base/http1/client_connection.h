@@ -95,6 +95,7 @@ class ClientConnection : public uv::TcpStream, public Http1ClientStream, public 
     void send_before(Instant deadline) override { TcpStream::send_before(deadline); }
     std::size_t request_capacity() const override { return read_limit_for_sink(); }
     std::size_t queued() const override { return TcpStream::queued(); }
+    std::size_t unread_response_bytes() const override { return unread_memory() != 0 ? arrived_bytes() : 0; }
     bool reused() const final { return uses_ > 1; }
     bool awaits_accept() override;
     bool bound() const { return handler_ != nullptr; }

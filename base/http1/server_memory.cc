@@ -31,6 +31,7 @@ void ServerConnection::add_eviction_candidates(std::vector<EvictionCandidate>& c
     candidates.push_back({.connection = this,
                           .fixed_bytes = fixed_charge_.bytes() + stream_count_ * kStreamBytes,
                           .buffered_bytes = buffered,
+                          .has_unread_input = unread_memory() != 0,
                           .waited = *waited});
 }
 

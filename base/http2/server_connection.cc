@@ -88,8 +88,10 @@ Ref<RefCounted> ServerConnection::hold_stream_slot() {
 }
 
 bool ServerConnection::admits_parallel_stream(std::size_t more_bytes) {
+    // One read can start a thousand requests. Meanwhile nothing is read or evicted, and responses pile up.
+    loop().measure_unread_input_if_due();
     const Budget& budget = loop().budget();
-    if (budget.admits_parallel_request(more_bytes)) return true;
+    if (budget.admits_parallel_request(more_bytes) && budget.free_bytes() >= 0) return true;
 
     // One read of a flood can take all room below kNearlyFull before anything is evicted. So half of the
     // remaining room is reserved for connections with few requests.
@@ -184,6 +186,7 @@ void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandida
     candidates.push_back({.connection = this,
                           .fixed_bytes = fixed_charge_.bytes(),
                           .buffered_bytes = buffered + unread_memory(),
+                          .has_unread_input = unread_memory() != 0,
                           .waited = is_idle ? std::max(stuck, now - idle_since_) : stuck});
 }
 

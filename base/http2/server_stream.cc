@@ -343,8 +343,15 @@ std::optional<http::EvictionCandidate> ServerStream::eviction_candidate(Instant 
         return candidate;
     }
 
+    // A response that its client cannot take would become a candidate once it is read. But a busy worker
+    // copies such responses more slowly than an upstream sends them, so they must end unread.
+    const std::size_t deliverable_bytes = connection_->blocked() ? 0 : connection_->send_window(*this);
+    candidate.has_unread_input = held.unread_response_bytes > deliverable_bytes;
+    if (candidate.has_unread_input) candidate.buffered_bytes += held.unread_response_bytes;
+
     const bool awaits_body = state_.receiving && !window_held() && !state_.awaits_continue;
-    if (!awaits_body && !held.waits_for_memory) return std::nullopt;
+    if (!awaits_body && !held.waits_for_memory)
+        return candidate.has_unread_input ? std::optional(candidate) : std::nullopt;
     candidate.waited = now - began_;
     if (state_.disabled.request_idle && held.bytes == 0)
         candidate.waited = std::min(candidate.waited, http::kSilentStreamWait);

@@ -240,9 +240,11 @@ void Session::count_window(Stream& stream) {
     wire.window_charge.set(loop().budget(), bytes);
 }
 
-bool Session::window_is_open(Stream& stream) const {
-    return nghttp2_session_get_remote_window_size(session_.get()) > 0 &&
-           nghttp2_session_get_stream_remote_window_size(session_.get(), stream.wire().state.id) > 0;
+std::size_t Session::send_window(Stream& stream) const {
+    const std::int32_t window =
+        std::min(nghttp2_session_get_remote_window_size(session_.get()),
+                 nghttp2_session_get_stream_remote_window_size(session_.get(), stream.wire().state.id));
+    return static_cast<std::size_t>(std::max(window, 0));
 }
 
 void Session::submit(Stream& stream) {

@@ -72,8 +72,9 @@ class Session : public uv::TcpStream, private uv::TurnEnd {
     // Returns true while the budget cannot afford a full window for each stream.
     bool memory_is_short() { return loop().budget().narrows_windows(); }
 
-    // Returns true if the peer's windows, for the connection and for the stream, allow the stream to send.
-    bool window_is_open(Stream& stream) const;
+    // Returns how many body bytes the peer's windows, for the connection and for the stream, allow now.
+    std::size_t send_window(Stream& stream) const;
+    bool window_is_open(Stream& stream) const { return send_window(stream) != 0; }
 
     std::uint32_t open_streams() const { return open_streams_; }
     bool ended() const { return ended_; }

@@ -101,24 +101,37 @@ Loop::~Loop() {
 // Clients may send faster than this loop reads, and cgroup v2 charges the process for the input that waits.
 // A turn reads every ready socket, so input piles up only during a long turn. It is measured when it could
 // have filled the rest of the budget.
-void Loop::measure_unread_input_if_due(bool socket_drained) {
+bool Loop::measurement_is_due() {
+    if (!evict_) return false;
     constexpr std::int64_t kInputBytesPerNanosecond = 4;  // 32 Gbit/s
     const Duration time_to_fill = std::chrono::nanoseconds(budget_.free_bytes() / kInputBytesPerNanosecond);
     const Instant due = std::max(now(), measured_at_) + time_to_fill;
-    const Instant began = read_clock();
-    if (began < due || began < measuring_pauses_until_) return;
+    return read_clock() >= std::max(due, measuring_pauses_until_);
+}
 
-    // Connections that another loop has accepted for this one wait among the tasks, and receive input too.
-    // No task may run between two reads of one socket, because it could give that socket a new request.
-    if (socket_drained) run_tasks();
+void Loop::measure_unread_input_if_due() {
+    if (measurement_is_due()) measure_unread_input();
+}
+
+// No task may run between two reads of one socket, because it could give that socket a new request.
+void Loop::after_socket_event(bool may_run_tasks) {
+    if (measurement_is_due()) {
+        // Connections that another loop has accepted for this one wait among the tasks, and get input too.
+        if (may_run_tasks) run_tasks();
+        measure_unread_input();
+    }
+    evict_if_needed();
+}
+
+// A measurement is a system call for each socket, and may take only a fifth of the loop's time. Its cost is
+// CPU time, because input goes on arriving while the thread waits for a processor.
+void Loop::measure_unread_input() {
+    const std::int64_t cpu_before = clock_nanos(CLOCK_THREAD_CPUTIME_ID);
     for (Reader& reader : readers_)
         reader.stream.measure_unread_input();
+    const Duration cost(clock_nanos(CLOCK_THREAD_CPUTIME_ID) - cpu_before);
     measured_at_ = read_clock();
-
-    // A measurement is a system call for each socket, and may take only a fifth of the loop's time. The bound
-    // covers a process that lost its CPU meanwhile.
-    constexpr Duration kPauseMax = std::chrono::milliseconds(50);
-    measuring_pauses_until_ = measured_at_ + std::min(4 * (measured_at_ - began), kPauseMax);
+    measuring_pauses_until_ = measured_at_ + 4 * cost;
 }
 
 TlsLoopState& Loop::tls_state() {

@@ -177,9 +177,12 @@ class Loop {
     // Counts the memory and the sockets that the requests of this loop hold.
     Budget& budget() { return budget_; }
 
-    // `evict` runs after each read and each turn if Budget::needs_eviction() is true. It runs outside any
-    // event, so it may end any request.
+    // `evict` runs after each read, each TCP connect and each turn if Budget::needs_eviction() is true. It
+    // runs outside any event, so it may end any request.
     void set_evictor(std::function<void()> evict) { evict_ = std::move(evict); }
+
+    // Keeps Budget::free_bytes() current during a long event. Between events the loop does that by itself.
+    void measure_unread_input_if_due();
 
     // Marks the scope of one event. Scopes may nest. When the outermost scope ends, the loop frees the
     // deferred objects, flushes the write batch and notifies the streams.
@@ -236,11 +239,9 @@ class Loop {
     void run_tasks();
     void run_turn_ends();
     void arm_timer();
-    void after_read(bool socket_drained) {
-        if (evict_) measure_unread_input_if_due(socket_drained);
-        evict_if_needed();
-    }
-    void measure_unread_input_if_due(bool socket_drained);
+    void after_socket_event(bool may_run_tasks);
+    bool measurement_is_due();
+    void measure_unread_input();
     void evict_if_needed() {
         if (budget_.needs_eviction() && evict_) [[unlikely]]
             evict_();
@@ -256,7 +257,7 @@ class Loop {
     };
     List<Reader> readers_;
 
-    // These two pace measure_unread_input_if_due().
+    // These two serve measurement_is_due().
     Instant measured_at_{};
     Instant measuring_pauses_until_{};
 

@@ -45,11 +45,6 @@ std::array<std::uint32_t, SK_MEMINFO_VARS> socket_memory(int fd) {
     return memory;
 }
 
-std::size_t readable_bytes(int fd) {
-    int waiting = 0;
-    return ::ioctl(fd, FIONREAD, &waiting) == 0 ? static_cast<std::size_t>(waiting) : 0;
-}
-
 }  // namespace
 
 // Holds the part of a write that the kernel did not take, in one allocation with libuv's request.
@@ -151,8 +146,12 @@ int TcpStream::dial(const SocketAddress& to) {
         auto* stream = static_cast<TcpStream*>(done->data);
         delete done;
         if (stream->closing_) return;
-        const Loop::Event event(stream->loop_);
-        stream->on_dialled(status);
+        Loop& loop = stream->loop_;
+        {
+            const Loop::Event event(loop);
+            stream->on_dialled(status);
+        }
+        loop.after_socket_event(/*may_run_tasks=*/true);
     });
     if (error != 0) delete request;
     return error;
@@ -257,7 +256,7 @@ void TcpStream::poll_input(bool on) {
             const bool is_drained = size < static_cast<ssize_t>(buffer->len);
             static_cast<TcpStream*>(handle->data)->release_unread_input(is_drained ? SIZE_MAX : buffer->len);
             read_done(handle, size, buffer);
-            static_cast<Loop*>(handle->loop->data)->after_read(is_drained);
+            static_cast<Loop*>(handle->loop->data)->after_socket_event(/*may_run_tasks=*/is_drained);
         });
 }
 
@@ -626,11 +625,12 @@ bool TcpStream::end_arrived() {
 
 std::size_t TcpStream::unread() const {
     if (secured()) return tls_->undelivered();  // ignores unread session tickets
-    return readable_bytes(fd());
+    return arrived_bytes();
 }
 
-bool TcpStream::input_arrived() const {
-    return readable_bytes(fd()) != 0;
+std::size_t TcpStream::arrived_bytes() const {
+    int waiting = 0;
+    return ::ioctl(fd(), FIONREAD, &waiting) == 0 ? static_cast<std::size_t>(waiting) : 0;
 }
 
 bool TcpStream::peer_gone(bool fin_counts) const {

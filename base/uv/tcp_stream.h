@@ -171,8 +171,9 @@ class TcpStream {
     std::size_t unread_memory() const { return unread_.bytes() > kFewPacketsBytes ? unread_.bytes() : 0; }
     static constexpr std::size_t kFewPacketsBytes = 14 * 1024;
 
-    // Returns true if the kernel holds input for the next read, with or without TLS. This is a system call.
-    bool input_arrived() const;
+    // Returns how many bytes the kernel holds for the next reads, with or without TLS. This is a system call.
+    std::size_t arrived_bytes() const;
+    bool input_arrived() const { return arrived_bytes() != 0; }
 
     // Returns for how long the peer has left output waiting. Reading a little does not reset that time.
     Duration output_wait() const { return backlog_ ? loop_.now() - backlog_->since : Duration(0); }

@@ -91,6 +91,7 @@ void Attempt::start(const Ref<WorkerCluster>& cluster, const Ref<Endpoint>& endp
     per_try_timeout_ = per_try_timeout;
     if (per_try_timeout_ != Duration(0)) loop.schedule(per_try_timer_, per_try_timeout_);
     stream_ = cluster_->begin(endpoint_, *this, call_.request().head(), options, pipeline_group_);
+    call_.request().upstream = stream_;
     if (stream_ == nullptr) {
         end(AttemptOutcome::kConnectFailed, /*failed=*/false);
         call_.attempt_unlisted();
@@ -112,6 +113,7 @@ void Attempt::evict() {
 
 void Attempt::end(AttemptOutcome outcome, bool failed) {
     stream_ = nullptr;
+    call_.request().upstream = nullptr;
     uv::Loop& loop = call_.worker().loop();
     loop.cancel(per_try_timer_);
     loop.cancel(go_ahead_timer_);

@@ -411,8 +411,12 @@ Exchange::Holding Exchange::holding() const {
     // The BodyQueue bounds the size and the time of a reserved body. Its cost would include its time in that
     // queue, so each body would be evicted as soon as its turn came.
     const bool is_reserved = request_->body_reservation.bytes != 0;
+
+    // A request with a key goes on without its client, so an eviction would not free its response.
+    const bool ends_with_client = request_->upstream != nullptr && !request_->runs_to_completion();
     return {.bytes = (is_reserved ? 0 : request_->body.memory()) + request_->reserved_bytes() +
                      request_->arena.memory(),
+            .unread_response_bytes = ends_with_client ? request_->upstream->unread_response_bytes() : 0,
             .waits_for_memory = request_->waits_for == WaitsFor::kMemory && !client_->request_complete(),
             .route = request_->route != nullptr ? request_->route->settings->name : std::string_view()};
 }

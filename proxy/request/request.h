@@ -151,9 +151,10 @@ struct RequestSending {
     WaitsFor waits_for = WaitsFor::kRequestBody;
 };
 
-// The call writes these members for the access log.
+// The call writes these members for the access log and for the choice of requests to evict.
 struct RequestAttempts {
-    Ref<Endpoint> endpoint;  // last tried
+    Ref<Endpoint> endpoint;                        // last tried
+    const http::ClientStream* upstream = nullptr;  // only during an attempt
     std::uint32_t attempts = 0;
 
     // Measures the last sent attempt, from its start until its response head or its failure.

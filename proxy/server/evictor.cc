@@ -42,6 +42,7 @@ void Evictor::make_room() {
     // Above the limit, no worker waits for a peer that does not respond.
     if (!peer_cost && budget.free_bytes() < 0) peer_cost = 0;
 
+    const bool is_overfull = budget.free_bytes() < 0;
     auto next = candidates.begin();
     while (next != candidates.end() && peer_cost && 2 * next->cost() >= *peer_cost &&
            budget.needs_eviction(static_cast<std::size_t>(batch_bytes))) {
@@ -49,6 +50,14 @@ void Evictor::make_room() {
         ++next;
     }
     highest_cost_ = next != candidates.end() ? next->cost() : 0;
+
+    // Input that has overfilled the budget goes on arriving, and needs room until the next measurement. Only
+    // requests with such input pay for that room.
+    if (is_overfull && next != candidates.begin()) {
+        for (; next != candidates.end() && budget.free_bytes() < budget.bytes_max() / 4; ++next) {
+            if (next->has_unread_input) evict(*next);
+        }
+    }
 
     // The room may go to the kernel's buffers or to another worker, and neither can use this worker's heap.
     if (evicted_since_trim_ > budget.worker_share() / 8) {

@@ -7,12 +7,15 @@ import socket
 import pytest
 
 from harness import clock, frames as f
+from harness.clock import DEADLINE
 from harness.exposition import scrape
 from harness.frames import FrameClient
 from harness.keyed import post_bytes
 from harness.resilience import echo
 from harness.resources import memory_limit, raise_open_files
 from harness.sidecar import Sidecar, app, cluster, is_closed, request_bytes, route
+
+PAGE = b"HTTP/1.1 200 OK\r\nContent-Length: 60000\r\n\r\n" + bytes(60_000)
 
 
 @pytest.fixture
@@ -22,11 +25,22 @@ def stack():
 
 
 @pytest.fixture
-def start(stack):
+def pages(stack):
+    """The upstream of /page only listens, so that a test can send its responses at one moment."""
+    listener = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=4096))
+    listener.settimeout(DEADLINE)
+    return listener
+
+
+@pytest.fixture
+def start(stack, pages):
     """Returns a function that starts a sidecar with keys. A request for /wait never leaves."""
     raise_open_files()
     body = (route("wait", match={"path": "/wait"}, cluster="app", timeout="5m", fault={"delay": "1m"})
+            + route("page", match={"path": "/page"}, cluster="pages", timeout="5m")
             + route(cluster="app", idempotency={"store": "keys"})
+            + cluster("pages", pages.getsockname()[1], read_timeout="5m", connect_timeout="1m",
+                      limits={"max_connections": 1000})
             + cluster("app", stack.enter_context(app(script=echo)).port) + '[store.keys]\nkind = "memory"\n')
     return lambda **options: stack.enter_context(
         Sidecar(body, drain={"timeout": "100ms"}, inbound={"header_timeout": "10m"}, **options))
@@ -47,6 +61,16 @@ def connect(stack, sidecar, count):
     clients = [stack.enter_context(sidecar.client()) for _ in range(count)]
     assert clients[-1].request(request_bytes()).status == 200
     return clients
+
+
+def request_pages(stack, pages, client, count):
+    """Returns the client's streams, and the upstream's sockets once all requests have arrived."""
+    streams = [client.streams[client.request("/page")] for _ in range(count)]
+    upstreams = [stack.enter_context(pages.accept()[0]) for _ in range(count)]
+    for upstream in upstreams:
+        upstream.settimeout(DEADLINE)
+        assert upstream.recv(4096).startswith(b"GET /page")
+    return streams, upstreams
 
 
 def test_at_max_connections_an_idle_connection_stays_if_its_request_has_arrived(start, stack):
@@ -94,6 +118,46 @@ def test_unread_input_ends_its_connections_but_no_small_request(start, stack, tm
         payer.send(post_bytes(body=bytes(3_000)))
     assert payer.response().status == 200
     assert any(client.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) for client in crowd)
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.realtime
+@pytest.mark.parametrize("window", [0, 1])
+def test_responses_that_their_client_cannot_take_end_unread(start, stack, pages, tmp_path, window):
+    """A front proxy carries both kinds of streams. Only a close with unread input resets the upstream."""
+    sidecar = start(prefix=memory_limit(tmp_path, 8))
+    front_proxy = stack.enter_context(FrameClient(sidecar.port, stream_window=window))
+    slow, upstreams = request_pages(stack, pages, front_proxy, 300)
+    (quick,), quick_upstreams = request_pages(stack, pages, front_proxy, 1)
+    front_proxy.send(f.window(front_proxy.next_id - 2, 1 << 20))
+    front_proxy.fence()
+    with in_one_turn(sidecar):
+        for upstream in upstreams + quick_upstreams:
+            upstream.sendall(PAGE)
+    front_proxy.until(lambda: quick.over and all(stream.heads or stream.over for stream in slow))
+    assert (quick.status, len(quick.body)) == (200, 60_000)
+    assert {stream.reset for stream in slow if stream.over} == {f.CANCEL}
+    assert any(upstream.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) for upstream in upstreams)
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.realtime
+def test_while_unread_responses_fill_the_budget_a_flood_starts_no_more_requests(
+        start, stack, pages, tmp_path):
+    """Without the unread responses, the budget would have room for the whole flood."""
+    sidecar = start(prefix=memory_limit(tmp_path, 8))
+    flood, customer = (stack.enter_context(FrameClient(sidecar.port)) for _ in range(2))
+    _, upstreams = request_pages(stack, pages, flood, 150)
+    request_pages(stack, pages, customer, 1)
+    ids = [flood.new_id() for _ in range(350)]
+    with in_one_turn(sidecar):
+        flood.send(b"".join(f.headers(one, f.head("/page")) for one in ids))
+        payment = customer.request("/pay", "POST", [("idempotency-key", "k")])
+        for upstream in upstreams:
+            upstream.sendall(PAGE)
+    assert customer.response(payment).status == 200
+    flood.fence()
+    assert any(flood.streams[one].reset == f.REFUSED_STREAM for one in ids)
 
 
 @pytest.mark.needs("namespaces")
