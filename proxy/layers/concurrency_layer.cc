@@ -57,10 +57,11 @@ class ConcurrencyLayer::LimitedRequest final : public Relay {
         release_permit();
     }
 
+    // A 429 limits one client, and says nothing about the capacity that is left for the others.
     void record_status(int status) {
-        if (status == 503 || status == 429) {
+        if (status == 503) {
             outcome_ = Outcome::kDropped;
-        } else if (http::is_server_error(status)) {
+        } else if (http::is_server_error(status) || status == 429) {
             outcome_ = Outcome::kIgnored;
         } else {
             outcome_ = Outcome::kSample;

@@ -9,6 +9,7 @@ import pytest
 from harness import clock
 from harness.clock import DEADLINE
 from harness.exposition import scrape
+from harness.pipelining import counted
 from harness.resilience import (Gate, Subject, Waiting, cluster_of, echo, endpoints, flags_of, heads, line_of,
                                 ports, silent, status, wait_for_state, wait_until_idle)
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
@@ -654,6 +655,18 @@ def test_a_fixed_concurrency_limit(subject):
         assert all(waiting.response(client).status == 200 for client in clients)
         wait_until_idle(sidecar)
         wait_until(lambda: sidecar.get().status == 200)
+
+
+@pytest.mark.parametrize("code, falls", [(429, False), (503, True)])
+def test_one_clients_429_does_not_lower_the_limit_of_the_others(code, falls):
+    with endpoints(lambda exchange: exchange.reply(status=code)) as (app,), \
+            Sidecar(route(cluster="app", concurrency={"min": 1}) + cluster("app", app.port)) as sidecar:
+        limits = []
+        for _ in range(4):
+            assert {sidecar.get().status for _ in range(20)} == {code}
+            limits.append(counted(sidecar, "concurrency_limit"))
+            clock.advance(2)
+    assert (limits[-1] < limits[0]) == falls
 
 
 @pytest.mark.parametrize("how", ["client leaves", "upstream resets", "timeout", "hold ends"])
