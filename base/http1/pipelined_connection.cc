@@ -69,10 +69,9 @@ void PipelinedConnection::request_written() {
 // Writes the requests that have been collected.
 void PipelinedConnection::on_turn_end() {
     if (gone_ || !connected_ || outgoing_.empty()) return;
-    const bool alone = sends_alone();
-    if (alone && begun_count_ != 0) return;
-    const std::size_t count = alone ? 1 : queue_.size();
-    const std::size_t size = alone ? queue_.front().end - written_ : outgoing_.size();
+    const std::size_t count = begun_count_ + std::min(sendable(), queue_.size() - begun_count_);
+    if (count == begun_count_) return;
+    const std::size_t size = count < queue_.size() ? queue_[count - 1].end - written_ : outgoing_.size();
     const bool was_idle = begun_count_ == 0;
     if (was_idle) restart_read_timer();
 
@@ -228,7 +227,7 @@ void PipelinedConnection::read_responses(std::string_view data) {
 bool PipelinedConnection::on_head() {
     ResponseHead& head = parser_.response();
     if (head.status < 200) return on_informational(head);
-    if (!accept_response(head.version_minor, head.keep_alive && head.framing != Framing::kUntilClose)) {
+    if (!accept_response(head, head.keep_alive && head.framing != Framing::kUntilClose)) {
         finish(EndReason::kUnexpectedData);
         return false;
     }
@@ -394,7 +393,7 @@ void PipelinedConnection::on_read_timeout() {
             taken ? "the upstream did not respond in time" : "the upstream did not take the request in time");
         end_message_ = "an earlier pipelined response timed out";
     }
-    finish(EndReason::kCanceled);
+    finish(front_may_be_discarded() ? EndReason::kConnectionLost : EndReason::kCanceled);
     deliver_failures();
 }
 
@@ -419,7 +418,7 @@ void PipelinedConnection::on_stall_timeout() {
     const uv::Loop::Event event(loop());
     end_message_ = "an earlier pipelined response stalled";
     on_pipeline_stalled();
-    if (!has_waiting_requests()) finish(EndReason::kCanceled);
+    if (!has_waiting_requests() && !front_may_be_discarded()) finish(EndReason::kCanceled);
     deliver_failures();
 }
 
@@ -433,7 +432,7 @@ void PipelinedConnection::fail_to_connect(const ClientFailure& failure) {
 void PipelinedConnection::fail_front(ClientError error, const char* reason) {
     PipelinedRequest& front = queue_.front();
     end_message_ = reason;
-    if (front.handler == nullptr) return;
+    if (front.handler == nullptr || front_may_be_discarded()) return;
     pending_failures_.push_back(
         {front.id, front.handler, {.error = error, .request_sent = true, .reused = true, .reason = reason}});
     front.handler = nullptr;

@@ -7,7 +7,7 @@
 //
 // Requests are collected and written once at the end of the loop's turn, so one turn costs one system call.
 // Each request is appended whole between push() and request_written(). Requests wait in the buffer while the
-// connection is being established, and while sends_alone() holds them back.
+// connection is being established, and while sendable() holds them back.
 //
 // Invariants
 //   * responses match requests in order. A response without a sent request is discarded
@@ -104,7 +104,7 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
 
     // The first request's final response begins. Returning false rejects the response
     // and ends the connection.
-    virtual bool accept_response(std::uint8_t version_minor, bool keep_alive) = 0;
+    virtual bool accept_response(const ResponseHead& head, bool keep_alive) = 0;
 
     // The response is complete. Returning false ends the connection.
     virtual bool on_response_complete() = 0;
@@ -119,8 +119,12 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
     // The connection is closing, and takes no more requests.
     virtual void on_gone() = 0;
 
-    // While this returns true, a request is sent only after the previous response is complete.
-    virtual bool sends_alone() const { return false; }
+    // Returns how many further requests the next write may carry.
+    virtual std::size_t sendable() const { return SIZE_MAX; }
+
+    // Returns true if the upstream may have discarded the first request. Silence or garbage then counts as a
+    // lost connection, and not as that request's failure. A stall leaves the connection open.
+    virtual bool front_may_be_discarded() const { return false; }
 
     // These remove a request from the pipeline. Its handler gets on_failed() at the end of the event. With
     // return_request(), the failure says that the request may be resent (ClientFailure::returned).

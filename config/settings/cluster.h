@@ -274,7 +274,9 @@ inline void describe(FieldVisitor& v, ClusterSettings& s) {
                     "client can then fail the requests of others."});
     v.field("balance", s.balance, kBalances,
             {.doc = "`least-request` asks two endpoints at random and takes the less busy one: the best "
-                    "choice unless requests must stick. `round-robin` is even in number, not in work. "
+                    "choice unless requests must stick. An instance that fails quickly looks idle, so add "
+                    "`outlier`: without it, one such instance of three gets two thirds of the requests. "
+                    "`round-robin` is even in number, not in work. "
                     "`maglev` sends the same key to the same endpoint."});
     v.field("hash_key", s.hash_key, parse_hash_key,
             {.unset = "none",

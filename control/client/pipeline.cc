@@ -27,8 +27,8 @@ void Pipeline::on_opened() {
     if (owner_ != nullptr) owner_->on_pipeline_open(*this);
 }
 
-bool Pipeline::accept_response(std::uint8_t version_minor, bool keep_alive) {
-    keep_alive_ = keep_alive && version_minor != 0;
+bool Pipeline::accept_response(const http::ResponseHead& head, bool keep_alive) {
+    keep_alive_ = keep_alive && head.version_minor != 0;
     return true;
 }
 

@@ -59,7 +59,7 @@ class Pipeline final : public http::PipelinedConnection {
     void on_request_sending(Id) override {}
     void on_request_sent(Id) override {}
     void on_request_abandoned(Id) override {}
-    bool accept_response(std::uint8_t version_minor, bool keep_alive) override;
+    bool accept_response(const http::ResponseHead& head, bool keep_alive) override;
     bool on_response_complete() override;
     void on_pipeline_end(EndReason why) override;
     void on_gone() override;

@@ -27,7 +27,7 @@ COMMANDS = {
     "tomcat": "env CATALINA_BASE=. catalina.sh run",
     "nginx": "nginx -p . -c nginx.conf -g 'daemon off;'",
 }
-PROGRAMS = {"apache": "apache2", "tomcat": "catalina.sh"}
+PROGRAMS = {"apache": "apache2", "tomcat": "catalina.sh", "netty": "java"}
 DOCUMENT_ROOTS = {"apache": "htdocs", "nginx": "htdocs", "tomcat": "webapps/ROOT"}
 
 
@@ -86,8 +86,9 @@ class Journal:
 
 
 class Server(Process):
-    def __init__(self, name):
+    def __init__(self, name, command=None):
         self.name = name
+        self.command_line = command or COMMANDS[name]
         super().__init__()
         self.port = free_port()
         install(name, self.directory)
@@ -95,7 +96,7 @@ class Server(Process):
         self.journal = Journal(self.directory)
 
     def command(self):
-        return ["env", f"PATH={PATH}", "sh", "-c", "exec " + COMMANDS[self.name].format(port=self.port)]
+        return ["env", f"PATH={PATH}", "sh", "-c", "exec " + self.command_line.format(port=self.port)]
 
     def ready(self):
         return accepts(self.port)

@@ -2,12 +2,13 @@
 import asyncio
 import collections
 import contextlib
+import re
 import socket
 import struct
 import threading
 
 from harness.clock import DEADLINE
-from harness.sidecar import cluster, route
+from harness.sidecar import ask, cluster, request_bytes, route
 
 
 class PipeliningUpstream:
@@ -98,6 +99,56 @@ class PipeliningUpstream:
 
     def deepest(self):
         return max((len(c) for c in self.connections), default=0)
+
+
+async def serve_each_read(reader, writer, respond):
+    """Gives `respond` the heads that have arrived together, and writes the responses that it returns."""
+    with contextlib.closing(writer), contextlib.suppress(ConnectionError, asyncio.CancelledError):
+        while data := await reader.read(65536):
+            writer.write(b"".join(respond(data.split(b"\r\n\r\n")[:-1])))
+
+
+def response_to(head, fields=b""):
+    target = head.split(b" ")[1]
+    return b"HTTP/1.1 200 OK\r\n%sContent-Length: %d\r\n\r\n%s" % (fields, len(target), target)
+
+
+class DiscardingUpstream(PipeliningUpstream):
+    """Serves only the first of the requests that arrive together, as Thin does."""
+
+    discards = True
+
+    async def serve(self, reader, writer):
+        if self.discards:
+            await serve_each_read(reader, writer, lambda heads: [response_to(heads[0])])
+        else:
+            await super().serve(reader, writer)
+
+
+class ReorderingUpstream(PipeliningUpstream):
+    """Responds in reverse order to the requests that arrive together, and echoes their ids."""
+
+    async def serve(self, reader, writer):
+        def echo(head):
+            return response_to(head, re.search(rb"X-Request-Id: \S+", head)[0] + b"\r\n")
+
+        await serve_each_read(reader, writer, lambda heads: map(echo, reversed(heads)))
+
+
+@contextlib.contextmanager
+def send_together(sidecar, first, second):
+    """Yields a client whose two requests leave a sidecar with one pipelined connection in one write."""
+    with sidecar.client() as client:
+        # A client must read one response before its requests run side by side.
+        ask(client, "/proof")
+        client.send(request_bytes(first) + request_bytes(second))
+        yield client
+
+
+def prove(sidecar):
+    """Lets the only pipelined connection pass its proof, with three requests for /proof."""
+    with send_together(sidecar, "/proof", "/proof") as client:
+        assert [client.response().status for _ in range(2)] == [200, 200]
 
 
 def pipelined(port, **keys):

@@ -317,6 +317,7 @@ std::vector<EndpointStatus> ClusterHealth::statuses() const {
         status.ejections = outlier_.times_ejected(member->outlier_);
         status.usable = member->usable();
         status.busy = member->busy();
+        status.reorders = member->reorders();
         status.since = member->checked_since_;
         status.cold = member->cold();
         if (status.cold) {

@@ -79,6 +79,11 @@ class EndpointHealth {
     // Returns true if the endpoint refused or closed the last of those probes.
     bool probe_refused() const { return probe_refused_.load(); }
 
+    // Records that the endpoint has responded to pipelined requests out of order, which is never forgotten.
+    // Returns true at the first call.
+    bool record_reordering() { return !reorders_.exchange(true, std::memory_order_relaxed); }
+    bool reorders() const { return reorders_.load(std::memory_order_relaxed); }
+
   private:
     friend class ClusterHealth;
     static constexpr std::uint8_t kUnhealthy = 1;
@@ -101,6 +106,7 @@ class EndpointHealth {
     std::atomic<std::uint32_t> probes_ended_{0};
     std::atomic<bool> probe_refused_{false};
     std::atomic<bool> responded_{false};
+    std::atomic<bool> reorders_{false};
     std::atomic<Instant> alive_at_{Instant::min()};
 
     // These members are guarded by ClusterHealth::mutex_.
@@ -134,6 +140,7 @@ struct EndpointStatus {
     bool cold = false;
     bool unchecked = false;     // the state is "new"
     bool avoided = false;       // never set while cold
+    bool reorders = false;      // see record_reordering()
     std::string start_failure;  // see record_start_failure()
 };
 

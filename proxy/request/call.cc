@@ -131,7 +131,10 @@ StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
     if (avoids_idle_close && context.pin_id == 0 && endpoint.may_connect())
         options.idle_max = kIdleMaxWithoutRetry;
     if (fresh) options.idle_max = Duration(0);
-    if (can_pipeline()) options.pipeline_user = request_->pipeline_user();
+    if (can_pipeline()) {
+        options.pipeline_user = request_->pipeline_user();
+        options.request_id = context.request_id;
+    }
     return options;
 }
 

@@ -65,13 +65,10 @@ class Endpoint final : public RefCounted {
         // No pipelined connection opens before this time.
         Instant open_after{};
 
-        // True if the next connection must start with a single request, because an earlier one broke.
-        bool after_break = false;
-
         std::uint64_t stalls = 0;
         std::uint64_t requests = 0;
 
-        // Counts the requests that were not pipelined, to keep different users apart.
+        // Counts the requests that were not pipelined, to keep different users or equal request ids apart.
         std::uint64_t kept_apart = 0;
 
         // Sums the time that requests have waited behind others.

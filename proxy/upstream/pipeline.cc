@@ -3,17 +3,32 @@
 #include <algorithm>
 
 #include "base/check.h"
+#include "base/contains.h"
 
 namespace outrider::proxy {
+
+RequestTag tag_of(std::string_view request_id) {
+    return request_id.empty() ? RequestTag::kNone : RequestTag{std::hash<std::string_view>{}(request_id)};
+}
 
 Pipeline::Refusal Pipeline::refusal() const {
     if (end_ || last_response_) return Refusal::kEnded;
     return queue_.size() >= depth_ ? Refusal::kFull : Refusal::kNone;
 }
 
-void Pipeline::push(PipelineRequestId id, bool repeated) {
+std::size_t Pipeline::sendable() const {
+    if (proof_ == Proof::kPassed) return depth_;
+    const bool awaits_response = !queue_.empty() && queue_.front().stage != Stage::kUnsent;
+    return awaits_response ? 0 : 2;
+}
+
+bool Pipeline::carries(RequestTag tag) const {
+    return std::ranges::find(queue_, tag, &Entry::tag) != queue_.end();
+}
+
+void Pipeline::push(PipelineRequestId id, RequestTag tag) {
     require(refusal() == Refusal::kNone, "push() needs a pipeline that accepts requests");
-    queue_.push_back({.id = id, .repeated = repeated});
+    queue_.push_back({.id = id, .tag = tag});
 }
 
 Pipeline::Entry* Pipeline::find(PipelineRequestId id) {
@@ -29,8 +44,9 @@ Pipeline::Entry* Pipeline::find(PipelineRequestId id) {
 
 void Pipeline::sending(PipelineRequestId id) {
     Entry* entry = find(id);
-    if (entry != nullptr && entry->stage == Stage::kUnsent) entry->stage = Stage::kSending;
-    in_flight_peak_ = std::max(in_flight_peak_, alone_ ? 1 : queue_.size());
+    if (entry == nullptr) return;
+    entry->stage = Stage::kSending;
+    if (proof_ == Proof::kNotBegun && entry != &queue_.front()) proof_ = Proof::kFirstDue;
 }
 
 void Pipeline::sent(PipelineRequestId id) {
@@ -59,19 +75,37 @@ std::optional<PipelineRequestId> Pipeline::front_client() const {
     return queue_.front().id;
 }
 
+bool Pipeline::names_later_request(RequestTag tag) const {
+    if (tag == RequestTag::kNone || tag == queue_.front().tag) return false;
+    const auto is_named = [tag](const Entry& one) { return one.tag == tag && one.stage != Stage::kUnsent; };
+    return std::ranges::any_of(queue_, is_named) || contains(handed_back_, tag);
+}
+
+std::optional<PipelineEnd> Pipeline::why_withheld(const ResponseHead& head) const {
+    if (queue_.empty() || queue_.front().stage == Stage::kUnsent || responding_)
+        return PipelineEnd::kUnsolicited;
+    if (names_later_request(head.tag)) return PipelineEnd::kReordered;
+    if (!awaits_proof()) return std::nullopt;
+
+    // A server that has discarded a part of the request says 400 to the rest. One that has discarded all of
+    // the request may say 408 before it closes the idle connection.
+    if (head.status == 400 || head.status == 408) return PipelineEnd::kProofFailed;
+    const bool has_stalled = last_response_.has_value();
+    return has_stalled ? std::optional(PipelineEnd::kProofLate) : std::nullopt;
+}
+
 Pipeline::Delivery Pipeline::response_head(ResponseHead head) {
     if (end_) return {};
-    if (queue_.empty() || queue_.front().stage == Stage::kUnsent || responding_)
-        return {.to = std::nullopt, .unfinished = finish(PipelineEnd::kUnsolicited)};
+    if (const auto why = why_withheld(head)) return {.to = std::nullopt, .unfinished = finish(*why)};
     responding_ = true;
     Delivery delivery{.to = front_client(), .unfinished = {}};
     const bool http10 = head.version_minor == 0;
     if (http10 || !head.keep_alive) {
         last_response_ = http10 ? PipelineEnd::kHttp10 : PipelineEnd::kClosed;
-        hand_back(1, /*unprocessed=*/true, delivery.unfinished);
+        hand_back(1, delivery.unfinished);
     } else if (queue_.front().stage != Stage::kSent) {
         last_response_ = PipelineEnd::kEarlyResponse;
-        hand_back(1, /*unprocessed=*/true, delivery.unfinished);  // later requests are still unsent
+        hand_back(1, delivery.unfinished);  // later requests are still unsent
     }
 
     return delivery;
@@ -82,7 +116,7 @@ Pipeline::Delivery Pipeline::response_end() {
     require(responding_, "response_end() must follow response_head()");
     Delivery delivery{.to = front_client(), .unfinished = {}};
     responding_ = false;
-    alone_ = false;
+    if (proof_ != Proof::kNotBegun) proof_ = proof_ == Proof::kFirstDue ? Proof::kSecondDue : Proof::kPassed;
     ++completed_;
     if (queue_.size() > 1 && queue_[1].stage != Stage::kUnsent) ++completed_pipelined_;
     queue_.pop_front();
@@ -91,6 +125,7 @@ Pipeline::Delivery Pipeline::response_end() {
 }
 
 Unfinished Pipeline::broke() {
+    if (awaits_proof()) return finish(PipelineEnd::kProofFailed);
     return finish(queue_.empty() ? PipelineEnd::kIdle : PipelineEnd::kBroke);
 }
 
@@ -98,7 +133,11 @@ Unfinished Pipeline::release_behind() {
     Unfinished unfinished;
     if (end_ || queue_.empty()) return unfinished;
     if (!last_response_) last_response_ = PipelineEnd::kCanceled;
-    hand_back(1, /*unprocessed=*/false, unfinished);
+    if (Entry& front = queue_.front(); awaits_proof() && !front.abandoned) {
+        unfinished.resend.push_back(front.id);
+        front.abandoned = true;
+    }
+    hand_back(1, unfinished);
     return unfinished;
 }
 
@@ -108,29 +147,23 @@ Unfinished Pipeline::finish(PipelineEnd end) {
     end_ = end;
     std::size_t first = 0;
     if (responding_) {
-        if (!queue_.front().abandoned) unfinished.failed.push_back(queue_.front().id);
+        unfinished.failed = front_client();
         ++unfinished_;
         first = 1;
     }
 
-    unfinished.start_alone = queue_.size() > first && end != PipelineEnd::kClosed;
-    hand_back(first, /*unprocessed=*/false, unfinished);
+    hand_back(first, unfinished);
     queue_.clear();
     responding_ = false;
     return unfinished;
 }
 
-void Pipeline::hand_back(std::size_t first, bool unprocessed, Unfinished& out) {
+void Pipeline::hand_back(std::size_t first, Unfinished& out) {
     for (std::size_t i = first; i < queue_.size(); ++i) {
         ++unfinished_;
         const Entry& entry = queue_[i];
-        if (entry.abandoned) continue;
-        const bool may_have_executed = !unprocessed && entry.stage != Stage::kUnsent;
-        if (may_have_executed && entry.repeated) {
-            out.failed.push_back(entry.id);
-        } else {
-            out.resend.push_back({.id = entry.id, .repeated = entry.repeated || may_have_executed});
-        }
+        if (entry.stage != Stage::kUnsent) handed_back_.push_back(entry.tag);
+        if (!entry.abandoned) out.resend.push_back(entry.id);
     }
 
     queue_.resize(std::min(first, queue_.size()));
@@ -146,46 +179,51 @@ std::string_view to_text(PipelineSupport::Unfit unfit) {
             return "it closes its connections after a few responses";
         case PipelineSupport::Unfit::kBreaks:
             return "its connections break whenever more than one request waits on them";
+        case PipelineSupport::Unfit::kDiscards:
+            return "it has not served the second of two requests that were sent together";
     }
 
     return "unknown";
 }
 
-Pipeline::Start PipelineSupport::start(bool after_break) const {
-    return proved_ && !after_break ? Pipeline::Start::kTogether : Pipeline::Start::kAlone;
-}
-
-void PipelineSupport::proved() {
-    proved_ = true;
+void PipelineSupport::mark_fit() {
     short_pipelines_ = 0;
     unfit_.reset();
     retry_after_ = kRetryAfter;
 }
 
 std::optional<PipelineSupport::Unfit> PipelineSupport::ended(const Pipeline& pipeline, Instant now) {
-    // A pipeline that opened before the upstream was found unfit shows nothing new.
-    if (unfit_ && now < retry_at_) return std::nullopt;
-    std::optional<Unfit> reason;
     const PipelineEnd end = pipeline.ended().value_or(PipelineEnd::kCanceled);
-    if (end == PipelineEnd::kHttp10) reason = Unfit::kHttp10;
+    if (end == PipelineEnd::kProofLate && unfit_ == Unfit::kDiscards) mark_fit();
+
+    // A pipeline that opened before the upstream was found unfit shows nothing new.
+    if (!can_pipeline(now)) return std::nullopt;
+    if (end == PipelineEnd::kHttp10) return mark_unfit(Unfit::kHttp10, now);
+    if (end == PipelineEnd::kProofFailed) return mark_unfit(Unfit::kDiscards, now);
 
     // Servers send 408 before closing an idle connection. That is unsolicited too, but confuses no request.
-    if (end == PipelineEnd::kUnsolicited && pipeline.unfinished() > 0) reason = Unfit::kUnsolicited;
-    const bool broke = end == PipelineEnd::kBroke && pipeline.in_flight_peak() >= 2;
-    if (broke || end == PipelineEnd::kClosed) {
-        const bool same_event = short_pipelines_ > 0 && now - last_end_ < kSameEvent;
-        if (pipeline.completed() < kResponsesMin && !same_event) {
-            last_end_ = now;
-            ++short_pipelines_;
-            if (short_pipelines_ >= kEndsMax) reason = broke ? Unfit::kBreaks : Unfit::kCloses;
-        }
-    }
+    if (end == PipelineEnd::kUnsolicited && pipeline.unfinished() > 0)
+        return mark_unfit(Unfit::kUnsolicited, now);
 
-    if (!reason) return std::nullopt;
+    const bool broke = end == PipelineEnd::kBroke && pipeline.has_pipelined();
+    if (!broke && end != PipelineEnd::kClosed) return std::nullopt;
+    const bool same_event = short_pipelines_ > 0 && now - last_end_ < kSameEvent;
+    if (pipeline.completed() >= kResponsesMin || same_event) return std::nullopt;
+    last_end_ = now;
+    ++short_pipelines_;
+    if (short_pipelines_ < kEndsMax) return std::nullopt;
+    return mark_unfit(broke ? Unfit::kBreaks : Unfit::kCloses, now);
+}
+
+std::optional<PipelineSupport::Unfit> PipelineSupport::stalled(const Pipeline& pipeline, Instant now) {
+    if (!pipeline.awaits_proof() || !can_pipeline(now)) return std::nullopt;
+    return mark_unfit(Unfit::kDiscards, now);
+}
+
+PipelineSupport::Unfit PipelineSupport::mark_unfit(Unfit reason, Instant now) {
     if (unfit_) retry_after_ = std::min(2 * retry_after_, kRetryAfterMax);
     unfit_ = reason;
     retry_at_ = now + retry_after_;
-    proved_ = false;
     short_pipelines_ = 0;
     return reason;
 }

@@ -15,13 +15,18 @@
 //     processes no later request (9.6), so later requests are handed back at its head, without waiting for
 //     its body.
 //   * When the connection breaks, a request whose response has begun fails, since its client has seen a part.
-//     The others are handed back to be resent. A request that was already retried fails: a failed retry is
-//     not retried (9.3.1).
-//   * The connection that replaces a broken one starts kAlone: it sends one request until a response is
-//     complete, since the first request may have caused the break ("a client MUST NOT pipeline immediately
-//     after connection establishment", 9.3.2). kAlone also probes an unknown upstream.
+//     The others are handed back. The caller never pipelines a request that it sends again (9.3.2).
 //   * Later responses cannot overtake a stalled one (slow upstream or slow client). So the caller leaves the
 //     connection to the stalled response, and the later requests are handed back (release_behind()).
+//
+// Real servers break the rule of order in two ways, and each would give a client another's response:
+//   * Some discard a request that arrives together with another. So each connection proves itself, by
+//     responding to two requests of one write. Until then it writes only while nothing is in flight, so no
+//     later response can take a discarded request's place. A proof holds for no other connection, because a
+//     deploy may change the server.
+//   * Some respond in the order in which their handlers finish. Only an echoed X-Request-Id shows that: a
+//     response with the id of a later request ends the pipeline. Any other id means nothing, since caches
+//     repeat old ones.
 //
 // Invariants
 //   * Each pushed request exits exactly once. It gets its response, is dropped because its client has left,
@@ -47,6 +52,12 @@ namespace outrider::proxy {
 // The caller identifies each request by such an id, and never reuses an id on one pipeline.
 enum class PipelineRequestId : std::uint64_t {};
 
+// Holds the hash of an X-Request-Id.
+enum class RequestTag : std::size_t { kNone };
+
+// Returns kNone for an empty id.
+RequestTag tag_of(std::string_view request_id);
+
 // Says on whose behalf a request is sent. The requests in flight on one pipeline have equal users.
 struct PipelineUser {
     std::uint64_t digest = 0;  // of credentials and certificate
@@ -63,46 +74,39 @@ enum class PipelineEnd : std::uint8_t {
     kUnsolicited,    // unrequested response, or extra bytes
     kEarlyResponse,  // response preceded the request's end
     kCanceled,       // drain, stall or timeout
-};
-
-// Names a request that is handed back, and that the caller must send on another connection.
-struct Resend {
-    PipelineRequestId id{};
-
-    // True if the upstream may have executed the request, so that sending it again is a retry. Pass this
-    // flag to push().
-    bool repeated = false;
-
-    friend bool operator==(const Resend&, const Resend&) = default;
+    kProofFailed,    // second request lost or refused
+    kProofLate,      // second request was only slow
+    kReordered,      // a later request's response came
 };
 
 // Lists the requests that an ending pipeline leaves without a complete response, in their order.
 struct Unfinished {
-    std::vector<Resend> resend;
-    std::vector<PipelineRequestId> failed;
-
-    // True if the replacement connection must use Start::kAlone.
-    bool start_alone = false;
+    std::vector<PipelineRequestId> resend;
+    std::optional<PipelineRequestId> failed;  // its response had begun
 };
 
 class Pipeline {
   public:
-    // With kAlone, only one request is sent until the first response is complete.
-    enum class Start : std::uint8_t { kTogether, kAlone };
-
     // `depth` is the highest number of requests in flight.
-    Pipeline(std::size_t depth, Start start) : depth_(depth), alone_(start == Start::kAlone) {}
+    explicit Pipeline(std::size_t depth) : depth_(depth) {}
 
     enum class Refusal : std::uint8_t { kNone, kEnded, kFull };
 
     // Returns why no request can be pushed now, or kNone.
     Refusal refusal() const;
 
-    // While this is true, the caller sends only the front request, and holds the others back.
-    bool alone() const { return alone_; }
+    // Returns how many requests the caller may send now, in one write. The others must wait.
+    std::size_t sendable() const;
 
-    // Appends a request that is or will be written. refusal() must be kNone. `repeated` comes from a Resend.
-    void push(PipelineRequestId id, bool repeated);
+    // Returns true while the response to the proof's second request is due. The upstream may have discarded
+    // that request.
+    bool awaits_proof() const { return proof_ == Proof::kSecondDue && !responding_ && !end_; }
+
+    // Appends a request that is or will be written. refusal() must be kNone.
+    void push(PipelineRequestId id, RequestTag tag);
+
+    // Returns true if a request in flight has this tag.
+    bool carries(RequestTag tag) const;
 
     // These report that the request's first and last byte reached the kernel. Call each once, in order.
     void sending(PipelineRequestId id);
@@ -115,6 +119,8 @@ class Pipeline {
     struct ResponseHead {
         std::uint8_t version_minor = 1;
         bool keep_alive = true;  // false for close-delimited bodies too
+        int status = 200;
+        RequestTag tag = RequestTag::kNone;
     };
     struct Delivery {
         // Names the request that gets the response. Without a value the response is dropped, because its
@@ -124,8 +130,7 @@ class Pipeline {
         Unfinished unfinished;  // requests after a closing response
     };
 
-    // Reports the head of a final response. If no request awaits a response, the pipeline
-    // ends with kUnsolicited.
+    // Reports the head of a final response. The pipeline ends if that response cannot be the front request's.
     Delivery response_head(ResponseHead head);
 
     // Reports that the response is complete, and removes its request. This must follow response_head().
@@ -141,6 +146,8 @@ class Pipeline {
     Unfinished cancel() { return finish(PipelineEnd::kCanceled); }
 
     // Makes the front request's response the last, because it has stalled. Later requests are handed back.
+    // If awaits_proof(), the front request is handed back too. The connection should then stay open, because
+    // a late response tells a slow upstream from one that discards.
     Unfinished release_behind();
 
     // Returns the request whose response is next, or no value if nothing is in flight.
@@ -158,15 +165,16 @@ class Pipeline {
     // Counts the requests that exited without a response.
     std::uint64_t unfinished() const { return unfinished_; }
 
-    // Returns the highest number of sent requests in flight at once.
-    std::size_t in_flight_peak() const { return in_flight_peak_; }
+    // Returns true if two sent requests have ever been in flight at once.
+    bool has_pipelined() const { return proof_ != Proof::kNotBegun; }
 
   private:
     enum class Stage : std::uint8_t { kUnsent, kSending, kSent };
+    enum class Proof : std::uint8_t { kNotBegun, kFirstDue, kSecondDue, kPassed };
     struct Entry {
         PipelineRequestId id{};
+        RequestTag tag{};
         Stage stage = Stage::kUnsent;
-        bool repeated = false;
         bool abandoned = false;
     };
     Entry* find(PipelineRequestId id);
@@ -175,8 +183,12 @@ class Pipeline {
     std::optional<PipelineRequestId> front_client() const;
     Unfinished finish(PipelineEnd end);
 
-    // Hands back the requests from `first` on. `unprocessed` means that the upstream promised to ignore them.
-    void hand_back(std::size_t first, bool unprocessed, Unfinished& out);
+    // Returns why the front request must not get this response, if there is a reason.
+    std::optional<PipelineEnd> why_withheld(const ResponseHead& head) const;
+    bool names_later_request(RequestTag tag) const;
+
+    // Hands back the requests from `first` on.
+    void hand_back(std::size_t first, Unfinished& out);
 
     std::size_t depth_;
     std::deque<Entry> queue_;  // the front's response is next
@@ -185,23 +197,26 @@ class Pipeline {
     // If this is set, the pipeline ends for this reason after the front request's response.
     std::optional<PipelineEnd> last_response_;
 
-    bool alone_;
+    // Lists the requests that were sent and then handed back. The upstream may still respond to them.
+    std::vector<RequestTag> handed_back_;
+
+    Proof proof_ = Proof::kNotBegun;
     bool responding_ = false;
     std::uint64_t completed_ = 0;
     std::uint64_t completed_pipelined_ = 0;
     std::uint64_t unfinished_ = 0;
-    std::size_t in_flight_peak_ = 0;
 };
 
 // Learns from how its pipelines end whether an upstream supports pipelining. Each worker has
 // one per endpoint.
 //
-//   * HTTP/1.0 or an unsolicited response makes the upstream unfit at once.
+//   * HTTP/1.0, an unsolicited response, and a proof that fails or stalls make the upstream unfit at once.
 //   * So do kEndsMax consecutive pipelines with fewer than kResponsesMin responses, each closed by a response
 //     or broken with at least two requests in flight. (A break with one request says nothing about
 //     pipelining.) Ends within kSameEvent of a counted end are ignored, since one restart may cause them all.
-//   * A pipeline that completes kResponsesMin responses with requests behind them proves the upstream fit.
-// An unfit upstream gets pooled connections. After kRetryAfter one kAlone pipeline may try again; the delay
+//   * A pipeline that completes kResponsesMin responses with requests behind them makes the upstream fit.
+//     So does the late response to a stalled proof.
+// An unfit upstream gets pooled connections. After kRetryAfter one pipeline may try again; the delay
 // doubles with each failure, up to kRetryAfterMax.
 class PipelineSupport {
   public:
@@ -212,28 +227,29 @@ class PipelineSupport {
     static constexpr Duration kRetryAfterMax = std::chrono::hours(1);
 
     // Names the reasons against pipelining; to_text() explains each.
-    enum class Unfit : std::uint8_t { kHttp10, kUnsolicited, kCloses, kBreaks };
+    enum class Unfit : std::uint8_t { kHttp10, kUnsolicited, kCloses, kBreaks, kDiscards };
 
     // Returns false while requests must take pooled connections, which carry one request at a time.
     bool can_pipeline(Instant now) const { return !unfit_ || now >= retry_at_; }
 
-    // Returns the start mode of a new pipeline. `after_break` is Unfinished::start_alone.
-    Pipeline::Start start(bool after_break) const;
-
     // Marks the upstream as fit. Call this once for each pipeline, when its
     // completed_pipelined() reaches kResponsesMin.
-    void proved();
+    void mark_fit();
 
     // Reports the end of a pipeline. Returns a reason if this end makes the upstream unfit; the caller logs
     // and counts that reason.
     std::optional<Unfit> ended(const Pipeline& pipeline, Instant now);
 
-    // Returns the last reason against pipelining. The reason stays until proved(), even while a new
+    // Reports a stall. The result is that of ended().
+    std::optional<Unfit> stalled(const Pipeline& pipeline, Instant now);
+
+    // Returns the last reason against pipelining. The reason stays until mark_fit(), even while a new
     // try is allowed.
     std::optional<Unfit> unfit() const { return unfit_; }
 
   private:
-    bool proved_ = false;
+    Unfit mark_unfit(Unfit reason, Instant now);
+
     std::uint32_t short_pipelines_ = 0;
     Instant last_end_{};
     std::optional<Unfit> unfit_;

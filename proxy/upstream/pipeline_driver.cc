@@ -9,10 +9,10 @@ Pipeline::Refusal PipelineDriver::refusal() const {
     return by_rules == Refusal::kNone && congested() ? Refusal::kFull : by_rules;
 }
 
-http::ClientStream& PipelineDriver::join(http::ClientHandler& handler, bool head) {
+http::ClientStream& PipelineDriver::join(http::ClientHandler& handler, RequestTag tag) {
     const Id id = next_++;
-    pipeline_.push(PipelineRequestId{id}, /*repeated=*/false);
-    return push(id, handler, head);
+    pipeline_.push(PipelineRequestId{id}, tag);
+    return push(id, handler, /*head=*/false);
 }
 
 void PipelineDriver::cancel_request(Id id) {
@@ -32,9 +32,12 @@ void PipelineDriver::on_pipeline_stalled() {
     owner_.on_pipeline_stalled(*this);
 }
 
-bool PipelineDriver::accept_response(std::uint8_t version_minor, bool keep_alive) {
+bool PipelineDriver::accept_response(const http::ResponseHead& head, bool keep_alive) {
     const Pipeline::Delivery delivery =
-        pipeline_.response_head({.version_minor = version_minor, .keep_alive = keep_alive});
+        pipeline_.response_head({.version_minor = head.version_minor,
+                                 .keep_alive = keep_alive,
+                                 .status = head.status,
+                                 .tag = tag_of(head.value_of(http::FieldId::kXRequestId))});
     resend_or_fail(delivery.unfinished);
     return !pipeline_.ended();
 }
@@ -61,11 +64,9 @@ void PipelineDriver::on_pipeline_end(EndReason why) {
 }
 
 void PipelineDriver::resend_or_fail(const Unfinished& unfinished) {
-    start_alone_ |= unfinished.start_alone;
-    for (const Resend& resend : unfinished.resend)
-        return_request(static_cast<Id>(resend.id));
-    for (const PipelineRequestId id : unfinished.failed)
-        fail_request(static_cast<Id>(id));
+    for (const PipelineRequestId id : unfinished.resend)
+        return_request(static_cast<Id>(id));
+    if (unfinished.failed) fail_request(static_cast<Id>(*unfinished.failed));
 }
 
 }  // namespace outrider::proxy

@@ -25,9 +25,8 @@ class PipelineOwner {
     // been handed back for a resend.
     virtual void on_pipeline_stalled(PipelineDriver& connection) = 0;
 
-    // Reports that the connection has ended. If `start_alone`, its replacement must start with
-    // a single request.
-    virtual void on_pipeline_gone(PipelineDriver& connection, bool start_alone) = 0;
+    // Reports that the connection has ended.
+    virtual void on_pipeline_gone(PipelineDriver& connection) = 0;
 
     // Reports that the socket has closed. The owner must now delete the connection.
     virtual void on_pipeline_closed(PipelineDriver& connection) = 0;
@@ -38,11 +37,10 @@ class PipelineOwner {
 
 class PipelineDriver : public http::PipelinedConnection {
   public:
-    // `owner`, `limits` and `scratch` must outlive the connection. Pipeline explains
-    // `depth` and `start`.
+    // `owner`, `limits` and `scratch` must outlive the connection. Pipeline explains `depth`.
     PipelineDriver(uv::Loop& loop, PipelineOwner& owner, const http::ParserLimits& limits,
-                   http::ParserScratch& scratch, std::size_t depth, Pipeline::Start start)
-        : PipelinedConnection(loop, limits, scratch), owner_(owner), pipeline_(depth, start) {}
+                   http::ParserScratch& scratch, std::size_t depth)
+        : PipelinedConnection(loop, limits, scratch), owner_(owner), pipeline_(depth) {}
 
     ~PipelineDriver() override = default;
 
@@ -50,8 +48,8 @@ class PipelineDriver : public http::PipelinedConnection {
     Pipeline::Refusal refusal() const;
 
     // Adds a request, and returns its stream. refusal() must be kNone, and the caller must write the whole
-    // request next. `head` is true for the method HEAD.
-    http::ClientStream& join(http::ClientHandler& handler, bool head);
+    // request next. The method must not be HEAD.
+    http::ClientStream& join(http::ClientHandler& handler, RequestTag tag);
 
     // Abandons a request. A retired connection closes if no other handler awaits a response.
     void cancel_request(Id id) override;
@@ -70,22 +68,22 @@ class PipelineDriver : public http::PipelinedConnection {
 
   private:
     void on_peer_expiring() override { retire(); }
-    bool sends_alone() const override { return pipeline_.alone(); }
+    std::size_t sendable() const override { return pipeline_.sendable(); }
+    bool front_may_be_discarded() const override { return pipeline_.awaits_proof(); }
     void on_request_sending(Id id) override { pipeline_.sending(PipelineRequestId{id}); }
     void on_request_sent(Id id) override { pipeline_.sent(PipelineRequestId{id}); }
     void on_request_abandoned(Id id) override { pipeline_.cancel_request(PipelineRequestId{id}); }
-    bool accept_response(std::uint8_t version_minor, bool keep_alive) override;
+    bool accept_response(const http::ResponseHead& head, bool keep_alive) override;
     bool on_response_complete() override;
     void on_pipeline_stalled() override;
     void on_pipeline_end(EndReason why) override;
-    void on_gone() override { owner_.on_pipeline_gone(*this, start_alone_); }
+    void on_gone() override { owner_.on_pipeline_gone(*this); }
     void on_closed() override { owner_.on_pipeline_closed(*this); }
     void resend_or_fail(const Unfinished& unfinished);
 
     PipelineOwner& owner_;
     Pipeline pipeline_;
     Id next_ = 1;
-    bool start_alone_ = false;
     bool retired_ = false;
     bool ends_early_ = false;
 };

@@ -36,7 +36,7 @@ class UpstreamPipeline final : public PipelineDriver {
     PipelineMetrics metrics;  // from its opening configuration
     PipelineUser user;        // of the requests in flight
     const Instant opened = loop().now();
-    bool proved = false;
+    bool marked_fit = false;
 
   private:
     std::int64_t counted_depth_ = 0;
@@ -48,6 +48,11 @@ namespace {
 // Delays the next connection after one that failed to open, or that ended before its first response.
 constexpr Duration kOpenPause = std::chrono::seconds(1);
 constexpr std::string_view kSlowerWhenPipelined = "it responds slower to pipelined requests";
+constexpr std::string_view kReorders = "it responds out of order";
+
+bool reorders(const Endpoint& endpoint) {
+    return endpoint.address.health && endpoint.address.health->reorders();
+}
 
 // HEAD and requests with a body are not pipelined, even if they are safe. An upstream that misjudges where
 // these messages end would send its next responses to the wrong clients.
@@ -59,10 +64,10 @@ bool is_pipelinable(const http::RequestHead& head) {
 }  // namespace
 
 http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
-                                        const http::RequestHead& head, PipelineUser user,
+                                        const http::RequestHead& head, PipelineUser user, RequestTag tag,
                                         PipelineGroup& group) {
     if (context_.settings.channel.mode != config::ChannelMode::kPipelined || context_.retired ||
-        endpoint->removed() || !is_pipelinable(head) ||
+        endpoint->removed() || !is_pipelinable(head) || reorders(*endpoint) ||
         !endpoint->pipelines.support.can_pipeline(context_.loop.now()))
         return nullptr;
     if (!may_share(user)) {
@@ -77,7 +82,9 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
         if (may_pool) return nullptr;
     }
 
-    UpstreamPipeline* const connection = choose(endpoint, user);
+    const bool client_sent_id = !head.value_of(http::FieldId::kXRequestId).empty();
+    UpstreamPipeline* const connection =
+        choose(endpoint, user, client_sent_id ? std::optional(tag) : std::nullopt);
     if (connection == nullptr) return nullptr;
     if (may_pool && connection->depth() != 0) {
         group = speed.assign(context_.loop.now());
@@ -86,7 +93,7 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
 
     connection->user = user;
     ++endpoint->pipelines.requests;
-    http::ClientStream& stream = connection->join(handler, /*head=*/false);
+    http::ClientStream& stream = connection->join(handler, tag);
     connection->metrics.requests->add();
     connection->count_depth();
     return &stream;
@@ -108,8 +115,7 @@ void PipelinePool::record(Endpoint& endpoint, PipelineSpeed::Measurement measure
     const auto verdict = endpoint.pipelines.speed.record(measurement, context_.loop.now());
     if (!verdict) return;
     if (!verdict->slower) {
-        log_info("cluster '{}': endpoint {} takes pipelined connections again", context_.name,
-                 endpoint.address.id);
+        report_recovery(endpoint);
         return;
     }
 
@@ -119,17 +125,19 @@ void PipelinePool::record(Endpoint& endpoint, PipelineSpeed::Measurement measure
                 1000 * seconds_of(verdict->pipelined), 1000 * seconds_of(verdict->pooled));
 }
 
-UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, PipelineUser user) {
+UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, PipelineUser user,
+                                       std::optional<RequestTag> client_tag) {
     using Refusal = Pipeline::Refusal;
     UpstreamPipeline* best = nullptr;
     std::size_t active = 0;
-    bool other_user = false;
+    bool kept_apart = false;
     for (UpstreamPipeline* const connection : endpoint->pipelines.connections) {
         const Refusal refusal = connection->refusal();
         if (refusal != Refusal::kEnded) ++active;
         if (refusal != Refusal::kNone || !endpoint->trusts_connection(connection->opened)) continue;
-        if (connection->depth() != 0 && connection->user != user) {
-            other_user = true;
+        const bool has_other_user = connection->depth() != 0 && connection->user != user;
+        if (has_other_user || (client_tag && connection->pipeline().carries(*client_tag))) {
+            kept_apart = true;
         } else if (best == nullptr || connection->depth() < best->depth()) {
             best = connection;
         }
@@ -137,7 +145,7 @@ UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, PipelineUs
 
     const bool idle = best != nullptr && best->depth() == 0;
     if (!idle && may_open(*endpoint, active)) return &open(endpoint);
-    if (best == nullptr && other_user) ++endpoint->pipelines.kept_apart;
+    if (best == nullptr && kept_apart) ++endpoint->pipelines.kept_apart;
     return best;
 }
 
@@ -152,11 +160,11 @@ bool PipelinePool::may_open(const Endpoint& endpoint, std::size_t active) const 
 UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
     const config::ClusterSettings& settings = context_.settings;
     Endpoint::Pipelines& pipelines = endpoint->pipelines;
-    const Pipeline::Start start = pipelines.support.start(pipelines.after_break);
-    pipelines.after_break = false;
+    // Without a read_timeout, the connection of the last stalled proof may still be open.
+    if (pipelines.support.unfit()) retire(*endpoint);
 
     auto* connection = new UpstreamPipeline(context_.loop, *this, context_.response_limits, context_.scratch,
-                                            settings.channel.depth, start);
+                                            settings.channel.depth);
     connection->cluster = Ref<RefCounted>(&context_.cluster);
     connection->endpoint = endpoint;
     connection->budget = &context_.loop.budget();
@@ -190,6 +198,7 @@ std::size_t PipelinePool::in_flight(const Endpoint& endpoint) {
 }
 
 std::string_view PipelinePool::why_pooled(const Endpoint& endpoint) const {
+    if (reorders(endpoint)) return kReorders;
     const PipelineSupport& support = endpoint.pipelines.support;
     if (!support.can_pipeline(context_.loop.now())) return to_text(*support.unfit());
     if (compares_speed() && endpoint.pipelines.speed.found_slower()) return kSlowerWhenPipelined;
@@ -200,9 +209,10 @@ void PipelinePool::on_pipeline_progress(PipelineDriver& driver) {
     auto& connection = static_cast<UpstreamPipeline&>(driver);
     connection.count_depth();
     if (connection.depth() > 1 && !may_share(connection.user)) connection.end_after_response();
-    if (!connection.proved && connection.pipeline().completed_pipelined() >= PipelineSupport::kResponsesMin) {
-        connection.proved = true;
-        connection.endpoint->pipelines.support.proved();
+    if (!connection.marked_fit &&
+        connection.pipeline().completed_pipelined() >= PipelineSupport::kResponsesMin) {
+        connection.marked_fit = true;
+        connection.endpoint->pipelines.support.mark_fit();
     }
 }
 
@@ -211,9 +221,12 @@ void PipelinePool::on_pipeline_stalled(PipelineDriver& driver) {
     connection.count_depth();
     connection.metrics.stalls->add();
     ++connection.endpoint->pipelines.stalls;
+    PipelineSupport& support = connection.endpoint->pipelines.support;
+    if (const auto unfit = support.stalled(connection.pipeline(), context_.loop.now()))
+        report_fallback(connection, to_text(*unfit));
 }
 
-void PipelinePool::on_pipeline_gone(PipelineDriver& driver, bool start_alone) {
+void PipelinePool::on_pipeline_gone(PipelineDriver& driver) {
     auto& connection = static_cast<UpstreamPipeline&>(driver);
     Endpoint& endpoint = *connection.endpoint;
     Endpoint::Pipelines& pipelines = endpoint.pipelines;
@@ -223,14 +236,29 @@ void PipelinePool::on_pipeline_gone(PipelineDriver& driver, bool start_alone) {
     connection.budget->add_sockets(1);
     context_.count_closed(endpoint);
     context_.release_slot();
-    if (start_alone) pipelines.after_break = true;
+
     const Instant now = context_.loop.now();
     if (connection.pipeline().completed() == 0) pipelines.open_after = now + kOpenPause;
-    if (const auto unfit = pipelines.support.ended(connection.pipeline(), now)) {
-        connection.metrics.fallbacks->add();
-        log_warning("cluster '{}': endpoint {} takes pooled connections: {}", context_.name,
-                    endpoint.address.id, to_text(*unfit));
+    const bool was_pooled = !pipelines.support.can_pipeline(now);
+    if (const auto unfit = pipelines.support.ended(connection.pipeline(), now))
+        report_fallback(connection, to_text(*unfit));
+    if (was_pooled && pipelines.support.can_pipeline(now)) report_recovery(endpoint);
+
+    if (connection.pipeline().ended() == PipelineEnd::kReordered && endpoint.address.health) {
+        const bool is_new = endpoint.address.health->record_reordering();
+        if (is_new) report_fallback(connection, kReorders);
     }
+}
+
+void PipelinePool::report_fallback(const UpstreamPipeline& connection, std::string_view reason) const {
+    connection.metrics.fallbacks->add();
+    log_warning("cluster '{}': endpoint {} takes pooled connections: {}", context_.name,
+                connection.endpoint->address.id, reason);
+}
+
+void PipelinePool::report_recovery(const Endpoint& endpoint) const {
+    log_info("cluster '{}': endpoint {} takes pipelined connections again", context_.name,
+             endpoint.address.id);
 }
 
 void PipelinePool::on_pipeline_closed(PipelineDriver& driver) {

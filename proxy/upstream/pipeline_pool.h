@@ -12,6 +12,9 @@
 // responses. So a connection carries the requests of one user at a time. Anonymous requests count as one
 // user, until one of them gets a cookie. From then on no anonymous request is pipelined, because even one
 // client connection may come from a proxy with many users.
+//
+// Clients may give many requests one X-Request-Id. Such requests never share a connection, because the echoed
+// id would not show that their responses were swapped.
 #pragma once
 
 #include "proxy/upstream/pipeline_driver.h"
@@ -27,7 +30,8 @@ class PipelinePool final : private PipelineOwner {
     // request, on PipelineSupport, on PipelineSpeed, and on the room within `depth`. If this
     // function sets `group`, the caller must call record() when the request ends, even after a null result.
     http::ClientStream* begin(const Ref<Endpoint>& endpoint, http::ClientHandler& handler,
-                              const http::RequestHead& head, PipelineUser user, PipelineGroup& group);
+                              const http::RequestHead& head, PipelineUser user, RequestTag tag,
+                              PipelineGroup& group);
 
     // Adds a request's latency to the comparison of pipelined and pooled requests, and logs
     // a changed verdict.
@@ -59,14 +63,18 @@ class PipelinePool final : private PipelineOwner {
 
     bool has_room_in_pool(const Endpoint& endpoint) const;
     // Returns the connection that the request joins, which may be new. Returns null if none has room.
-    UpstreamPipeline* choose(const Ref<Endpoint>& endpoint, PipelineUser user);
+    // `client_tag` has no value if outrider has generated the request's id, which is then unique.
+    UpstreamPipeline* choose(const Ref<Endpoint>& endpoint, PipelineUser user,
+                             std::optional<RequestTag> client_tag);
     // Returns true if another connection may open. `active` counts those that are not ending.
     bool may_open(const Endpoint& endpoint, std::size_t active) const;
     UpstreamPipeline& open(const Ref<Endpoint>& endpoint);
+    void report_fallback(const UpstreamPipeline& connection, std::string_view reason) const;
+    void report_recovery(const Endpoint& endpoint) const;
 
     void on_pipeline_progress(PipelineDriver& driver) override;
     void on_pipeline_stalled(PipelineDriver& driver) override;
-    void on_pipeline_gone(PipelineDriver& driver, bool start_alone) override;
+    void on_pipeline_gone(PipelineDriver& driver) override;
     void on_pipeline_closed(PipelineDriver& driver) override;
 
     PoolContext& context_;

@@ -43,6 +43,9 @@ struct StreamOptions {
     // if a pipeline hands it back.
     std::optional<PipelineUser> pipeline_user{};
 
+    // A pipeline compares this X-Request-Id with that of each response.
+    std::string_view request_id{};
+
     config::Protocol protocol = config::Protocol::kHttp1;
 };
 

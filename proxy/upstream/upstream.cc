@@ -226,8 +226,8 @@ http::ClientStream* WorkerCluster::begin(const Ref<Endpoint>& endpoint, http::Cl
     picker_.record_begin(*endpoint);
     if (options.protocol == config::Protocol::kHttp2) return http2_.begin(endpoint, handler, options);
     if (options.pipeline_user) {
-        if (http::ClientStream* const stream =
-                pipelines_.begin(endpoint, handler, head, *options.pipeline_user, group))
+        if (http::ClientStream* const stream = pipelines_.begin(
+                endpoint, handler, head, *options.pipeline_user, tag_of(options.request_id), group))
             return stream;
     }
 

@@ -12,7 +12,7 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.pipelining import PipeliningUpstream, counted, pipelined
+from harness.pipelining import PipeliningUpstream, counted, pipelined, prove
 from harness.pki import LEDGER, WEB, TlsSidecar, server_context
 from harness.resilience import Waiting, endpoint_of
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
@@ -174,7 +174,7 @@ def test_requests_beyond_depth_take_pooled_connections():
     with PipeliningUpstream(lambda _, target: gate if target == "/0" else None) as upstream, \
          Sidecar(pipelined(upstream.port, connections=1, depth=3)) as sidecar, \
          Waiting(sidecar.port) as waiting:
-        assert sidecar.get("/first").status == 200
+        prove(sidecar)
         clients = []
         for number in range(3):
             clients.append(waiting.send(f"/{number}"))
@@ -182,7 +182,7 @@ def test_requests_beyond_depth_take_pooled_connections():
         assert sidecar.get("/beyond").body == b"/beyond"
         gate.set()
         assert [waiting.response(client).body for client in clients] == [b"/0", b"/1", b"/2"]
-    assert [len(seen) for seen in upstream.connections] == [4, 1]
+    assert [len(seen) for seen in upstream.connections] == [6, 1]
 
 
 def test_an_endpoint_that_refuses_a_pipelined_connection_is_left_out():
@@ -330,7 +330,7 @@ def test_after_a_stall_reads_are_sent_once_more_and_writes_are_not():
     with PipeliningUpstream(lambda _, target: gate if target == "/slow" else None) as upstream, \
          Sidecar(pipelined(upstream.port, connections=1, stall_timeout="3s")) as sidecar, \
          Waiting(sidecar.port) as waiting:
-        assert sidecar.get("/first").status == 200
+        prove(sidecar)
         slow = waiting.send("/slow")
         wait_until(lambda: upstream.times_seen()["/slow"] == 1)
         methods = ("GET", "OPTIONS", "PUT", "DELETE")
@@ -339,11 +339,11 @@ def test_after_a_stall_reads_are_sent_once_more_and_writes_are_not():
             assert waiting.response(client).body == f"/{method}".encode()
         assert sidecar.get("/new").body == b"/new"
         assert [counted(sidecar, f"pipeline_{name}_total") for name in ("stalls", "replays", "requests")] \
-            == [1, 2, 5]
+            == [1, 2, 7]
         gate.set()
         assert waiting.response(slow).body == b"/slow"
         wait_until(lambda: counted(sidecar, "pipeline_depth") == 0)
-    assert upstream.times_seen() == {"/first": 1, "/slow": 1, "/GET": 2, "/OPTIONS": 2, "/PUT": 1,
+    assert upstream.times_seen() == {"/proof": 3, "/slow": 1, "/GET": 2, "/OPTIONS": 2, "/PUT": 1,
                                      "/DELETE": 1, "/new": 1}
 
 
@@ -357,7 +357,7 @@ def test_timeouts_behind_a_slow_response_do_not_count_against_the_endpoint(limit
                 + cluster("app", upstream.port, outlier={"consecutive_failures": 1},
                           channel={"mode": "pipelined", "connections": 1, "stall_timeout": "1h"}))
         with Sidecar(text) as sidecar, Waiting(sidecar.port) as waiting:
-            assert sidecar.get("/first").status == 200
+            prove(sidecar)
             slow = waiting.send("/slow")
             wait_until(lambda: upstream.times_seen()["/slow"] == 1)
             assert sidecar.get("/behind").status == 504

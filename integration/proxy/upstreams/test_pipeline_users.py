@@ -39,6 +39,10 @@ def share(upstream, first, second, meanwhile=lambda: None):
     """Sends the second request while the first one is in flight. Each is (client, target, fields)."""
     with first[0], second[0]:
         assert ask(first[0], "/warm", fields=first[2]).status == 200
+        # These two requests let the connection pass its proof.
+        first[0].send(2 * request_bytes("/proof", fields=first[2]))
+        assert [first[0].response().status for _ in range(2)] == [200, 200]
+        upstream.shared.clear()
         for client, target, fields in first, second:
             client.send(request_bytes(target, fields=fields))
             wait_until(lambda: upstream.times_seen()[target])
@@ -108,7 +112,7 @@ def test_credentials_that_got_a_new_cookie_may_belong_to_many_people(stack, upst
     sidecar.get("/login", fields=[field])
     assert sidecar.reload(pipelined(upstream.port, connections=1, depth=8))[0] == 200
     assert share(upstream, *((sidecar.client(), target, [field]) for target in ("/held", "/next"))) == shared
-    assert endpoint(sidecar)["kept_apart"] == (0 if shared else 3)
+    assert endpoint(sidecar)["kept_apart"] == (0 if shared else 5)
 
 
 def test_anonymous_requests_that_wait_in_a_pipeline_leave_it_after_the_first_cookie(stack, upstream):
@@ -130,5 +134,5 @@ def test_the_page_shows_how_long_requests_wait_behind_others(stack, upstream):
     assert share(upstream, (sidecar.client(), "/held", []), (sidecar.client(), "/next", []),
                  lambda: clock.sleep(0.2))
     shown = sidecar.json("/overview")["clusters"][0]["endpoints"][0]
-    assert shown["pipelined"] == 4
-    assert 0.19 < 4 * shown["wait_behind_others_ms"] / 1000 < clock.now() - began + 0.01
+    assert shown["pipelined"] == 6
+    assert 0.19 < 6 * shown["wait_behind_others_ms"] / 1000 < clock.now() - began + 0.01

@@ -73,17 +73,36 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
         ::close(listening_);
     }
 
-    void open(http::PipelinedConnection::Timeouts timeouts = {},
-              Pipeline::Start start = Pipeline::Start::kTogether) {
-        create(start);
+    void open_unproven(http::PipelinedConnection::Timeouts timeouts = {}) {
+        create();
         run_.in_event([&] { driver_->open(uv::local_address(listening_), timeouts); });
         accept();
     }
-    void create(Pipeline::Start start) {
+
+    // Opens a connection, and lets it pass its proof.
+    void open(http::PipelinedConnection::Timeouts timeouts = {}) {
+        open_unproven(timeouts);
+        run_.in_event([&] {
+            send_request("first");
+            send_request("second");
+        });
+        ASSERT_TRUE(run_.until([&] { return server_->got("/second "); }));
+        server_->send(response("first") + response("second"));
+        ASSERT_TRUE(run_.until([&] { return all_over(); }));
+        requests_.clear();
+    }
+    std::uint64_t responses_after_proof() const { return driver_->pipeline().completed() - 2; }
+
+    // Fires the timers that are due within `time`.
+    void pass(Duration time) {
+        run_.in_event([&] { run_.loop().timers().advance(run_.loop().now() + time); });
+    }
+
+    void create() {
         close_driver();
         gone_ = false;
         end_.reset();
-        driver_ = new PipelineDriver(run_.loop(), *this, limits_, scratch_, 64, start);
+        driver_ = new PipelineDriver(run_.loop(), *this, limits_, scratch_, 64);
     }
     void accept() {
         ASSERT_TRUE(run_.until([&] { return driver_->connected(); }));
@@ -96,14 +115,14 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
         requests_.clear();
     }
 
-    // Sends a GET or a HEAD for "/NAME". Call this inside an event.
-    TestRequest& send_request(const std::string& name, bool head = false) {
+    // Sends a GET for "/NAME", whose request id is NAME. Call this inside an event.
+    TestRequest& send_request(const std::string& name) {
         requests_.push_back(std::make_unique<TestRequest>());
         TestRequest& request = *requests_.back();
         request.name = name;
         EXPECT_EQ(driver_->refusal(), Pipeline::Refusal::kNone);
-        request.stream = &driver_->join(request, head);
-        driver_->outgoing() += (head ? "HEAD /" : "GET /") + name + " HTTP/1.1\r\nHost: a\r\n\r\n";
+        request.stream = &driver_->join(request, tag_of(name));
+        driver_->outgoing() += "GET /" + name + " HTTP/1.1\r\nHost: a\r\n\r\n";
         driver_->request_written();
         return request;
     }
@@ -138,10 +157,9 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
 
     void on_pipeline_progress(PipelineDriver&) override {}
     void on_pipeline_stalled(PipelineDriver&) override { ++stalls_; }
-    void on_pipeline_gone(PipelineDriver& driver, bool start_alone) override {
+    void on_pipeline_gone(PipelineDriver& driver) override {
         EXPECT_FALSE(gone_) << "told once";
         gone_ = true;
-        start_alone_ = start_alone;
         end_ = driver.pipeline().ended();
         unfinished_ = driver.pipeline().unfinished();
     }
@@ -158,7 +176,6 @@ class PipelineDriverTest : public testing::Test, protected PipelineOwner {
     PipelineDriver* driver_ = nullptr;
     std::vector<std::unique_ptr<TestRequest>> requests_;
     bool gone_ = false;
-    bool start_alone_ = false;
     std::optional<PipelineEnd> end_;
     std::uint64_t unfinished_ = 0;
     int stalls_ = 0;

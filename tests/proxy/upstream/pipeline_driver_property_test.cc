@@ -106,7 +106,7 @@ class PipelineDriverProperty : public PipelineDriverTest {
     // Waits until the connection has read all sent bytes, since a reset discards what the kernel still holds.
     void until_taken_in(std::size_t part_of_next) {
         ASSERT_TRUE(run_.until([&] {
-            if (driver_->pipeline().completed() != completed_) return false;
+            if (responses_after_proof() != completed_) return false;
             return part_of_next == 0 || pending_.empty() || left_.contains(pending_.front()) ||
                    request(pending_.front()).body.size() == part_of_next;
         }));

@@ -8,14 +8,13 @@
 namespace outrider::proxy::test::pipeline_driver_test {
 namespace {
 
-using PipelineDriverRealTime = PipelineDriverTest;
-
 TEST_F(PipelineDriverTest, OneTurnsRequestsLeaveInOneWriteInTheirOrder) {
     open();
+    const auto written = driver_->bytes_written();
     run_.in_event([&] {
         for (int i = 0; i < 10; ++i)
             send_request("r" + std::to_string(i));
-        EXPECT_EQ(driver_->bytes_written(), 0u) << "they wait for the end of the turn";
+        EXPECT_EQ(driver_->bytes_written(), written) << "they wait for the end of the turn";
     });
     ASSERT_TRUE(run_.until([&] { return server_->got("/r9 "); }));
     std::size_t at = 0;
@@ -31,10 +30,10 @@ TEST_F(PipelineDriverTest, OneTurnsRequestsLeaveInOneWriteInTheirOrder) {
     server_->send(all);
     ASSERT_TRUE(run_.until([&] { return all_over(); }));
     expect_nothing_astray();
-    EXPECT_EQ(driver_->pipeline().completed_pipelined(), 9u);
+    EXPECT_EQ(driver_->pipeline().completed_pipelined(), 10u) << "nine, and one of the proof";
 }
 
-// Every way to cut the bytes; chunks, HEAD and 1xx among them.
+// Every way to cut the bytes; chunks and 1xx among them.
 TEST_F(PipelineDriverTest, FragmentsNeverMoveAResponseToAnotherRequest) {
     std::mt19937 random(20261124);
     for (int round = 0; round < 60; ++round) {
@@ -86,7 +85,7 @@ TEST_F(PipelineDriverTest, AResetAfterAnyNumberOfResponsesKeepsTheseAndHandsTheR
             if (partial) all += "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nr";
             server_->send(all);
             ASSERT_TRUE(run_.until([&] {
-                const auto done = static_cast<int>(driver_->pipeline().completed());
+                const auto done = static_cast<int>(responses_after_proof());
                 return done == k && (!partial || request(static_cast<std::size_t>(k)).body == "r");
             }));
             server_->reset();
@@ -102,7 +101,6 @@ TEST_F(PipelineDriverTest, AResetAfterAnyNumberOfResponsesKeepsTheseAndHandsTheR
             }
             expect_nothing_astray();
             EXPECT_EQ(end_, k == kCount ? PipelineEnd::kIdle : PipelineEnd::kBroke);
-            EXPECT_EQ(start_alone_, k + (partial ? 1 : 0) < kCount);
         }
     }
 }
@@ -216,9 +214,10 @@ TEST_F(PipelineDriverTest, ARequestAbandonedBeforeTheWriteKeepsItsPosition) {
     expect_nothing_astray();
 }
 
-TEST_F(PipelineDriverRealTime, ASilentUpstreamTimesTheFrontOutAndFreesTheOthers) {
-    open({.read = 50ms});
+TEST_F(PipelineDriverTest, ASilentUpstreamTimesTheFrontOutAndFreesTheOthers) {
+    open({.read = 1h});
     send_requests(3);
+    pass(61min);
     ASSERT_TRUE(run_.until([&] { return gone_ && all_over(); }));
     EXPECT_EQ(request(0).heard, "timeout;");
     EXPECT_EQ(request(1).heard, "returned;");
@@ -238,23 +237,27 @@ TEST_F(PipelineDriverTest, TheIdleTimeoutSparesARequestOfTheSameTurn) {
     EXPECT_EQ(request(0).heard, "200;end;");
 }
 
-TEST_F(PipelineDriverRealTime, AnIdleOneIsClosedInTime) {
-    open({.read = 10s, .idle = 50ms});
+TEST_F(PipelineDriverTest, AnIdleOneIsClosedInTime) {
+    open({.read = 2h, .idle = 1h});
     send_requests(1);
     server_->send(response("r0"));
+    ASSERT_TRUE(run_.until([&] { return all_over(); }));
+    pass(61min);
     ASSERT_TRUE(run_.until([&] { return gone_; }));
     EXPECT_EQ(request(0).heard, "200;end;");
     EXPECT_EQ(end_, PipelineEnd::kCanceled);
 }
 
-TEST_F(PipelineDriverRealTime, ASlowClientIsBoundedAndThoseBehindGoElsewhere) {
-    open({.read = 10s, .stall = 50ms});
+TEST_F(PipelineDriverTest, ASlowClientIsBoundedAndThoseBehindGoElsewhere) {
+    open({.read = 2h, .stall = 1h});
     send_requests(3);
     request(0).at_head = [&] { request(0).stream->read_disable_response(); };
     constexpr std::size_t kSize = 4 * 1024 * 1024;
     server_->send("HTTP/1.1 200 OK\r\nContent-Length: " + std::to_string(kSize) + "\r\n\r\n" +
                   std::string(kSize, 'b') + response("r1"));
-    ASSERT_TRUE(run_.until([&] { return driver_->congested() && request(1).over() && request(2).over(); }));
+    ASSERT_TRUE(run_.until([&] { return driver_->congested(); }));
+    pass(61min);
+    EXPECT_EQ(request(2).heard, "returned;");
     EXPECT_EQ(request(1).heard, "returned;");
     EXPECT_EQ(request(0).heard, "200;");
     EXPECT_LE(request(0).body.size(), http::PipelinedConnection::kHeldMax + 2 * uv::TcpStream::kLargeRead);
@@ -307,7 +310,7 @@ TEST_F(PipelineDriverTest, ARequestSentFromAnEndCallbackQueuesLast) {
 }
 
 TEST_F(PipelineDriverTest, OneThatCannotBeOpenedGivesEachRequestTheConnectError) {
-    create(Pipeline::Start::kAlone);
+    create();
     run_.in_event([&] {
         driver_->open(uv::free_address(), {});
         send_request("r0");
@@ -322,28 +325,31 @@ TEST_F(PipelineDriverTest, OneThatCannotBeOpenedGivesEachRequestTheConnectError)
     }
 }
 
-TEST_F(PipelineDriverTest, RequestsWaitForTheConnectionAndForTheResponseToOneThatGoesAlone) {
-    create(Pipeline::Start::kAlone);
+TEST_F(PipelineDriverTest, RequestsWaitForTheConnectionAndForItsProof) {
+    create();
     run_.in_event([&] {
         driver_->open(uv::local_address(listening_), {});
         for (const char* name : {"r0", "r1", "r2"})
             send_request(name);
     });
     accept();
-    ASSERT_TRUE(run_.until([&] { return server_->got("/r0 "); }));
-    run_.settle(3);
-    EXPECT_FALSE(server_->got("/r1 "));
+    ASSERT_TRUE(run_.until([&] { return server_->got("/r1 "); }));
     server_->send(response("r0"));
+    ASSERT_TRUE(run_.until([&] { return request(0).over(); }));
+    run_.settle(3);
+    EXPECT_FALSE(server_->got("/r2 "));
+    server_->send(response("r1"));
     ASSERT_TRUE(run_.until([&] { return server_->got("/r2 "); }));
-    server_->send(response("r1") + response("r2"));
+    server_->send(response("r2"));
     ASSERT_TRUE(run_.until([&] { return all_over(); }));
     EXPECT_EQ(request(2).heard, "200;end;");
     expect_nothing_astray();
 }
 
-TEST_F(PipelineDriverRealTime, AStalledResponseKeepsTheConnectionAndThoseBehindAreReturned) {
-    open({.stall = 50ms});
+TEST_F(PipelineDriverTest, AStalledResponseKeepsTheConnectionAndThoseBehindAreReturned) {
+    open({.stall = 1h});
     send_requests(3);
+    pass(61min);
     ASSERT_TRUE(run_.until([&] { return request(1).over() && request(2).over(); }));
     EXPECT_EQ(request(0).heard, "");
     EXPECT_EQ(driver_->refusal(), Pipeline::Refusal::kEnded);
@@ -355,14 +361,40 @@ TEST_F(PipelineDriverRealTime, AStalledResponseKeepsTheConnectionAndThoseBehindA
     expect_nothing_astray();
 }
 
-TEST_F(PipelineDriverRealTime, AStalledResponseWhoseClientHasLeftClosesIt) {
-    open({.stall = 50ms});
+TEST_F(PipelineDriverTest, AStalledResponseWhoseClientHasLeftClosesIt) {
+    open({.stall = 1h});
     run_.in_event([&] {
         send_request("r0").stream->abandon();
         send_request("r1");
     });
+    ASSERT_TRUE(run_.until([&] { return server_->got("/r1 "); }));
+    pass(61min);
     ASSERT_TRUE(run_.until([&] { return gone_; }));
     EXPECT_EQ(request(1).heard, "returned;");
+}
+
+TEST_F(PipelineDriverTest, GarbageOrSilenceInTheProofReturnsTheSecondRequest) {
+    for (const std::string instead : {"<html>Bad request</html>", ""}) {
+        open_unproven({.read = 1h});
+        send_requests(2);
+        server_->send(response("r0") + instead);
+        ASSERT_TRUE(run_.until([&] { return request(0).over(); }));
+        if (instead.empty()) pass(61min);
+        ASSERT_TRUE(run_.until([&] { return gone_; }));
+        EXPECT_EQ(request(1).heard, "returned;");
+        EXPECT_EQ(end_, PipelineEnd::kProofFailed);
+    }
+}
+
+TEST_F(PipelineDriverTest, NoByteOfAResponseWithALaterRequestsIdIsDelivered) {
+    open();
+    send_requests(3);
+    server_->send(response("r0", "X-Request-Id: r0\r\n") + response("r2", "x-request-id: r2\r\n"));
+    ASSERT_TRUE(run_.until([&] { return gone_; }));
+    EXPECT_EQ(request(0).heard, "200;end;");
+    EXPECT_EQ(request(1).heard, "returned;");
+    EXPECT_EQ(request(2).heard, "returned;");
+    EXPECT_EQ(end_, PipelineEnd::kReordered);
 }
 
 // A call does this when its lease ends between getting a stream and writing to it.
@@ -370,7 +402,7 @@ TEST_F(PipelineDriverTest, ARequestAbandonedBeforeItIsWrittenTakesNoResponse) {
     open();
     TestRequest unwritten;
     run_.in_event([&] {
-        driver_->join(unwritten, false).abandon();
+        driver_->join(unwritten, RequestTag::kNone).abandon();
         send_request("r0");
         send_request("r1");
     });

@@ -26,6 +26,8 @@ async function gate(script) {
 }
 
 async function serve(request, response) {
+  const [path, query] = request.url.split('?');
+  if (path.startsWith('/item/')) return response.end(await sleep(Number(query), path));
   const script = scriptOf(request);
   const pieces = [];
   if (script.late) response.writeHead(Number(script.status)).end();

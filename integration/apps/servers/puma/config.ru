@@ -24,6 +24,11 @@ echo = lambda do |socket|
 end
 
 run(lambda do |env|
+  if env["PATH_INFO"].start_with?("/item/")
+    sleep env["QUERY_STRING"].to_i / 1000.0
+    next [200, { "Content-Length" => env["PATH_INFO"].size.to_s }, [env["PATH_INFO"]]]
+  end
+
   script = URI.decode_www_form(env["HTTP_X_SCRIPT"]).to_h
   record.call(env, script)
   next echo.call(env["rack.hijack"].call) if env["HTTP_UPGRADE"] == "websocket"

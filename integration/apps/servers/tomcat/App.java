@@ -12,6 +12,11 @@ import java.util.concurrent.locks.LockSupport;
 public class App extends HttpServlet {
     @Override
     protected void service(HttpServletRequest request, HttpServletResponse response) throws IOException {
+        if (request.getRequestURI().startsWith("/item/")) {
+            LockSupport.parkNanos(1_000_000 * Long.parseLong(request.getQueryString()));
+            response.getOutputStream().print(request.getRequestURI());
+            return;
+        }
         var script = new HashMap<String, String>();
         for (String pair : request.getHeader("X-Script").split("&"))
             script.put(pair.split("=")[0], URLDecoder.decode(pair.split("=")[1], UTF_8));

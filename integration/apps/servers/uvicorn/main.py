@@ -25,9 +25,19 @@ async def echo(receive, send):
         await send({"type": "websocket.send", "bytes": message["bytes"]})
 
 
+async def item(scope, send):
+    await asyncio.sleep(int(scope["query_string"]) / 1000)
+    body = scope["path"].encode()
+    length = (b"Content-Length", b"%d" % len(body))
+    await send({"type": "http.response.start", "status": 200, "headers": [length]})
+    await send({"type": "http.response.body", "body": body})
+
+
 async def app(scope, receive, send):
     if scope["type"] == "lifespan":
         return
+    if scope["path"].startswith("/item/"):
+        return await item(scope, send)
     script = dict(parse_qsl(dict(scope["headers"])[b"x-script"].decode()))
     body, more = b"", scope["type"] == "http" and "unread" not in script
     while more:

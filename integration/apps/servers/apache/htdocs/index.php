@@ -4,6 +4,11 @@ function gate($script) {
     while (!file_exists("../gate-{$script['id']}")) usleep(5000);
 }
 
+if (str_starts_with($_SERVER['REQUEST_URI'], '/item/')) {
+    usleep(1000 * $_SERVER['QUERY_STRING']);
+    exit(strtok($_SERVER['REQUEST_URI'], '?'));
+}
+
 parse_str($_SERVER['HTTP_X_SCRIPT'], $script);
 $seen = http_build_query([
     'id' => $script['id'], 'method' => $_SERVER['REQUEST_METHOD'], 'target' => $_SERVER['REQUEST_URI'],

@@ -26,6 +26,9 @@ def pieces(script, body):
 
 def serve(request):
     meta = request.META
+    if request.path.startswith("/item/"):
+        time.sleep(int(meta["QUERY_STRING"]) / 1000)
+        return HttpResponse(request.path)
     script = dict(parse_qsl(meta["HTTP_X_SCRIPT"]))
     # Django itself reads no chunked body.
     body = b"" if "unread" in script else meta["wsgi.input"].read()

@@ -1,0 +1,76 @@
+"""The file of docs/recipes/pipelining.md before unchanged servers. Each body names its request."""
+import concurrent.futures
+import random
+import shutil
+
+import pytest
+
+from apps.real_servers import COMMANDS, PATH, Server, replace_in_files
+from harness import clock
+from harness.recipe_text import Section
+from harness.resilience import endpoint_of
+from harness.sidecar import Sidecar, ask, route
+
+pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
+
+CLIENTS = 16
+SECONDS = 8
+(CLUSTER,) = Section("pipelining", "Turn it on").blocks
+(ECHO,) = Section("pipelining", "Echo the request's id").blocks
+JARS = ["jctools-core", *(f"netty-{name}" for name in
+                          ("buffer", "codec", "codec-http", "common", "resolver", "transport"))]
+CLASS_PATH = ":".join(f"/usr/share/java/{name}.jar" for name in JARS)
+# These servers cannot pipeline. Each row has a folder in servers/, a command, and what outrider finds.
+FAULTY = {
+    "thin": ("puma", "thin -a 127.0.0.1 -p {port} start", "the second of two"),
+    "gunicorn-asgi": ("uvicorn", "/usr/local/lib/outrider-tests/gunicorn/bin/gunicorn -k asgi "
+                      "--asgi-lifespan off --bind 127.0.0.1:{port} main:app", "the second of two"),
+    "netty": ("netty", f"java -cp {CLASS_PATH} App.java", "out of order"),
+}
+
+
+def make_server(name):
+    if name in FAULTY:
+        folder, command, _ = FAULTY[name]
+        if not shutil.which(command.split()[0], path=PATH):
+            pytest.skip(f"{name} is not installed (scripts/setup nightly)")
+        server = Server(folder, command)
+    else:
+        server = Server(name)
+    if name == "netty":
+        replace_in_files(server.directory, name, "// The test puts the recipe's line here.", ECHO)
+    if name == "nginx":
+        replace_in_files(server.directory, name, "events {}",
+                         "load_module /usr/lib/nginx/modules/ngx_http_echo_module.so; events {}")
+        replace_in_files(server.directory, name, "root htdocs;",
+                         "location /item/ { echo_sleep 0.00$args; echo -n $uri; }")
+    return server
+
+
+def read_items(sidecar, seed):
+    """Returns the path, the status and the body of each request."""
+    rng, results, end = random.Random(seed), [], clock.now() + SECONDS
+    with sidecar.client() as client:
+        while clock.now() < end:
+            path = f"/item/{seed}-{len(results)}"
+            response = ask(client, f"{path}?{rng.randrange(4)}")
+            results.append((path, response.status, response.body.decode()))
+    return results
+
+
+# With one connection, no comparison of speeds can end the pipelining before a fault shows.
+@pytest.mark.parametrize("more", ["", "connections = 1, "], ids=["recipe", "one connection"])
+@pytest.mark.parametrize("name", [*COMMANDS, *FAULTY])
+def test_each_client_gets_its_own_response(name, more, rng):
+    with make_server(name) as server:
+        text = CLUSTER.replace(":3000", f":{server.port}").replace("mode =", more + "mode =")
+        with Sidecar(route(cluster="app") + text) as sidecar, \
+                concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
+            results = sum(pool.map(read_items, [sidecar] * CLIENTS, rng.sample(range(10**6), CLIENTS)), [])
+            endpoint = endpoint_of(sidecar, server.port)
+    reason = endpoint.get("pooled_because", "")
+    print(f"{name}: {endpoint['pipelined']} of {len(results)} requests were pipelined; {reason}")
+    assert [(path, status, body) for path, status, body in results if (status, body) != (200, path)] == []
+    assert endpoint["pipelined"] > 0
+    if name in FAULTY:
+        assert FAULTY[name][2] in reason

@@ -1,0 +1,109 @@
+"""Pipelining before stand-ins for servers that discard requests, or respond out of order.
+apps/test_pipelining.py has the real ones."""
+import contextlib
+import threading
+
+import pytest
+
+from harness import clock
+from harness.pipelining import (DiscardingUpstream, PipeliningUpstream, ReorderingUpstream, counted,
+                                pipelined, prove, send_together)
+from harness.resilience import Waiting, endpoint_of
+from harness.sidecar import Sidecar, ask, request_bytes, wait_until
+
+STALL_SECONDS = 3
+
+
+@contextlib.contextmanager
+def in_front_of(upstream, **options):
+    """Yields a sidecar with one pipelined connection, while the clock stands."""
+    with upstream:
+        text = pipelined(upstream.port, connections=1, stall_timeout=f"{STALL_SECONDS}s")
+        with Sidecar(text, **options) as sidecar:
+            assert sidecar.get(method="POST").status == 200
+            with clock.stopped():
+                yield sidecar
+
+
+def why_pooled(sidecar, upstream):
+    return endpoint_of(sidecar, upstream.port).get("pooled_because", "")
+
+
+def alerts(sidecar):
+    return [alert["id"] for alert in sidecar.json("/overview")["alerts"]]
+
+
+def assert_a_discarded_request_gets_its_own_response(sidecar, upstream):
+    with send_together(sidecar, "/a", "/b") as client, Waiting(sidecar.port) as waiting:
+        assert client.response().body == b"/a"
+        later = waiting.send("/c")
+        wait_until(lambda: counted(sidecar, "pipeline_depth") == 2)
+        clock.advance(STALL_SECONDS + 1)
+        assert (client.response().body, waiting.response(later).body) == (b"/b", b"/c")
+    assert "the second of two" in why_pooled(sidecar, upstream)
+
+
+def test_no_later_response_takes_the_place_of_a_discarded_request():
+    with in_front_of(upstream := DiscardingUpstream()) as sidecar:
+        assert_a_discarded_request_gets_its_own_response(sidecar, upstream)
+
+
+def test_a_proof_does_not_outlast_a_deploy():
+    closes = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+    upstream = DiscardingUpstream(lambda _, target: closes if target == "/exit" else None, latency=0)
+    upstream.discards = False
+    with in_front_of(upstream) as sidecar:
+        for _ in range(10):
+            prove(sidecar)
+        upstream.discards = True
+        sidecar.get("/exit")
+        assert_a_discarded_request_gets_its_own_response(sidecar, upstream)
+
+
+def test_pipelining_resumes_when_the_second_request_was_only_slow():
+    gate = threading.Event()
+    upstream = PipeliningUpstream(lambda _, target: gate if target == "/slow" else None, latency=0)
+    with in_front_of(upstream) as sidecar, send_together(sidecar, "/a", "/slow") as client:
+        assert client.response().body == b"/a"
+        clock.advance(STALL_SECONDS + 1)
+        wait_until(lambda: why_pooled(sidecar, upstream))
+        gate.set()
+        assert client.response().body == b"/slow"
+        sidecar.wait_for_log("takes pipelined connections again")
+        prove(sidecar)
+        assert len(upstream.shared) == 2
+
+
+def test_a_response_out_of_order_reaches_no_client_and_ends_pipelining():
+    with in_front_of(upstream := ReorderingUpstream(), workers=2) as sidecar:
+        with send_together(sidecar, "/a", "/b") as client:
+            assert [client.response().body for _ in range(2)] == [b"/a", b"/b"]
+        before = counted(sidecar, "pipeline_requests_total")
+
+        assert sidecar.reload(pipelined(upstream.port, depth=8))[0] == 200
+        clock.advance(2 * 3600)
+        with contextlib.ExitStack() as stack:
+            assert all(ask(stack.enter_context(sidecar.client())).status == 200 for _ in range(6))
+        assert counted(sidecar, "pipeline_requests_total") == before
+        assert "out of order" in why_pooled(sidecar, upstream) and alerts(sidecar) == ["pipelining app"]
+
+        assert sidecar.reload(pipelined(upstream.port, mode="pooled"))[0] == 200
+        assert alerts(sidecar) == []
+
+
+@pytest.mark.parametrize("second_id, kept_apart", [("one", 1), ("two", 0)])
+def test_requests_with_one_id_share_no_connection(second_id, kept_apart):
+    with in_front_of(upstream := ReorderingUpstream()) as sidecar, sidecar.client() as client:
+        ask(client)
+        client.send(request_bytes("/a", fields=[("X-Request-Id", "one")])
+                    + request_bytes("/b", fields=[("X-Request-Id", second_id)]))
+        assert [client.response().body for _ in range(2)] == [b"/a", b"/b"]
+        assert endpoint_of(sidecar, upstream.port)["kept_apart"] == kept_apart
+
+
+def test_an_old_id_from_a_cache_means_nothing():
+    cached = b"HTTP/1.1 200 OK\r\nX-Request-Id: old\r\nContent-Length: 0\r\n\r\n"
+    with in_front_of(upstream := PipeliningUpstream(lambda *_: cached, latency=0)) as sidecar:
+        sidecar.get(fields=[("X-Request-Id", "old")])
+        prove(sidecar)
+        assert upstream.shared and not why_pooled(sidecar, upstream) and alerts(sidecar) == []
