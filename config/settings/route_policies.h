@@ -59,7 +59,10 @@ inline void describe(FieldVisitor& v, RetrySettings& s) {
                     "applies only to requests that are safe to repeat, so it never cuts a plain POST. It "
                     "must not be above the route's `timeout`. Set it below `timeout / attempts`, so that "
                     "there is time for all attempts, and above the time of a slow but good response. It ends "
-                    "an attempt even when `on` lacks `\"timeout\"`: then the client gets 504."});
+                    "an attempt even when `on` lacks `\"timeout\"`: then the client gets 504. "
+                    "**It harms a server that goes on with a cut attempt,** as gunicorn does: [a short pause "
+                    "can become a lasting "
+                    "outage](../explanations/resilience.md#two-options-that-can-cause-an-outage)."});
     v.list("on", conditions, parse_retry_condition, kRetryConditions,
            {.values = "the conditions below",
             .read_by_rule = true,
@@ -76,7 +79,7 @@ inline void describe(FieldVisitor& v, RetrySettings& s) {
             {.inlined = true,
              .shown = retries,
              .doc = "Limits the retries of the route. Above the budget "
-                    "nothing is retried, so retries cannot turn an overload into an outage."});
+                    "nothing is retried. Retries within the budget can still overload a busy server."});
     v.field(
         "max_body", s.max_body, {Bytes{0}, Bytes{kMiB}},
         {.doc = "The size of a body that is kept in memory for a retry. A request with a longer body is not "
@@ -167,7 +170,7 @@ struct BatchSettings {
     bool atomic = false;
     std::uint32_t max_items = 100;
     Bytes max_bytes{1024 * 1024};
-    std::uint32_t max_in_flight = 1;
+    std::optional<std::uint32_t> max_in_flight{};
     Duration linger{};
 
     // Returns whether a combined call has the same format as one client's request. If so, a request that
@@ -232,14 +235,16 @@ inline void describe(FieldVisitor& v, BatchSettings& s) {
         "max_items", s.max_items, {1, 10'000},
         {.doc = "The most items in a call: requests, or lines, or elements of `items`. A request with more "
                 "goes alone."});
-    v.field(
-        "max_bytes", s.max_bytes, {Bytes{kKiB}, Bytes{16 * kMiB}},
-        {.doc = "The largest body of a call. A larger request goes alone; with `json-array`, `ndjson` and "
-                "`json-rpc` it gets 413."});
-    v.field(
-        "max_in_flight", s.max_in_flight, {1, 1024},
-        {.doc = "How many calls run at once at each usable endpoint, for each set of requests that may share "
-                "a call. Raise it for a server that works on several calls at once; calls become smaller."});
+    v.field("max_bytes", s.max_bytes, {Bytes{kKiB}, Bytes{16 * kMiB}},
+            {.doc = "The largest body of a call. A larger request goes alone; with `json-array` and `ndjson` "
+                    "it gets 413."});
+    v.optional_field(
+        "max_in_flight", s.max_in_flight,
+        {.unset = "unset: 1, but [up to 4](batching.md#when-a-call-leaves) beside a slow or refused call",
+         .doc = "A hard limit on the calls at each usable endpoint, for each set of requests that may share "
+                "a call. With 1, a slow call stops all others. With more, calls become smaller, and their "
+                "rows can deadlock."},
+        Range<std::uint32_t>{1, 1024});
     v.field("linger", s.linger, {0s, 1s},
             {.doc = "A request waits this long for others, unless its call is full. This makes calls larger, "
                     "but every client waits longer."});

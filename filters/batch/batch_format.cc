@@ -318,6 +318,7 @@ Result<BatchSplitter::Parts> BatchSplitter::split_rpc(std::string_view held,
     if (!held.empty() || !none_expected) {
         const auto element = json_->parse(held);
         if (!element) return Error{"the batch response cannot be read: " + json_->error()};
+        if (items.size() == 1 && take_response(*element, held, items, parts.parts)) return parts;
         dom::array array;
         if (element->get(array) != simdjson::SUCCESS) return Error{"the batch response is not an array"};
         JsonSlices slices(held);

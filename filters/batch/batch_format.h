@@ -41,6 +41,7 @@
 //   * A request without id is a notification and has no response. It is part of the call, and its client gets
 //     204 when the call succeeds. If all members are notifications, the response may be empty.
 //   * An error object with a member's id affects only that member.
+//   * The response to a list of one may be a bare object with that member's id, as MCP's servers send.
 //
 // Errors in a response affect
 //   * the whole call (split() fails): larger than response_bytes_max; not JSON, too deep, not an array

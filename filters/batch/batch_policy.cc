@@ -30,6 +30,10 @@ std::size_t divide_up(std::size_t members, std::size_t calls) {
     return (members + calls - 1) / calls;
 }
 
+std::size_t subtract_or_zero(std::size_t from, std::size_t amount) {
+    return from - std::min(from, amount);
+}
+
 }  // namespace
 
 bool BatchQueue::arrive(const Member& member, Instant now) {
@@ -68,6 +72,31 @@ void BatchQueue::cancel_request(MemberId id) {
     std::erase_if(waiting_, [id](const Waiting& one) { return one.member.id == id; });
 }
 
+Duration BatchQueue::longest_wait(Instant now) const {
+    const auto oldest = std::ranges::find(waiting_, std::uint64_t{0}, &Waiting::half);
+    return oldest == waiting_.end() ? Duration(0) : now - oldest->since;
+}
+
+std::size_t BatchQueue::free_calls() const {
+    const std::size_t running = subtract_or_zero(calls_.size(), endpoints_.stranded_calls);
+    const std::size_t cap = endpoints_.usable * limits_.in_flight_max.value_or(kCallsMax);
+    const std::size_t below_cap = subtract_or_zero(cap, running);
+    if (limits_.in_flight_max || waiting_.front().half != 0) return below_cap;
+
+    const auto counts = [](const Call& call) { return call.slow_at.has_value(); };
+    const auto counted = std::min(running, static_cast<std::size_t>(std::ranges::count_if(calls_, counts)));
+    return std::min(below_cap, subtract_or_zero(usual_calls(), counted));
+}
+
+std::optional<Instant> BatchQueue::next_slow_call() const {
+    if (limits_.in_flight_max) return std::nullopt;
+    std::optional<Instant> first;
+    for (const Call& call : calls_) {
+        if (call.slow_at && (!first || *call.slow_at < *first)) first = call.slow_at;
+    }
+    return first;
+}
+
 bool BatchQueue::full() const {
     if (waiting_.front().half != 0 || waiting_.size() >= limits_.waiting_max) return true;
     std::size_t items = 0;
@@ -81,18 +110,20 @@ bool BatchQueue::full() const {
 
 std::size_t BatchQueue::wanted_size() const {
     if (crowd_ < kCrowdMin || crowd_ <= members_in_flight_) return 1;
-    const std::size_t calls = last_finished_ < quick_until_ ? 2 : std::max<std::size_t>(2, calls_max());
+    const std::size_t calls = last_finished_ < quick_until_ ? 2 : std::max<std::size_t>(2, usual_calls());
     return std::min({kWantedSizeMax, crowd_ / calls, crowd_ - members_in_flight_});
 }
 
 std::size_t BatchQueue::even_size() const {
-    const std::size_t free_endpoints = std::min(endpoints_.usable, calls_max() - calls_in_flight_);
+    const std::size_t free_endpoints = std::min(endpoints_.usable, free_calls());
     return std::min(divide_up(waiting_.size(), free_endpoints), divide_up(present(), endpoints_.usable));
 }
 
 std::optional<Instant> BatchQueue::next_deadline() const {
     if (present() == 0 && concurrent_) return last_finished_ + kCrowdIdleMax;
-    if (!may_send() || full()) return std::nullopt;
+    if (waiting_.empty()) return std::nullopt;
+    if (!may_send()) return next_slow_call();
+    if (full()) return std::nullopt;
     if (limits_.linger != Duration(0)) return waiting_.front().since + limits_.linger;
     if (!ready_since_ || *ready_since_ < suspended_until_ || waiting_.size() >= wanted_size())
         return std::nullopt;
@@ -101,6 +132,10 @@ std::optional<Instant> BatchQueue::next_deadline() const {
 }
 
 std::vector<MemberId> BatchQueue::next(Instant now) {
+    for (Call& call : calls_) {
+        if (call.slow_at && *call.slow_at <= now) call.slow_at.reset();
+    }
+
     ready_since_ = may_send() ? std::optional(ready_since_.value_or(now)) : std::nullopt;
     const std::optional<Instant> deadline = next_deadline();
     if (now < deadline.value_or(now)) return {};
@@ -109,7 +144,7 @@ std::vector<MemberId> BatchQueue::next(Instant now) {
 
     ready_since_.reset();
     update_suspension(/*waited=*/deadline.has_value(), now);
-    return take_call();
+    return take_call(now);
 }
 
 void BatchQueue::update_suspension(bool waited, Instant now) {
@@ -123,7 +158,7 @@ void BatchQueue::update_suspension(bool waited, Instant now) {
     }
 }
 
-std::vector<MemberId> BatchQueue::take_call() {
+std::vector<MemberId> BatchQueue::take_call(Instant now) {
     const std::size_t size = std::max(wanted_size(), even_size());
     std::vector<MemberId> call;
     std::size_t items = 0;
@@ -138,14 +173,23 @@ std::vector<MemberId> BatchQueue::take_call() {
         waiting_.pop_front();
     }
 
-    ++calls_in_flight_;
+    binding_limit_ = Limit::kInFlight;
+    if (bytes > limits_.bytes_max.value) binding_limit_ = Limit::kBytes;
+    if (items > limits_.items_max) binding_limit_ = Limit::kItems;
+
+    calls_.push_back({.began = now, .slow_at = now + std::max(kSlowMin, kSlowFactor * last_duration_)});
     members_in_flight_ += call.size();
     return call;
 }
 
 void BatchQueue::finished(std::size_t members, Instant began, Instant now) {
-    require(calls_in_flight_ != 0, "a batch call must end exactly once");
-    --calls_in_flight_;
+    const auto call = std::ranges::find(calls_, began, &Call::began);
+    require(call != calls_.end(), "a batch call must end exactly once");
+    calls_.erase(call);
+    if (began >= last_began_) {
+        last_began_ = began;
+        last_duration_ = now - began;
+    }
     members_in_flight_ -= members;
     last_finished_ = now;
     if (now - began < kQuickMember * static_cast<int>(members)) quick_until_ = now + std::chrono::seconds(1);

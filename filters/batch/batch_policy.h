@@ -1,9 +1,14 @@
 // Decides when waiting requests are sent together in one upstream call. Each such request is a member. The
 // queue reads no clock: the caller owns the requests and the calls, and arms one timer for next_deadline().
 //
-// While an endpoint has fewer than in_flight_max calls, a request is sent at once, so a lone client never
-// waits. Otherwise the next call fills, so the batch size follows the load. Waiting members are spread over
-// the free endpoints. With `linger`, a call is sent when it is full, or `linger` after its first member came.
+// While an endpoint is free, a request is sent at once, so a lone client never waits. Otherwise the next call
+// fills, so the batch size follows the load. Waiting members are spread over the free endpoints. With
+// `linger`, a call is sent when it is full, or `linger` after its first member came.
+//
+// An endpoint is free while it has fewer than in_flight_max calls. Without that limit it gets one call at a
+// time, because concurrent calls are smaller, and their rows can deadlock. Two exceptions then keep one
+// member from stopping all others: a slow call no longer counts, and the halves of a refused call do not
+// wait.
 //
 // If a client library is slower than its server, each request finds a free endpoint, and no batch ever forms.
 // Such a library handles its responses in order. So when one connection sends its next request, the
@@ -22,7 +27,7 @@
 //   * A call has at least one member, at most items_max items, and at most bytes_max bytes. The caller's byte
 //     counts include the format's overhead.
 //   * No member arrives while waiting_max members wait.
-//   * No call begins while the usable endpoints have in_flight_max calls each.
+//   * No call begins while the usable endpoints have in_flight_max calls each, or else kCallsMax.
 //
 // This code is pure: it reads no clock and touches no socket.
 #pragma once
@@ -48,7 +53,7 @@ struct BatchLimits {
     std::size_t items_max = 100;
     Bytes bytes_max{1 << 20};
     Duration linger{};
-    std::size_t in_flight_max = 1;
+    std::optional<std::size_t> in_flight_max{};
     std::size_t waiting_max = 1024;
 };
 
@@ -57,7 +62,16 @@ class BatchQueue {
     // A call waits this long for the next member of a crowd.
     static constexpr Duration kPatience = std::chrono::milliseconds(10);
 
-    explicit BatchQueue(BatchLimits limits) : limits_(limits) {}
+    // A call is slow once it has run for kSlowMin, and kSlowFactor times as long as the last call.
+    static constexpr Duration kSlowMin = std::chrono::milliseconds(100);
+    static constexpr int kSlowFactor = 4;
+
+    // Without in_flight_max, this bounds the calls at each endpoint, including slow calls and halves.
+    static constexpr std::size_t kCallsMax = 4;
+
+    // `last_duration` comes from an earlier queue of the route, because an idle queue is deleted.
+    explicit BatchQueue(BatchLimits limits, Duration last_duration = {})
+        : limits_(limits), last_duration_(last_duration) {}
 
     struct Member {
         MemberId id{};
@@ -91,18 +105,29 @@ class BatchQueue {
     // after an arrival, after a call has ended, and at next_deadline().
     std::vector<MemberId> next(Instant now);
 
-    // Returns when a call stops waiting for more members, or when an empty queue may forget its crowd.
-    // Returns nothing if no timer is needed.
+    // Returns when a call stops waiting for more members or for a slow call, or when an empty queue may
+    // forget its crowd. Returns nothing if no timer is needed.
     std::optional<Instant> next_deadline() const;
 
     // Must be called exactly once for each call, when it ends. `members` is the size of the call as next()
-    // returned it, and `began` is when the call was sent.
+    // returned it, and `began` is the time that next() was given.
     void finished(std::size_t members, Instant began, Instant now);
 
     // Records that a member's response went to `connection`, which may soon send another request.
     void responded(const void* connection, Instant now);
 
     std::size_t waiting() const { return waiting_.size(); }
+
+    // Returns how long the newest of the finished calls took. So a slow call that others have overtaken does
+    // not become the measure.
+    Duration last_duration() const { return last_duration_; }
+
+    // Returns for how long the oldest member has waited for its first call.
+    Duration longest_wait(Instant now) const;
+
+    // Names the limit that keeps members waiting: the one that filled the last call, or else kInFlight.
+    enum class Limit : std::uint8_t { kInFlight, kItems, kBytes };
+    Limit binding_limit() const { return binding_limit_; }
 
   private:
     struct Waiting {
@@ -113,10 +138,22 @@ class BatchQueue {
         std::uint64_t half = 0;
     };
 
-    std::size_t calls_max() const {
-        return endpoints_.usable * limits_.in_flight_max + endpoints_.stranded_calls;
-    }
-    bool may_send() const { return !waiting_.empty() && calls_in_flight_ < calls_max(); }
+    struct Call {
+        Instant began{};
+
+        // The call counts until this time. next() then removes the value.
+        std::optional<Instant> slow_at{};
+    };
+
+    // Returns how many calls run at once while none is slow or refused.
+    std::size_t usual_calls() const { return endpoints_.usable * limits_.in_flight_max.value_or(1); }
+
+    // Returns how many calls may begin now. The queue must not be empty.
+    std::size_t free_calls() const;
+    bool may_send() const { return !waiting_.empty() && free_calls() != 0; }
+
+    // Returns when the next call in flight becomes slow, if one can.
+    std::optional<Instant> next_slow_call() const;
 
     // Counts the members that wait or are in flight.
     std::size_t present() const { return waiting_.size() + members_in_flight_; }
@@ -138,11 +175,11 @@ class BatchQueue {
     void update_suspension(bool waited, Instant now);
 
     // Removes the members of one call from the front of the queue, and counts them as in flight.
-    std::vector<MemberId> take_call();
+    std::vector<MemberId> take_call(Instant now);
 
     const BatchLimits limits_;
     std::deque<Waiting> waiting_;
-    std::size_t calls_in_flight_ = 0;
+    std::vector<Call> calls_;  // in flight
     std::size_t members_in_flight_ = 0;
 
     // Holds the highest Waiting::half that was assigned.
@@ -167,6 +204,11 @@ class BatchQueue {
     Instant suspended_until_{};
 
     Instant last_finished_{};
+    Limit binding_limit_ = Limit::kInFlight;
+
+    // These two describe the newest of the finished calls.
+    Instant last_began_{};
+    Duration last_duration_;
 
     // Until this time the server counts as quick; see kQuickMember in batch_policy.cc.
     Instant quick_until_{};

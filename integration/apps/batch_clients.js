@@ -6,10 +6,20 @@ const TEXTS = 97;
 const [server, directPort] = process.argv.slice(2);
 
 // Each function returns a sender for numbered items. A sender returns false for a wrong result.
-const connect = {
-  clickhouse(url) {
-    const client = require('@clickhouse/client').createClient({url});
+const clients = {
+  clickhouse(url, options = {}) {
+    const client = require('@clickhouse/client').createClient({url, ...options});
     return id => client.insert({table: 'events', values: [{id, name: 'click'}], format: 'JSONEachRow'});
+  },
+  'clickhouse-shop': url => clients.clickhouse(url, {database: 'shop'}),
+  'influxdb-v2'(url) {
+    const {InfluxDB, Point} = require('@influxdata/influxdb-client');
+    const client = new InfluxDB({url, token: 'none'});
+    return value => {
+      const writer = client.getWriteApi('shop', 'metrics');
+      writer.writePoint(new Point('load').floatField('value', value));
+      return writer.close();
+    };
   },
   influxdb(url) {
     const client = new (require('influx').InfluxDB)(`${url}/metrics`);
@@ -26,7 +36,8 @@ const connect = {
         expected[number % TEXTS].embedding.every((value, i) => Math.abs(value - data[0].embedding[i]) < 1e-3);
     };
   },
-}[server];
+};
+const connect = clients[server];
 
 async function run(send, seconds, count) {
   const began = performance.now(), elapsed = () => (performance.now() - began) / 1000;

@@ -44,6 +44,7 @@ class Server:
     name = ""
     program = ""
     package = ""  # its client in npm
+    client = ""  # in batch_clients.js; empty: the name
     default_port = 0  # as in the recipe
     health = "/health"
     target = ""
@@ -75,8 +76,8 @@ class Server:
         return re.sub(r"127\.0\.0\.1:(\d+)", lambda found: f"127.0.0.1:{ports[int(found[1])]}", block)
 
     def client_command(self):
-        return ["env", f"NODE_PATH={NODE_MODULES}", "node", str(HERE / "batch_clients.js"), self.name,
-                str(self.port)]
+        return ["env", f"NODE_PATH={NODE_MODULES}", "node", str(HERE / "batch_clients.js"),
+                self.client or self.name, str(self.port)]
 
     def item(self, number):
         """Returns the body of a request with one item."""
@@ -143,6 +144,17 @@ class ClickHouse(Server):
         return [int(line) for line in self.call("/", "SELECT id FROM events ORDER BY id").split()]
 
 
+class ClickHouseWithDatabase(ClickHouse):
+    client = "clickhouse-shop"
+
+    def prepare(self):
+        super().call("/", "CREATE DATABASE IF NOT EXISTS shop")
+        super().prepare()
+
+    def call(self, target, body=None):
+        return super().call(target + "?database=shop", body)
+
+
 class InfluxDB(Server):
     name = "influxdb"
     program = "influxd"
@@ -207,6 +219,15 @@ class VictoriaMetrics(Server):
         self.call("/internal/force_flush")
         lines = self.call("/api/v1/export?match[]=load_value").splitlines()
         return sorted(int(value) for line in lines for value in json.loads(line)["values"])
+
+
+class InfluxDBVersion2(VictoriaMetrics):
+    """Runs InfluxDB's recipe. Debian's InfluxDB lacks /api/v2/write, which VictoriaMetrics serves."""
+
+    name = InfluxDB.name
+    default_port = InfluxDB.default_port
+    package = "@influxdata/influxdb-client"
+    client = "influxdb-v2"
 
 
 class MLflow(Server):

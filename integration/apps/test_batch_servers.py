@@ -11,8 +11,8 @@ import time
 
 import pytest
 
-from apps.batch_servers import (MODELS, START_SECONDS, ClickHouse, Embeddings, InfluxDB, MLflow,
-                                VictoriaMetrics, send)
+from apps.batch_servers import (MODELS, START_SECONDS, ClickHouse, ClickHouseWithDatabase, Embeddings,
+                                InfluxDB, InfluxDBVersion2, MLflow, VictoriaMetrics, send)
 from harness import Process, free_port, node_environment, not_applicable
 from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, wait_until
@@ -51,7 +51,8 @@ def servers():
 
     def get(kind):
         if not kind.installed():
-            if kind is ClickHouse and "bookworm" not in pathlib.Path("/etc/os-release").read_text():
+            is_debian_12 = "bookworm" in pathlib.Path("/etc/os-release").read_text()
+            if issubclass(kind, ClickHouse) and not is_debian_12:
                 pytest.skip(not_applicable("only Debian 12 has ClickHouse"))
             pytest.skip(f"{kind.program} is not installed (scripts/setup nightly)")
         if kind not in started:
@@ -160,16 +161,17 @@ def test_many_clients_share_calls_and_each_item_counts_once(servers, kind, repor
         assert server.points_received() - before == len(responses)
 
 
-@pytest.mark.parametrize("kind", [ClickHouse, InfluxDB, Embeddings], ids=name)
+@pytest.mark.parametrize("kind", [ClickHouse, ClickHouseWithDatabase, InfluxDB, InfluxDBVersion2, Embeddings])
 def test_the_official_client_in_its_simplest_form_shares_calls(servers, kind):
     server, count = servers(kind), 640
     with Front(server) as front:
         run = json.loads(subprocess.check_output(
             server.client_command(), input=json.dumps({"port": front.port, "count": count}), text=True,
-            env=node_environment(kind.package, "bench"), timeout=120))
+            env=node_environment(kind.package, "nightly"), timeout=120))
         assert (run["failed"], run["wrong"]) == ([], 0), run
-        assert front.json("/routes")["routes"][0]["batch"]["shared"] > count / 2
-    if kind in STORES:
+        routes = front.json("/routes")["routes"]
+        assert sum(one["batch"]["shared"] for one in routes if "batch" in one) > count / 2
+    if kind is not Embeddings:
         assert_stored_once(server, range(count))
 
 

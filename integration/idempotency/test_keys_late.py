@@ -274,7 +274,7 @@ def test_a_proxys_timeout_releases_no_key_that_the_upstream_did_not_get(serve):
 
 # ---- batches -----------------------------------------------------------------------------------------------
 
-BATCH = {"format": "json-array", "path": "/bulk", "atomic": True}
+BATCH = {"format": "json-array", "path": "/bulk", "atomic": True, "max_in_flight": 1}
 JSON = [("Content-Type", "application/json")]
 
 

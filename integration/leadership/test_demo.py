@@ -168,7 +168,7 @@ def test_an_interrupted_tour_does_not_pass(tmp_path):
     ("keys", 'window       = "24h"', 'windo = "24h"', "sidecar exited with code 1"),
     ("restart", 'hold        = "60s"', 'hold = "0s"', "failed instead of waiting"),
     ("health", 'balance   = "round-robin"', "panic_percent = 100", "in spite of heartbeats"),
-    ("batch", "max_items     = 100", "max_items = 2", "batching saved too few calls"),
+    ("batch", "max_items = 100", "max_items = 2", "batching saved too few calls"),
     ("batch", "depth         = 64", "depth = 1", "pipelining saved too few connections"),
     ("leader", 'leader_guard = "ledger"', "", "payments failed"),
     # The scene waits a minute for gossip.

@@ -52,7 +52,8 @@ class Node(Sidecar):
         for name, kind in ROUTES:
             batch = {"format": name, **FORMATS[name], "atomic": kind == "atomic",
                      "max_items": pick([3, 8, 100, 100]), "max_bytes": pick(["1KiB", "1MiB", "1MiB"]),
-                     "max_in_flight": pick([1, 1, 1, 2]), "linger": pick(["0s", "0s", "30ms"]),
+                     "linger": pick(["0s", "0s", "30ms"]),
+                     **pick([{}, {}, {"max_in_flight": 1}, {"max_in_flight": 2}]),
                      **pick([{}, {"path": f"/{name}/{kind}/bulk"}])}
             text += route(f"{name}-{kind}", match={"path_prefix": f"/{name}/{kind}"}, safe=kind == "safe",
                           cluster=pick(["http1", "http2"]), timeout=pick(["400ms", "2s"]), batch=batch,

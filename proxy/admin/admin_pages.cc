@@ -139,12 +139,25 @@ Json sizes_json(const RouteEntry& route) {
     return out;
 }
 
+// Returns the mean of one of the route's histograms in milliseconds, or null before the first call.
+Json mean_call_ms(const RouteEntry& route, Histogram* BatchMetrics::* durations) {
+    Duration sum{};
+    std::uint64_t calls = 0;
+    for (const BatchMetrics& cell : route.batch) {
+        sum += Duration((cell.*durations)->sum());
+        calls += (cell.*durations)->count();
+    }
+    return calls == 0 ? Json() : Json(1000 * seconds_of(sum) / static_cast<double>(calls));
+}
+
 Json batch_json(const RouteEntry& route) {
     std::uint64_t requests = 0;
     std::uint64_t calls = 0;
+    std::uint64_t lone_calls = 0;
     std::int64_t waiting = 0;
     std::array<std::uint64_t, std::size(filters::kBatchOutcomes)> outcomes{};
     for (const BatchMetrics& cell : route.batch) {
+        lone_calls += cell.size->bucket(0);
         requests += cell.size->sum();
         calls += cell.size->count();
         waiting += cell.waiting->value();
@@ -162,6 +175,11 @@ Json batch_json(const RouteEntry& route) {
     if (out["alone"] != 0) out["alone_reason"] = filters::kBatchOutcomes[commonest].reason;
     if (!route.settings->batch->path.empty()) out["path"] = route.settings->batch->path;
     if (calls != 0) out["mean_size"] = static_cast<double>(requests) / static_cast<double>(calls);
+    if (calls > lone_calls && requests > lone_calls)
+        out["shared_call_size"] =
+            static_cast<double>(requests - lone_calls) / static_cast<double>(calls - lone_calls);
+    out["lone_call_ms"] = mean_call_ms(route, &BatchMetrics::lone_duration);
+    out["shared_call_ms"] = mean_call_ms(route, &BatchMetrics::shared_duration);
     return out;
 }
 

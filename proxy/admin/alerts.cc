@@ -69,6 +69,23 @@ void check_endpoints(std::vector<Alert>& out, const Snapshot& snapshot, const st
     if (!expected && (usable != statuses.size() || statuses.empty())) out.push_back(std::move(endpoints));
 }
 
+void check_pipelining(std::vector<Alert>& out, const config::ClusterSettings& cluster,
+                      const std::vector<EndpointStatus>& statuses) {
+    if (cluster.channel.mode != config::ChannelMode::kPipelined) return;
+    std::vector<std::string> details;
+    for (const EndpointStatus& status : statuses) {
+        if (status.reorders && details.size() < kDetailsMax)
+            details.push_back(status.id + " takes pooled connections until this sidecar restarts.");
+    }
+    if (details.empty()) return;
+    out.push_back(
+        {.id = "pipelining " + cluster.name,
+         .what = "Cluster " + cluster.name + ": an endpoint responded to pipelined requests out of order",
+         .action = "Set channel.mode = \"pooled\". Outrider withheld that response, but a response "
+                   "without X-Request-Id would reach the wrong client.",
+         .details = std::move(details)});
+}
+
 void check_discovery(std::vector<Alert>& out, const Discovery& discovery,
                      const config::ClusterSettings& cluster) {
     const std::string& name = cluster.name;
@@ -142,6 +159,16 @@ void check_listener(std::vector<Alert>& out, const ListenerEntry& listener, Wall
                    .failing = false,
                    .what = "Listener " + name + " drops X-Forwarded-For and X-Forwarded-Proto from " + *peer,
                    .action = std::string(kDroppedForwarding.advice)});
+}
+
+void check_batch_queue(std::vector<Alert>& out, const RouteEntry& route, WallTime now) {
+    if (route.batch.empty()) return;
+    const std::optional<std::string> why = route.batch.front().backlog->recent_detail(now);
+    if (!why) return;
+    const std::string& name = route.settings->name;
+    out.push_back({.id = "traffic queue " + name,
+                   .what = "Route " + name + ": requests waited in outrider's own queue, because " + *why,
+                   .action = std::string(kBatchBacklog.advice)});
 }
 
 void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) {
@@ -373,6 +400,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
     for (const ClusterEntry& cluster : server.snapshot().clusters) {
         const std::vector<EndpointStatus> statuses = cluster.health->statuses();
         check_endpoints(out, server.snapshot(), cluster.settings->name, statuses);
+        check_pipelining(out, *cluster.settings, statuses);
         check_discovery(out, server.discovery(), *cluster.settings);
         check_waiting(out, cluster, server.pauses().current(), statuses);
     }
@@ -381,8 +409,10 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
         add_position_alerts(out, group);
     for (const ListenerEntry& listener : server.snapshot().listeners) {
         check_listener(out, listener, now);
-        for (const RouteEntry& route : listener.routes)
+        for (const RouteEntry& route : listener.routes) {
             check_keys(out, route, now);
+            check_batch_queue(out, route, now);
+        }
     }
     for (const Leadership::View& group : server.leadership().view())
         add_token_alert(out, group);

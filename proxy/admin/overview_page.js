@@ -265,13 +265,17 @@ function peers() {
 
 function extras() {
   const batches = data.routes.filter(r => r.batch);
+  const loneCall = b => b.lone_call_ms === null ? '' : latency(b.lone_call_ms * 1e3);
+  const sharedCall = b => b.shared_call_ms === null ? '' : `${latency(b.shared_call_ms * 1e3)} for ${Math.round(b.shared_call_size)} requests`;
   const part = (title, ...rest) => [h('h2', {}, title), h('div', {class: 'card plain'}, table(...rest))];
   const pipelines = data.clusters.flatMap(c => c.endpoints.filter(e => 'pipelined' in e).slice(0, 20).map(e => [
     [c.name, ' ', h('span', {class: 'soft'}, e.endpoint), e.pooled_because ? h('small', {}, 'pooled, because ' + e.pooled_because) : null],
     share(e.pipelined, e.requests), share(e.kept_apart, e.requests), latency(e.wait_behind_others_ms * 1e3)]));
   return [
-    batches.length ? part('Batches', [['Route', 't'], ['Calls', ''], ['Waiting', ''], ['Shared a call', ''], ['Went alone', ''], ['Commonest reason', 't']],
-      batches.map(r => [r.name, count(r.batch.calls), count(r.batch.waiting), count(r.batch.shared), count(r.batch.alone), r.batch.alone_reason || ''])) : null,
+    batches.length ? part('Batches', [['Route', 't'], ['Calls', ''], ['Waiting', ''], ['Shared a call', ''], ['Went alone', ''],
+      ['Mean lone call', 'wide'], ['Mean shared call', 'wide'], ['Commonest reason', 't']],
+      batches.map(r => [r.name, count(r.batch.calls), count(r.batch.waiting), count(r.batch.shared), count(r.batch.alone),
+        loneCall(r.batch), sharedCall(r.batch), r.batch.alone_reason || ''])) : null,
     pipelines.length ? part('Pipelining', [['Endpoint', 't'], ['Pipelined', ''], ['Pooled to keep users apart', 'wide'], ['Mean wait behind others', '']], pipelines) : null,
   ];
 }

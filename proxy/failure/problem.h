@@ -66,6 +66,7 @@ enum class Failure : std::uint8_t {
     kBatchMember,  // body in the wrong format
     kBatchMemberTooLarge,
     kBatchFull,      // the queue is full
+    kBatchTimeout,   // mostly spent in the queue
     kBatchResponse,  // the response cannot be split
     kBatchRefused,   // perhaps stored in part
     // Idempotency keys:

@@ -41,11 +41,8 @@ Instant deadline_of_part(const Request& request) {
 }  // namespace
 
 BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<Part* const> parts,
-                         filters::BatchOutcome outcome)
-    : layer_(layer),
-      group_(group),
-      began_(layer->worker_.loop().now()),
-      queued_size_(group ? parts.size() : 0) {
+                         filters::BatchOutcome outcome, Instant began)
+    : layer_(layer), group_(group), began_(began), queued_size_(group ? parts.size() : 0) {
     slots_.reserve(parts.size());
     for (Part* const part : parts) {
         part->enter(*this, outcome);
@@ -244,6 +241,7 @@ void BatchLayer::Batch::on_overdue(const Failed& failed) {
 void BatchLayer::Batch::unblock_queue() {
     if (queued_size_ == 0) return;
     group_->queue.finished(queued_size_, began_, layer_->worker_.loop().now());
+    layer_->last_duration_ = group_->queue.last_duration();
     queued_size_ = 0;
     std::erase(group_->calls, &request_->endpoint);
     group_->set_stalled(false);
@@ -343,6 +341,10 @@ void BatchLayer::Batch::on_failed(const Failed& failed) {
 
 void BatchLayer::Batch::on_end(std::span<const http::Field> trailers) {
     end_call();
+    const BatchMetrics& metrics = layer_->metrics_;
+    Histogram* const durations = slots_.size() == 1 ? metrics.lone_duration : metrics.shared_duration;
+    durations->observe(layer_->worker_.loop().now() - began_);
+
     if (passes_through()) {
         check_lone_response();
         only_part().end_response(trailers);

@@ -17,6 +17,17 @@ namespace {
 // No event tells a queue that a further endpoint has become usable.
 constexpr Duration kEndpointsCheckInterval = std::chrono::milliseconds(100);
 
+// A shorter wait raises no alert: it is normal before a server that flushes once a second.
+constexpr Duration kBacklogWait = std::chrono::seconds(2);
+
+std::string describe_limit(filters::BatchQueue::Limit limit, const config::BatchSettings& settings) {
+    using enum filters::BatchQueue::Limit;
+    if (limit == kItems) return fmt::format("calls are full at batch.max_items = {}", settings.max_items);
+    if (limit == kBytes)
+        return fmt::format("calls are full at batch.max_bytes = {} bytes", settings.max_bytes.value);
+    return "earlier calls are slow, and batch.max_in_flight allows no further one";
+}
+
 // Returns a timestamp in nanoseconds, whose microsecond no other request of this process gets. The last three
 // digits are random, to keep sidecars apart.
 std::int64_t distinct_unix_nanos(WorkerContext& worker) {
@@ -76,11 +87,13 @@ BatchOutcome BatchLayer::proof_of(std::uint64_t target) const {
 Ref<BatchLayer::Group> BatchLayer::group_for(std::string key) {
     if (const auto found = groups_.find(key); found != groups_.end()) return found->second;
     if (groups_.size() >= kGroupsMax) return {};
-    Ref<Group> group(new Group(std::move(key), {.items_max = settings_.max_items,
-                                                .bytes_max = settings_.max_bytes,
-                                                .linger = settings_.linger,
-                                                .in_flight_max = settings_.max_in_flight,
-                                                .waiting_max = kWaitingMax}));
+    Ref<Group> group(new Group(std::move(key),
+                               {.items_max = settings_.max_items,
+                                .bytes_max = settings_.max_bytes,
+                                .linger = settings_.linger,
+                                .in_flight_max = settings_.max_in_flight,
+                                .waiting_max = kWaitingMax},
+                               last_duration_));
     group->key_charge.set(worker_.budget(), group->key.capacity());
     groups_.emplace(group->key, group);
     return group;
@@ -168,16 +181,27 @@ void BatchLayer::send_from(const Ref<Group>& group) {
             parts.push_back(group->waiting.extract(id).mapped());
         const BatchOutcome alone = groups_.size() > 1 ? BatchOutcome::kDiffers : BatchOutcome::kLone;
         const BatchOutcome outcome = ids.size() > 1 ? BatchOutcome::kShared : alone;
-        auto* const batch = new Batch(Ref<BatchLayer>(this), group, parts, outcome);
+        auto* const batch = new Batch(Ref<BatchLayer>(this), group, parts, outcome, now);
         batch->begin();
     }
 
-    if (const std::optional<Instant> due = queue.next_deadline(); due || queue.waiting() != 0) {
-        worker_.loop().timers().schedule(*this,
-                                         std::min(deadline(), due.value_or(now + kEndpointsCheckInterval)));
+    Instant due = queue.next_deadline().value_or(Instant::max());
+    if (queue.waiting() != 0) {
+        due = std::min(due, now + kEndpointsCheckInterval);
+        report_backlog(*group);
+    }
+    if (due != Instant::max()) {
+        worker_.loop().timers().schedule(*this, std::min(deadline(), due));
     } else if (!group->changed && group->batches == 0) {
         groups_.erase(group->key);
     }
+}
+
+// A stalled group waits for its cluster, which has its own alerts.
+void BatchLayer::report_backlog(const Group& group) const {
+    if (group.stalled || group.queue.longest_wait(worker_.loop().now()) < kBacklogWait) return;
+    metrics_.backlog->record(group.waiting.begin()->second->request->route->settings->name,
+                             describe_limit(group.queue.binding_limit(), settings_), worker_.loop().wall());
 }
 
 // ---- a part -----------------------------------------------------------------------------------------------
@@ -194,7 +218,9 @@ filters::BatchQueue::Member BatchLayer::Part::member() const {
 }
 
 void BatchLayer::Part::on_body_refused(bool too_large) {
-    if (layer_->settings_.keeps_format() || !content_encoding().empty()) {
+    // A JSON-RPC server takes single requests too.
+    const bool is_large_rpc = too_large && layer_->settings_.format == BatchFormat::kJsonRpc;
+    if (layer_->settings_.keeps_format() || is_large_rpc || !content_encoding().empty()) {
         send_alone(too_large ? BatchOutcome::kTooLarge : BatchOutcome::kFull);
         return;
     }
@@ -276,7 +302,7 @@ bool BatchLayer::Part::charge_item() {
 
 void BatchLayer::Part::skip_queue(BatchOutcome why) {
     withdraw();
-    auto* const batch = new Batch(layer_, /*group=*/{}, std::array{this}, why);
+    auto* const batch = new Batch(layer_, /*group=*/{}, std::array{this}, why, loop().now());
     batch->begin();
 }
 
@@ -374,10 +400,18 @@ void BatchLayer::Part::expire() {
     if (unbatched_call_) {
         unbatched_call_->expire();
     } else if (batch_ && batch_->sent() && request->owns_key()) {
-        batch_->time_out(*this, {.failure = Failure::kRouteTimeout, .may_have_executed = true});
+        batch_->time_out(*this, {.failure = timeout_failure(), .may_have_executed = true});
     } else {
-        fail({Failure::kRouteTimeout});
+        fail({timeout_failure()});
     }
+}
+
+// Behind a backlog, most parts get their call just before their timeout. So the longer wait decides.
+Failure BatchLayer::Part::timeout_failure() const {
+    if (!group_ || group_->stalled) return Failure::kRouteTimeout;
+    const Instant sent = batch_ != nullptr ? batch_->began() : loop().now();
+    const bool mostly_queued = sent - request->last_received > loop().now() - sent;
+    return mostly_queued ? Failure::kBatchTimeout : Failure::kRouteTimeout;
 }
 
 // An earlier call with this part may have been executed, even if a later call was never sent.

@@ -71,6 +71,9 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
     // Sends the group's calls that are due, and removes the group if it is no longer needed.
     void send_from(const Ref<Group>& group);
 
+    // Raises the alert about the queue if the group's parts have waited for long.
+    void report_backlog(const Group& group) const;
+
     void count(filters::BatchOutcome outcome) const {
         metrics_.outcomes[static_cast<std::size_t>(outcome)]->add();
     }
@@ -91,6 +94,9 @@ class BatchLayer final : public Layer, private uv::TurnEnd, private Timer {
 
     filters::SplitProofs proofs_;
     std::uint64_t next_id_ = 1;
+
+    // A new queue begins with this BatchQueue::last_duration().
+    Duration last_duration_{};
 
     // This is the memory of all parts that have an item.
     std::size_t parts_bytes_ = 0;

@@ -14,7 +14,8 @@ namespace outrider::proxy {
 
 // Holds the queue of the parts that may share a call.
 struct BatchLayer::Group final : RefCounted {
-    Group(std::string text, const filters::BatchLimits& limits) : key(std::move(text)), queue(limits) {}
+    Group(std::string text, const filters::BatchLimits& limits, Duration last_duration)
+        : key(std::move(text)), queue(limits, last_duration) {}
 
     // Records whether a call of the group waits for an endpoint or a connection. The waiting parts report the
     // same progress to their sinks.
@@ -98,8 +99,11 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void on_whole_body() override;
     void on_body_refused(bool too_large) override;
     void detach_from_call();
-    void on_queue_deadline() { fail({Failure::kRouteTimeout}); }
+    void on_queue_deadline() { fail({timeout_failure()}); }
     std::string_view content_encoding() const { return request->head().value_of("Content-Encoding"); }
+
+    // Returns the failure that names the cause of this part's timeout.
+    Failure timeout_failure() const;
 
     // Counts the item in the budget. Returns false, and counts nothing, if the item has no room.
     bool charge_item();
@@ -144,9 +148,9 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
 class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseSink {
   public:
     // Takes over the items of `parts`, which must not be empty. `group` is null for a batch of one that skips
-    // the queue. `outcome` is counted for each part.
+    // the queue. `outcome` is counted for each part. The queue knows the call by `began`.
     Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, std::span<Part* const> parts,
-          filters::BatchOutcome outcome);
+          filters::BatchOutcome outcome, Instant began);
 
     // Builds the request, and starts the call. The call may fail before this function returns.
     void begin();
@@ -170,6 +174,7 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     bool sent() const { return request_->sent && !not_executed_; }
 
     bool other_attempt_sent() const { return request_->other_attempt_sent; }
+    Instant began() const { return began_; }
 
   private:
     // Holds one request's share of the call. After the call was sent, a slot stays when its part leaves.

@@ -54,6 +54,16 @@ inline constexpr RecentWarning::Kind kDroppedForwarding{
     .recent_seconds = 600,
     .once_a_second = true};
 
+// The detail names the setting that binds.
+inline constexpr RecentWarning::Kind kBatchBacklog{
+    .subject = "route",
+    .event = "requests wait in outrider's queue for a batch:",
+    .advice =
+        "Raise that setting if the server has capacity to spare. The page's table of batches shows how long "
+        "the calls take.",
+    .recent_seconds = 60,
+    .once_a_second = true};
+
 // The detail says why the route's `key` selected nothing. It is shown for long, because webhooks may be rare.
 inline constexpr RecentWarning::Kind kKeylessRequest{
     .subject = "route",

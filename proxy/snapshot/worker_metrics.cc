@@ -139,10 +139,17 @@ std::vector<BatchMetrics> batch_metrics(Registry& registry, unsigned workers, co
     auto& outcomes =
         registry.counter("batch_requests_total", "Requests that shared a call, or why they went alone.",
                          {"listener", "route", "outcome"});
+    auto& duration = registry.histogram("batch_call_duration_seconds",
+                                        "Time of a batch route's calls, with one request or with several.",
+                                        {"listener", "route", "kind"});
+    const auto backlog = std::make_shared<RecentWarning>(kBatchBacklog);
     std::vector<BatchMetrics> metrics(workers);
     for (unsigned w = 0; w < workers; ++w) {
         metrics[w].size = &size.at({listener, route}, w);
         metrics[w].waiting = &waiting.at({listener, route}, w);
+        metrics[w].lone_duration = &duration.at({listener, route, "lone"}, w);
+        metrics[w].shared_duration = &duration.at({listener, route, "shared"}, w);
+        metrics[w].backlog = backlog;
         for (std::size_t i = 0; i < metrics[w].outcomes.size(); ++i)
             metrics[w].outcomes[i] =
                 &outcomes.at({listener, route, std::string(filters::kBatchOutcomes[i].label)}, w);

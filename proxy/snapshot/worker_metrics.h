@@ -9,6 +9,7 @@
 
 #include "base/metrics/metrics.h"
 #include "filters/batch_outcome.h"
+#include "proxy/snapshot/recent_warning.h"
 
 namespace outrider::proxy {
 
@@ -73,6 +74,12 @@ struct BatchMetrics {
     SizeHistogram* size = nullptr;  // requests in a call
     Gauge* waiting = nullptr;       // requests waiting for a call
     std::array<Counter*, std::size(filters::kBatchOutcomes)> outcomes{};
+
+    // These two measure the calls that got a whole response.
+    Histogram* lone_duration = nullptr;
+    Histogram* shared_duration = nullptr;
+
+    std::shared_ptr<RecentWarning> backlog{};  // shared by all workers
 };
 
 // Counts the requests of a group's routes with leader_guard.

@@ -102,6 +102,7 @@ def test_the_page_shows_why_requests_shared_no_call(browser):
         browser.open(f"http://127.0.0.1:{one.admin_port}/")
         wait_until(lambda: "the body does not fit batch.format" in browser.text("#more"))
         assert "shared a call" in browser.text("#more").lower()
+        assert "mean shared call" in browser.text("#more").lower()
         assert browser.console_errors() == []
 
 

@@ -33,9 +33,11 @@ def serve(subject):
         if keys:
             more["idempotency"] = {"store": "keys", **(keys if isinstance(keys, dict) else {})}
             batch = {"atomic": True, **(batch or {})}
+        # With one call at a time, a test can collect requests behind a gate.
+        batch = {"max_in_flight": 1, **(batch or {})}
         # The store stays once it is there: it cannot be removed at run time.
         return subject.serve(*ports, match={"path": "/orders"},
-                             batch={"format": format, "path": "/orders/bulk", **(batch or {})},
+                             batch={"format": format, "path": "/orders/bulk", **batch},
                              more=STORE, **more)
 
     yield with_batch
@@ -279,6 +281,15 @@ def test_json_rpc(serve):
         own = [request("add", 5, id=1), request("add", 6, id=2)]
         assert [a["result"] for a in json.loads(ask_post(sidecar, own).body)] == [[6], [5]]
         assert app.requests[-1].target == b"/orders", "a client's own batch goes by itself"
+
+
+@pytest.mark.parametrize("size", [960, 200_000])
+def test_a_json_rpc_request_above_max_bytes_is_sent_unchanged(serve, size):
+    body = json.dumps({"jsonrpc": "2.0", "method": "m", "id": 7, "params": ["a" * size]}).encode()
+    with endpoints(says(200, b"own")) as (app,):
+        sidecar = serve(app.port, format="json-rpc", batch={"max_bytes": "1KiB"})
+        assert ask_post(sidecar, body).body == b"own"
+        assert [(call.target, call.body) for call in app.requests] == [(b"/orders", body)]
 
 
 def test_json_rpc_responses_that_match_no_request(serve):

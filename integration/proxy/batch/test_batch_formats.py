@@ -35,7 +35,9 @@ def subject():
 
 @pytest.fixture
 def serve(subject):
-    yield lambda app, batch, **more: subject.serve(app.port, batch=batch, more=STORE, **more)
+    """With one call at a time, a test can collect requests behind a gate."""
+    yield lambda app, batch, **more: subject.serve(app.port, batch={"max_in_flight": 1, **batch}, more=STORE,
+                                                   **more)
     wait_until_idle(subject.sidecar)
     assert waiting(subject.sidecar) == 0
 

@@ -232,6 +232,17 @@ TEST(BatchSplitter, AnArrayThatDoesNotFitFailsTheCall) {
     EXPECT_THAT(small.split(call.pointers, "[100,200]").error().message, HasSubstr("too large"));
 }
 
+TEST(BatchSplitter, ABareRpcResponseServesOnlyAListOfOneWithItsId) {
+    const char* const request = R"({"jsonrpc":"2.0","method":"m","id":7})";
+    const char* const refusal = R"({"id":null,"error":{"code":-32600}})";
+    const auto fails = ElementsAre(HasSubstr("not an array"));
+    EXPECT_THAT(Call(kRpc, {request}).parts(R"({"id":1,"result":2})"),
+                ElementsAre(R"(200 {"id":7,"result":2})"));
+    EXPECT_THAT(Call(kRpc, {request, request}).parts(R"({"id":1,"result":2})"), fails);
+    EXPECT_THAT(Call(kRpc, {request}).parts(refusal), fails);
+    EXPECT_THAT(Call(kRpc, {R"({"jsonrpc":"2.0","method":"note"})"}).parts(refusal), fails);
+}
+
 TEST(BatchSplitter, LineIBelongsToRequestIAndABadLineIsItsOwn) {
     Call call(kNdjson, {"1", "2", "3"});
     EXPECT_THAT(call.parts("{\"a\": 1}\r\n2\n 3 \n"), ElementsAre("200 {\"a\": 1}", "200 2", "200 3"));

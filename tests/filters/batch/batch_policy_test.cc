@@ -42,7 +42,7 @@ TEST(BatchQueue, SendsAtOnceWhenNothingIsInFlight) {
 }
 
 TEST(BatchQueue, WhileACallIsInFlightTheNextOneFills) {
-    BatchQueue queue({});
+    BatchQueue queue({.in_flight_max = 1});
     arrive(queue, 1, 1);
     next(queue);
     arrive(queue, 2, 4);
@@ -50,6 +50,83 @@ TEST(BatchQueue, WhileACallIsInFlightTheNextOneFills) {
     EXPECT_EQ(queue.next_deadline(), std::nullopt);
     queue.finished(1, t0, t0);
     EXPECT_THAT(next(queue), ElementsAre(2, 3, 4));
+}
+
+TEST(BatchQueue, ASlowCallStopsCountingUntilFourCallsRun) {
+    BatchQueue queue({});
+    arrive(queue, 1, 1);
+    next(queue);
+    Instant now = t0;
+    for (std::uint64_t id = 2; id <= 4; ++id) {
+        arrive(queue, id, id, now);
+        now += 100ms;
+        EXPECT_THAT(next(queue, now - 1ns), IsEmpty());
+        EXPECT_EQ(queue.next_deadline(), now);
+        EXPECT_THAT(next(queue, now), ElementsAre(id));
+    }
+    arrive(queue, 5, 6, now);
+    EXPECT_THAT(next(queue, now + 1h), IsEmpty());
+    EXPECT_EQ(queue.next_deadline(), std::nullopt);
+    queue.finished(1, t0, now + 1h);
+    EXPECT_THAT(next(queue, now + 1h), ElementsAre(5, 6)) << "the other three do not count again";
+}
+
+TEST(BatchQueue, AServerThatIsAlwaysSlowKeepsOneCall) {
+    BatchQueue queue({}, /*last_duration=*/1s);
+    arrive(queue, 1, 1);
+    next(queue);
+    arrive(queue, 2, 2);
+    EXPECT_EQ(queue.next_deadline(), t0 + 4s);
+    queue.finished(1, t0, t0 + 2s);
+    next(queue, t0 + 2s);
+    arrive(queue, 3, 3);
+    EXPECT_EQ(queue.next_deadline(), t0 + 2s + 8s);
+}
+
+TEST(BatchQueue, ACallThatWasOvertakenIsNotTheMeasureOfTheNext) {
+    BatchQueue queue({});
+    arrive(queue, 1, 1);
+    next(queue);
+    arrive(queue, 2, 2);
+    next(queue, t0 + 1s);
+    queue.finished(1, t0 + 1s, t0 + 1s + 5ms);
+    queue.finished(1, t0, t0 + 5s);
+    EXPECT_EQ(queue.last_duration(), 5ms);
+}
+
+TEST(BatchQueue, ASlowCallAtAnUnusableEndpointFreesNoSecondCallElsewhere) {
+    BatchQueue queue({.items_max = 1});
+    arrive(queue, 1, 3);
+    next(queue);
+    queue.set_endpoints({.usable = 1, .stranded_calls = 1});
+    EXPECT_THAT(next(queue, t0 + 1s), ElementsAre(2));
+    EXPECT_THAT(next(queue, t0 + 1s), IsEmpty());
+}
+
+TEST(BatchQueue, HalvesLeaveAtOnceUpToTheCap) {
+    for (const auto cap : {std::optional<std::size_t>(), std::optional<std::size_t>(1)}) {
+        BatchQueue queue({.in_flight_max = cap});
+        for (std::uint64_t id = 1; id <= 6; id += 2)
+            queue.return_in_halves(std::vector{member(id), member(id + 1)});
+        std::size_t calls = 0;
+        while (!next(queue).empty())
+            ++calls;
+        EXPECT_EQ(calls, cap.value_or(4));
+    }
+}
+
+TEST(BatchQueue, NamesTheLimitThatKeepsMembersWaiting) {
+    using enum BatchQueue::Limit;
+    for (const auto& [limits, binding] :
+         {std::pair(BatchLimits{}, kInFlight), std::pair(BatchLimits{.items_max = 2}, kItems),
+          std::pair(BatchLimits{.bytes_max = {25}}, kBytes)}) {
+        BatchQueue queue(limits);
+        arrive(queue, 1, 3);
+        next(queue);
+        arrive(queue, 4, 500);
+        EXPECT_EQ(queue.binding_limit(), binding);
+        EXPECT_EQ(queue.longest_wait(t0 + 3s), 3s);
+    }
 }
 
 TEST(BatchQueue, LingerIsABoundedWaitFromTheFirstMember) {
@@ -60,7 +137,7 @@ TEST(BatchQueue, LingerIsABoundedWaitFromTheFirstMember) {
     EXPECT_EQ(queue.next_deadline(), t0 + 5ms);
     EXPECT_THAT(next(queue, t0 + 5ms), ElementsAre(1, 2));
     arrive(queue, 3, 4, t0 + 6ms);
-    queue.finished(2, t0, t0);
+    queue.finished(2, t0 + 5ms, t0 + 6ms);
     EXPECT_EQ(queue.next_deadline(), t0 + 11ms);
     arrive(queue, 5, 5, t0 + 7ms);
     EXPECT_EQ(queue.next_deadline(), std::nullopt) << "it is full";
@@ -213,7 +290,7 @@ TEST(BatchQueue, OnlyAQuickServerGetsLargerCallsInsteadOfOneAtEachEndpoint) {
     for (const Duration call_time : {2ms, 20ms}) {
         BatchQueue queue({});
         arrive(queue, 1, 8);
-        queue.finished(next(queue).size(), t0 - call_time, t0);
+        queue.finished(next(queue).size(), t0, t0 + call_time);
         queue.set_endpoints({.usable = 4});
         arrive(queue, 1, 8);
         EXPECT_EQ(next(queue).size(), call_time == 2ms ? 4u : 2u);
@@ -221,24 +298,25 @@ TEST(BatchQueue, OnlyAQuickServerGetsLargerCallsInsteadOfOneAtEachEndpoint) {
 }
 
 TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
-    for (std::uint64_t seed = 1; seed <= 50; ++seed) {
+    for (std::uint64_t seed = 1; seed <= 100; ++seed) {
         SCOPED_TRACE(seed);
         Random random{seed};
-        const BatchLimits limits{.items_max = 1 + random.below(8),
-                                 .bytes_max = {200},
-                                 .linger = Duration(random.below(3) * 1'000'000),
-                                 .in_flight_max = 1 + random.below(3),
-                                 .waiting_max = 30};
+        const BatchLimits limits{
+            .items_max = 1 + random.below(8),
+            .bytes_max = {200},
+            .linger = Duration(random.below(3) * 1'000'000),
+            .in_flight_max = seed % 2 == 0 ? std::optional(1 + random.below(3)) : std::nullopt,
+            .waiting_max = 30};
         BatchQueue queue(limits);
         const std::size_t usable = 1 + random.below(3);
         queue.set_endpoints({.usable = usable});
-        std::deque<std::size_t> calls;
+        std::deque<std::pair<std::size_t, Instant>> calls;
         std::map<MemberId, Member> waiting;
         std::uint64_t next_id = 1;
         MemberId last_sent{};
         Instant now = t0;
         for (int step = 0; step < 2'000; ++step) {
-            now += Duration(random.below(500'000));
+            now += Duration(random.below(seed % 4 == 1 ? 100'000'000 : 500'000));
             enum Action { kArrive, kCancel, kFinishCall };
             const Action action = draw_case<Action>(random, {{kArrive, 6}, {kCancel, 1}, {kFinishCall, 3}});
             if (action == kArrive) {
@@ -249,11 +327,11 @@ TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
                 queue.cancel_request(waiting.begin()->first);
                 waiting.erase(waiting.begin());
             } else if (!calls.empty()) {
-                queue.finished(calls.front(), now - 2ms, now);
+                queue.finished(calls.front().first, calls.front().second, now);
                 calls.pop_front();
             }
             for (auto call = queue.next(now); !call.empty(); call = queue.next(now)) {
-                calls.push_back(call.size());
+                calls.emplace_back(call.size(), now);
                 std::uint64_t bytes = 0;
                 std::size_t items = 0;
                 for (const MemberId id : call) {
@@ -267,10 +345,11 @@ TEST(BatchQueue, SendsEachMemberOnceInOrderWithinTheBounds) {
                 ASSERT_LE(bytes, 200u);
             }
             ASSERT_EQ(queue.waiting(), waiting.size());
-            ASSERT_LE(calls.size(), usable * limits.in_flight_max);
+            ASSERT_LE(calls.size(), usable * limits.in_flight_max.value_or(4));
             const auto deadline = queue.next_deadline();
             ASSERT_TRUE(!deadline || *deadline > now) << "what is due has left";
-            ASSERT_TRUE(waiting.empty() || deadline || calls.size() == usable * limits.in_flight_max)
+            ASSERT_TRUE(waiting.empty() || deadline ||
+                        calls.size() == usable * limits.in_flight_max.value_or(4))
                 << "no member waits without a reason";
         }
     }
@@ -286,7 +365,12 @@ Rate closed_loop(std::size_t clients, BatchLimits limits, Duration fixed, Durati
     std::vector<Duration> asked(clients);
     std::vector<double> latencies;
     Duration now{};
-    std::deque<std::pair<Duration, std::vector<MemberId>>> running;
+    struct Running {
+        Instant began;
+        Duration ends;
+        std::vector<MemberId> members;
+    };
+    std::deque<Running> running;
     Duration free_at{};
     const auto ask = [&](MemberId client) {
         asked[static_cast<std::size_t>(client)] = now;
@@ -295,7 +379,7 @@ Rate closed_loop(std::size_t clients, BatchLimits limits, Duration fixed, Durati
     const auto send = [&] {
         for (auto call = queue.next(t0 + now); !call.empty(); call = queue.next(t0 + now)) {
             free_at = std::max(free_at, now) + fixed + each * static_cast<int>(call.size());
-            running.emplace_back(free_at, call);
+            running.push_back({t0 + now, free_at, call});
         }
     };
     for (std::size_t i = 0; i < clients; ++i) {
@@ -303,11 +387,11 @@ Rate closed_loop(std::size_t clients, BatchLimits limits, Duration fixed, Durati
         send();
     }
     while (now < 10s) {
-        now = running.front().first;
-        const std::vector<MemberId> call = std::move(running.front().second);
+        const Running call = std::move(running.front());
         running.pop_front();
-        queue.finished(call.size(), t0, t0 + now);
-        for (const MemberId client : call) {
+        now = call.ends;
+        queue.finished(call.members.size(), call.began, t0 + now);
+        for (const MemberId client : call.members) {
             latencies.push_back(seconds_of(now - asked[static_cast<std::size_t>(client)]) * 1e3);
             ask(client);
         }

@@ -202,6 +202,9 @@ class Layers : public testing::Test, private Timer {
         batch_metrics_.outcomes.fill(&outcomes_);
         batch_metrics_.size = &sizes_;
         batch_metrics_.waiting = &waiting_;
+        batch_metrics_.lone_duration = &durations_;
+        batch_metrics_.shared_duration = &durations_;
+        batch_metrics_.backlog = std::make_shared<RecentWarning>(kBatchBacklog);
     }
 
     // A loop runs only once, so all seeds share one run. Each seed gets a new stack of layers.
@@ -395,6 +398,7 @@ class Layers : public testing::Test, private Timer {
     config::RouteSettings settings_;
     RouteEntry entry_;
     SizeHistogram sizes_;
+    Histogram durations_;
     Gauge waiting_;
     Counter outcomes_;
     Counter late_responses_;

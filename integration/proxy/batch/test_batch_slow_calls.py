@@ -1,0 +1,101 @@
+"""What a slow call does to the other requests of its route, and what the page says about their wait."""
+import contextlib
+import json
+
+import pytest
+
+from harness import clock
+from harness.batches import behind, waiting
+from harness.resilience import Gate, Turns, echo, endpoints
+from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+
+
+def post(item):
+    return request_bytes(method="POST", fields=[("Content-Type", "application/json")],
+                         body=json.dumps(item).encode())
+
+
+@contextlib.contextmanager
+def batching(*scripts, **batch):
+    """Yields a sidecar and its application, while the clock stands. One quick call has ended."""
+    with endpoints(Turns(echo, *scripts)) as (app,):
+        text = route(cluster="app", timeout="20s", batch={"format": "json-array", **batch})
+        with Sidecar(text + cluster("app", app.port)) as sidecar, clock.stopped():
+            with sidecar.client() as client:
+                assert client.request(post(0), b"POST").status == 200
+            yield sidecar, app
+
+
+def queue_alerts(sidecar):
+    return [one["what"] for one in sidecar.json("/overview")["alerts"] if one["id"] == "traffic queue all"]
+
+
+def test_requests_overtake_a_slow_call():
+    with batching(gate := Gate(), echo) as (sidecar, app), \
+            behind(sidecar, app, [post(2), post(3)], post(1)) as (slow, others):
+        clock.advance(0.09)
+        assert waiting(sidecar) == 2
+        clock.advance(0.03)
+        assert [client.response().body for client in others] == [b"2", b"3"]
+        gate.open()
+        assert slow.response().body == b"1" and len(app.requests) == 3
+
+
+def test_an_idle_route_remembers_that_its_calls_are_slow():
+    with batching(first := Gate(), second := Gate()) as (sidecar, app):
+        with behind(sidecar, app, [], post(1)) as (client, _):
+            clock.advance(1)
+            first.open()
+            client.response()
+        clock.advance(1)
+        with behind(sidecar, app, [post(3)], post(2)):
+            clock.advance(3.9)
+            assert waiting(sidecar) == 1
+            clock.advance(0.2)
+            wait_until(lambda: second.waiting == 2)
+            second.open()
+
+
+@pytest.mark.parametrize("setting, value", [("max_items", 1), ("max_bytes", "1KiB"), ("max_in_flight", 1)])
+def test_the_page_names_the_setting_that_keeps_requests_in_the_queue(setting, value):
+    with batching(first := Gate(), second := Gate(), **{"max_in_flight": 1, setting: value}) as (sidecar, app), \
+            behind(sidecar, app, [post("x" * 600)] * 2, post(1)), sidecar.client() as last:
+        first.open()
+        wait_until(lambda: second.waiting == 1)
+        last.send(post(4))
+        clock.advance(1.5)
+        assert queue_alerts(sidecar) == []
+        clock.advance(1)
+        (what,) = wait_until(lambda: queue_alerts(sidecar))
+        assert "outrider's own queue" in what and f"batch.{setting}" in what
+        second.open()
+        assert last.response().status == 200
+        clock.advance(62)
+        assert queue_alerts(sidecar) == []
+
+
+def test_a_timeout_blames_the_queue_only_for_a_request_that_waited_in_it():
+    with batching(gate := Gate(), max_in_flight=1) as (sidecar, app), \
+            behind(sidecar, app, [], post(1)) as (sent, _), sidecar.client() as queued:
+        clock.advance(2)
+        queued.send(post(2))
+        wait_until(lambda: waiting(sidecar) == 1)
+        clock.advance(19)
+        wait_until(lambda: gate.waiting == 2)
+        clock.advance(2)
+        responses = [client.response() for client in (sent, queued)]
+        assert [(one.status, b"queue" in one.body) for one in responses] == [(504, False), (504, True)]
+        gate.open()
+
+
+def test_the_page_compares_lone_and_shared_calls():
+    with batching(lone := Gate(), shared := Gate()) as (sidecar, app), \
+            behind(sidecar, app, [post(2), post(3), post(4)], post(1)) as (_, others):
+        clock.advance(0.04)
+        lone.open()
+        wait_until(lambda: shared.waiting == 1)
+        clock.advance(0.3)
+        shared.open()
+        others[0].response()
+        batch = sidecar.json("/overview")["routes"][0]["batch"]
+    assert [round(batch[key]) for key in ("lone_call_ms", "shared_call_ms", "shared_call_size")] == [20, 300, 3]
