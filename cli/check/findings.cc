@@ -8,10 +8,10 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "base/alert_table.h"
 #include "base/contains.h"
 #include "cli/inject/workload.h"
 #include "config/text/syntax.h"
-#include "proxy/telemetry/alert.h"
 
 namespace outrider::cli {
 namespace {
@@ -199,15 +199,15 @@ void Checks::check_pod(const AskedPod& pod) {
     }
 
     for (const Json& alert : items_of(at(pod.overview, "alerts"))) {
-        const std::string id = text_of(at(alert, "id"));
+        const AlertRow::Check check = alert_row_of(text_of(at(alert, "id"))).check;
         const std::string what = name + ": " + text_of(at(alert, "what"));
         const std::string action = text_of(at(alert, "action"));
-        if (id.starts_with("store ")) {
+        if (check == AlertRow::Check::kIfLasting) {
             add_brief_finding("alert", what, "Remove the cause that this pod's alert names.");
-        } else if (proxy::is_alert_of(proxy::kFindingAlerts, id)) {
+        } else if (check == AlertRow::Check::kFinding) {
             // Some of these alerts end after a quiet minute, although their cause stays.
             add("alert", kFinding, what, action);
-        } else if (proxy::is_alert_of(proxy::kNoteAlerts, id)) {
+        } else if (check == AlertRow::Check::kNote) {
             add("alert", kNote, what, action);
         } else if (at(alert, "failing") == true && !starting) {
             add_brief_finding("alert", what, action);

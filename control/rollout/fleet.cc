@@ -7,7 +7,6 @@
 
 #include "base/contains.h"
 #include "base/printable.h"
-#include "control/rollout/alert_ids.h"
 
 namespace outrider::rollout {
 namespace {
@@ -76,23 +75,23 @@ std::vector<Health::Alert> problems_of(const Fleet::Sidecar& sidecar, const Repo
             out.push_back({.id = id, .failing = failing, .what = std::move(what)});
     };
     if (sidecar.ready || sidecar.draining) {
-        std::erase_if(out, [](const Health::Alert& alert) { return alert.id == alert_ids::kReady; });
+        std::erase_if(out, [](const Health::Alert& alert) { return alert.id == "ready"; });
     } else {
-        add(alert_ids::kReady, /*failing=*/false, "This sidecar is not ready");
+        add("ready", /*failing=*/false, "This sidecar is not ready");
     }
     if (sidecar.draining) return out;
 
     if (sidecar.application == Health::Application::kUnhealthy)
         add("application", /*failing=*/true, "The application is unhealthy");
     if (!report.why.empty() && report.checked == current.id) {
-        std::erase_if(out, [](const Health::Alert& alert) { return alert.id == alert_ids::kVersion; });
-        add(alert_ids::kVersion, report.no_version,
+        std::erase_if(out, [](const Health::Alert& alert) { return alert.id == "version"; });
+        add("version", report.no_version,
             fmt::format("This sidecar refuses the current version {}: {}", current.id.number,
                         report.why.front()));
     } else if (report.no_version) {
-        add(alert_ids::kVersion, /*failing=*/false, "This sidecar serves no version yet");
+        add("version", /*failing=*/false, "This sidecar serves no version yet");
     } else if (report.serves != current.id.number && !sidecar.canary) {
-        add(alert_ids::kVersion, /*failing=*/false,
+        add("version", /*failing=*/false,
             fmt::format("This sidecar serves version {}, but version {} is current", report.serves,
                         current.id.number));
     }

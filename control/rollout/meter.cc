@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <set>
 
+#include "base/alert_table.h"
 #include "base/route_name.h"
-#include "control/rollout/alert_ids.h"
 #include "control/rollout/sample.h"
 
 namespace outrider::rollout {
@@ -15,15 +15,6 @@ constexpr Duration kPastEvery = 60s;
 // The alerts of a bad version outlast its trial for a moment. They must not excuse the next attempt.
 constexpr Duration kRecovery = 10s;
 constexpr Duration kAlertMemory = 10min;
-
-// The judge weighs the requests behind "traffic" alerts itself. The other alerts here are about files,
-// operators and clients, and say nothing against a version.
-bool concerns_the_judge(std::string_view id) {
-    if (alert_ids::is_about_traffic(id)) return false;
-    constexpr std::array kIgnored{alert_ids::kFile, alert_ids::kOwnFile, alert_ids::kOverridden,
-                                  alert_ids::kPaused, alert_ids::kForwarding};
-    return std::ranges::none_of(kIgnored, [&](const char* prefix) { return id.starts_with(prefix); });
-}
 
 // Drops the number from the id of an alert about an unnamed route. The number changes when a version inserts
 // a route above, but the alert is still the same.
@@ -283,7 +274,7 @@ void Meter::list_alerts(const Alerts& alerts) {
     counts_.new_alerts.clear();
     counts_.old_alerts.clear();
     for (const Health::Alert& alert : alerts) {
-        if (!concerns_the_judge(alert.id)) continue;
+        if (alert_row_of(alert.id).trial != AlertRow::Trial::kEndsIt) continue;
         const AlertId id = id_in_counts(alert);
         if (!is_usual(id)) {
             if (counts_.new_alerts.size() < kLinesMax) counts_.new_alerts.try_emplace(id, alert.what);

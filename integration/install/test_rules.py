@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("promtool")]
 
 ROOT = pathlib.Path(__file__).parents[2]
 RULES = ROOT / "deploy/prometheus/rules.yaml"
-DOUBLES = re.findall(r"(?m)^\| `([a-z ]+)` .*\| finding \|$", (ROOT / "docs/reference/alerts.md").read_text())
+DOUBLES = re.findall(r'"([a-z ]+)", +kDoubles', (ROOT / "base/alert_table.h").read_text())
 ALWAYS, NEVER, RISING, ONE_MINUTE = "1+0x70", "0+0x70", "0+10x70", "1 1 stale"
 
 

@@ -4,7 +4,6 @@
 
 #include "base/bytes.h"
 #include "base/contains.h"
-#include "control/rollout/alert_ids.h"
 #include "control/rollout/own_files.h"
 #include "proxy/admin/group_alerts.h"
 #include "proxy/admin/store_alerts.h"
@@ -21,8 +20,6 @@ using namespace std::chrono_literals;
 constexpr std::size_t kDetailsMax = 10;
 // Fewer requests without a usable key raise no alert, because any client can send one.
 constexpr std::uint64_t kUnusableRequestsMin = 3;
-// A request that waits for a moment is normal.
-constexpr Duration kWaitingGrace = 1s;
 
 std::string pause_detail(PauseState state) {
     if (state == PauseState::kWaiting) return "The pause waits for the requests in flight.";
@@ -32,7 +29,7 @@ std::string pause_detail(PauseState state) {
 void check_endpoints(std::vector<Alert>& out, const Snapshot& snapshot, const std::string& name,
                      const std::vector<EndpointStatus>& statuses) {
     std::size_t usable = 0;
-    Alert endpoints{.id = "endpoints " + name};
+    Alert endpoints{.id = {"endpoints", name}};
     for (const EndpointStatus& status : statuses) {
         if (status.usable) {
             ++usable;
@@ -51,7 +48,7 @@ void check_endpoints(std::vector<Alert>& out, const Snapshot& snapshot, const st
         endpoints.action = "Give the application more capacity, or raise the check's timeout.";
     } else if (usable == 0) {
         // A cluster that no route reaches fails no request.
-        endpoints.failing = snapshot.reachable_names.contains(name) || name.ends_with(kLeaderSuffix);
+        endpoints.severe = snapshot.reachable_names.contains(name) || name.ends_with(kLeaderSuffix);
         endpoints.what = "Cluster " + name + ": no endpoint is usable";
         endpoints.action = statuses.empty()
                                ? "Look at the cluster's endpoints in the configuration, and at their source."
@@ -95,23 +92,20 @@ void check_discovery(std::vector<Alert>& out, const Discovery& discovery,
     const auto& source = cluster.discover;
     if (source &&
         (source->kind == config::DiscoverKind::kRegistry || source->kind == config::DiscoverKind::kGossip)) {
-        out.push_back({.id = "discovery " + name,
-                       .failing = false,
+        out.push_back({.id = {"discovery", name},
                        .what = "Cluster " + name + ": " + config::to_string(*source) + " does not respond",
                        .action = "Correct the cause above. The endpoints known before stay in use.",
                        .details = {failure}});
     } else if (source && source->kind == config::DiscoverKind::kKubernetes) {
         out.push_back(
-            {.id = "discovery " + name,
-             .failing = false,
+            {.id = {"discovery", name},
              .what = "Cluster " + name + ": " + failure,
              .action =
                  "Correct this cause. While the API server does not respond or refuses, the endpoints known "
                  "before stay in use."});
     } else {
         out.push_back(
-            {.id = "discovery " + name,
-             .failing = false,
+            {.id = {"discovery", name},
              .what = "Cluster " + name + ": the DNS lookup failed",
              .action = "Look at the name and at the resolver. The endpoints known before stay in use.",
              .details = {failure}});
@@ -129,8 +123,7 @@ void check_waiting(std::vector<Alert>& out, const ClusterEntry& cluster, const P
 
     if (pause != nullptr && contains(pause->clusters, name)) {
         out.push_back(
-            {.id = rollout::alert_ids::kPaused + name,
-             .failing = false,
+            {.id = {"paused", name},
              .what = "Cluster " + name + " is paused and holds " +
                      count_of(static_cast<std::uint64_t>(waiting), "request"),
              .action = "`outrider pause` restarts the application. The pause ends by itself, at the latest "
@@ -139,15 +132,14 @@ void check_waiting(std::vector<Alert>& out, const ClusterEntry& cluster, const P
              .since = pause->since});
     } else if (waiting > 0) {
         out.push_back(
-            {.id = "waiting " + name,
-             .failing = none_usable,
+            {.id = {"waiting", name},
+             .severe = none_usable,
              .what = "Cluster " + name + ": " + count_of(static_cast<std::uint64_t>(waiting), "request") +
                      (waiting == 1 ? " waits" : " wait") + " for an endpoint or a connection",
              .action =
                  none_usable
                      ? "They go on as soon as an endpoint is usable."
-                     : "The endpoints are slower than requests come, or limits.max_connections is too low.",
-             .grace = kWaitingGrace});
+                     : "The endpoints are slower than requests come, or limits.max_connections is too low."});
     }
 }
 
@@ -155,8 +147,7 @@ void check_listener(std::vector<Alert>& out, const ListenerEntry& listener, Wall
     const std::optional<std::string> peer = listener.dropped_forwarding->recent_detail(now);
     if (!peer) return;
     const std::string& name = listener.settings->name;
-    out.push_back({.id = rollout::alert_ids::kForwarding + name,
-                   .failing = false,
+    out.push_back({.id = {"forwarding", name},
                    .what = "Listener " + name + " drops X-Forwarded-For and X-Forwarded-Proto from " + *peer,
                    .action = std::string(kDroppedForwarding.advice)});
 }
@@ -175,19 +166,16 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
     if (!route.idempotency) return;
     const std::string& name = route.settings->name;
     if (const std::optional<std::string> why = route.idempotency->keyless.recent_detail(now)) {
-        out.push_back({.id = "keyless " + name,
-                       .failing = false,
+        out.push_back({.id = {"keyless", name},
                        .what = "Route " + name + ": the application accepted a request that has no key",
                        .action = std::string(kKeylessRequest.advice),
                        .details = {*why}});
     }
     if (const std::optional<std::string> why = route.idempotency->unreadable.recent_detail(now)) {
-        out.push_back({.id = "unreadable " + name,
-                       .failing = true,
+        out.push_back({.id = {"unreadable", name},
                        .what = "Route " + name + ": a stored response cannot be read",
                        .action = std::string(kUnreadableResponse.advice),
-                       .details = {*why},
-                       .only_refusals = true});
+                       .details = {*why}});
     }
 
     const auto total = [&](filters::KeyOutcome outcome) { return route.idempotency->total(outcome); };
@@ -198,8 +186,7 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
     if (route.settings->idempotency->content() && since_reload(kUnprotected) >= kUnusableRequestsMin &&
         since_reload(kFirst) + since_reload(kReplayed) == 0) {
         out.push_back(
-            {.id = "unprotected " + name,
-             .failing = false,
+            {.id = {"unprotected", name},
              .what = "Route " + name + ": every request so far was forwarded without protection",
              .action = "Compare the route's `cookies`, `scope` and `max_request` with what clients send."});
     }
@@ -209,19 +196,16 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
         total(kMissing) + total(kMalformed) >= kUnusableRequestsMin &&
         total(kFirst) + total(kReplayed) == 0) {
         out.push_back(
-            {.id = "refused " + name,
-             .failing = true,
+            {.id = {"refused", name},
              .what = "Route " + name + ": every delivery so far was refused for lack of a usable key",
              .action = "Compare the route's `key` with what the sender sends. The 400 in the sender's log "
-                       "names the value.",
-             .only_refusals = true});
+                       "names the value."});
     }
 }
 
 void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     if (!rollouts.failure().empty()) {
-        out.push_back({.id = rollout::alert_ids::kQuorum,
-                       .failing = false,
+        out.push_back({.id = {"quorum"},
                        .what = "This sidecar has lost the quorum; its version and its endpoints stay",
                        .action = "Run `outrider ctl status`, and look at the network to control.endpoints.",
                        .details = {rollouts.failure()}});
@@ -231,8 +215,8 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     const std::string version = "version " + std::to_string(participant.committed().id.number);
     if (rollout::Lines why = participant.refusal(); !why.empty()) {
         out.push_back(
-            {.id = rollout::alert_ids::kVersion,
-             .failing = participant.suspended(),
+            {.id = {"version"},
+             .severe = participant.suspended(),
              .what = "This sidecar does not serve the current " + version,
              .action =
                  "Correct the sidecar's own file, or roll out a new version (docs/recipes/rollouts.md).",
@@ -240,30 +224,26 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     }
     if (participant.distrusts_quorum()) {
         out.push_back(
-            {.id = "signature",
-             .failing = false,
+            {.id = {"signature"},
              .what = "The current version lacks a trusted signature, so a new sidecar may respond 503",
              .action =
                  "Run `outrider ctl rollout apply` with a --signing-key that control.rollout_keys names."});
     }
     if (const std::string doubt = participant.doubt(); !doubt.empty()) {
         out.push_back(
-            {.id = "unconfirmed",
-             .failing = false,
+            {.id = {"unconfirmed"},
              .what = "This sidecar started without the quorum and " + doubt,
              .action = "Repair the quorum, or the network to control.endpoints. The sidecar then takes the "
                        "current version."});
     }
     if (!participant.disk_error().empty()) {
-        out.push_back({.id = "state",
-                       .failing = false,
+        out.push_back({.id = {"state"},
                        .what = "This sidecar cannot store its version, so a restart needs the quorum",
                        .action = "Make room in node.state, or correct its permissions.",
                        .details = {participant.disk_error()}});
     }
     if (participant.file_overridden()) {
-        out.push_back({.id = rollout::alert_ids::kOverridden,
-                       .failing = false,
+        out.push_back({.id = {"overridden"},
                        .what = "The file's changed routes and clusters have no effect, because " + version +
                                " overrides them",
                        .action = std::string(rollout::kOverriddenAdvice)});
@@ -273,8 +253,7 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     if (const std::string how = rollout::describe(rollouts.participant().own_file());
         !how.empty() && !rollouts.participant().canary()) {
         out.push_back(
-            {.id = rollout::alert_ids::kOwnFile,
-             .failing = false,
+            {.id = {"own file"},
              .what = "The own file is " + how + " than the version that this sidecar serves",
              .action = "Compare them with `outrider ctl rollout diff FILE`. Then apply the file, or put the "
                        "version's routes into the file and reload."});
@@ -289,8 +268,7 @@ void check_expiry(std::vector<Alert>& out, const uv::IdentityFiles& files, WallT
         const std::int64_t end = certificate.not_after.unix_micros;
         if (end - now.unix_micros > (end - certificate.not_before.unix_micros) / 10) continue;
         out.push_back(
-            {.id = "expiry",
-             .failing = false,
+            {.id = {"expiry"},
              .what = "A certificate of [tls] expires at " + rfc3339(certificate.not_after),
              .action = "Look at the program that renews tls.certificate. TLS fails after the expiry."});
         return;
@@ -302,15 +280,13 @@ void check_file(std::vector<Alert>& out, const Server& server) {
         std::vector<std::string> why = rejection->messages;
         if (why.size() > kDetailsMax) why.resize(kDetailsMax);
         out.push_back(
-            {.id = "configuration",
-             .failing = false,
+            {.id = {"configuration"},
              .what = "The new configuration was rejected; the old one stays in use",
              .action = "Correct " + server.config_path() + ", then run `outrider reload` or send SIGHUP.",
              .details = std::move(why),
              .since = rejection->since});
     } else if (const std::string difference = server.file_difference(); !difference.empty()) {
-        out.push_back({.id = rollout::alert_ids::kFile,
-                       .failing = false,
+        out.push_back({.id = {"file"},
                        .what = "The file " + server.config_path() + " " + difference,
                        .action = std::string("Run `") +
                                  (server.pod().in_kubernetes ? "kubectl exec POD -c outrider -- " : "") +
@@ -322,15 +298,14 @@ void check_restart(std::vector<Alert>& out, const Server& server) {
     std::vector<std::string> keys = server.pending_restart();
     if (const std::vector<std::string> logins = server.stores().changed_logins(); !logins.empty()) {
         keys.insert(keys.begin(), logins.begin(), logins.end());
-        out.push_back({.id = "restart",
+        out.push_back({.id = {"restart"},
                        .what = "A store's password_file has another login; the previous login stays in use",
                        .action =
                            "Restart all sidecars with the new `url` before the previous login ends; in "
                            "Kubernetes, run `kubectl rollout restart`. Keys do not move to another database.",
                        .details = std::move(keys)});
     } else if (!keys.empty()) {
-        out.push_back({.id = "restart",
-                       .failing = false,
+        out.push_back({.id = {"restart"},
                        .what = "Some reloaded settings differ from those in use",
                        .action = "Restart the sidecar: these settings take effect only at a start.",
                        .details = std::move(keys)});
@@ -339,16 +314,14 @@ void check_restart(std::vector<Alert>& out, const Server& server) {
 
 void check_gossip(std::vector<Alert>& out, const Gossip& gossip) {
     if (gossip.isolated()) {
-        out.push_back({.id = "gossip isolated",
+        out.push_back({.id = {"gossip isolated"},
                        .what = "No member of gossip.join has responded",
                        .action = "Check the addresses in gossip.join, that gossip.keys match those of the "
-                                 "others, and that UDP and TCP pass.",
-                       .grace = 10s});
+                                 "others, and that UDP and TCP pass."});
     }
     if (gossip.core().udp_blocked()) {
         out.push_back(
-            {.id = "gossip udp",
-             .failing = false,
+            {.id = {"gossip udp"},
              .what = "Gossip's UDP is blocked: members respond only by TCP",
              .action = "Open the UDP port of gossip.listen between all members. Until then, callers notice a "
                        "drain seconds late."});
@@ -360,17 +333,17 @@ void check_gossip(std::vector<Alert>& out, const Gossip& gossip) {
 std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now) {
     std::map<std::string, WallTime> since;
     for (Alert& alert : alerts) {
-        const auto known = since_.find(alert.id);
+        const auto known = since_.find(alert.id.text);
         const WallTime first = known != since_.end() ? known->second : now;
-        since[alert.id] = first;
+        since[alert.id.text] = first;
         if (!alert.since) alert.since = first;
     }
     since_ = std::move(since);
     std::erase_if(alerts, [&](const Alert& alert) {
-        return now.unix_micros - alert.since->unix_micros < alert.grace / 1us;
+        return now.unix_micros - alert.since->unix_micros < alert.id.row.grace / 1us;
     });
     std::stable_sort(alerts.begin(), alerts.end(), [](const Alert& a, const Alert& b) {
-        return a.failing != b.failing ? a.failing : a.since->unix_micros < b.since->unix_micros;
+        return a.failing() != b.failing() ? a.failing() : a.since->unix_micros < b.since->unix_micros;
     });
     if (!alerts.empty()) well_since_ = now;
     return alerts;
@@ -378,12 +351,17 @@ std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now)
 
 void collect_alerts(const std::vector<Alert>& alerts, Samples& samples) {
     // Two alerts can have one id, but a scrape must not repeat a series.
-    std::map<std::string, bool> critical_by_id;
-    for (const Alert& alert : alerts)
-        critical_by_id[alert.id] |= is_critical(alert);
-    for (const auto& [id, critical] : critical_by_id) {
+    std::map<std::string, const Alert*> worst_by_id;
+    for (const Alert& alert : alerts) {
+        const Alert*& worst = worst_by_id[alert.id.text];
+        if (worst == nullptr || alert.harm() > worst->harm()) worst = &alert;
+    }
+    for (const auto& [id, alert] : worst_by_id) {
         samples.gauge("alert", "1 while the admin page shows this alert.", 1,
-                      {{"id", id}, {"severity", critical ? "critical" : "warning"}});
+                      {{"id", id},
+                       {"severity", is_critical(*alert) ? "critical" : "warning"},
+                       {"kind", std::string(alert->id.row.id)},
+                       {"harm", kHarmNames[static_cast<std::size_t>(alert->harm())]}});
     }
 }
 
@@ -391,8 +369,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
                                const std::vector<StoreReport>& stores, WallTime now) {
     std::vector<Alert> out;
     if (const std::string reason = server.not_ready_reason(); !reason.empty()) {
-        out.push_back({.id = rollout::alert_ids::kReady,
-                       .failing = false,
+        out.push_back({.id = {"ready"},
                        .what = "This sidecar is not ready: " + reason,
                        .action = "Load balancers send it nothing new until /ready returns 200."});
     }
@@ -417,23 +394,21 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
     for (const Leadership::View& group : server.leadership().view())
         add_token_alert(out, group);
     for (const ReachWatch::Finding& finding : server.leadership().reach_findings())
-        out.push_back({.id = "reach " + finding.group,
-                       .failing = true,
+        out.push_back({.id = {"reach", finding.group},
                        .what = "Group " + finding.what,
                        .action = finding.action + "."});
     for (const StoreReport& store : stores)
         add_store_alerts(out, store);
     if (const std::string& problem = server.certificates().problem(); !problem.empty()) {
         out.push_back(
-            {.id = "certificates",
-             .failing = !server.certificates().valid(),
+            {.id = {"certificates"},
+             .severe = !server.certificates().valid(),
              .what = "The files of [tls] cannot be used: " + problem,
              .action = "Look at the program that renews them. /certificates shows the certificates in use."});
     }
     if (server.quorum() != nullptr && !server.quorum()->secret_refusal().empty()) {
         out.push_back(
-            {.id = rollout::alert_ids::kQuorumSecret,
-             .failing = false,
+            {.id = {"quorum secret"},
              .what = "The quorum refuses this sidecar, whose secret is missing or wrong",
              .action = "Set control.secret to the secret of the quorum's nodes, and restart the sidecar.",
              .details = {server.quorum()->secret_refusal()}});

@@ -17,7 +17,7 @@ class AlertHistory {
   public:
     explicit AlertHistory(WallTime now) : well_since_(now) {}
 
-    // Takes all current alerts, and returns those that have lasted for their Alert::grace, with `since` set.
+    // Takes all current alerts, and returns those that have lasted for their grace, with `since` set.
     // Failing alerts come first, and then older ones before newer ones.
     std::vector<Alert> update(std::vector<Alert> alerts, WallTime now);
 

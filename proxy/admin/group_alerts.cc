@@ -13,10 +13,6 @@ namespace outrider::proxy {
 
 namespace {
 
-// Even an orderly change of leader has a moment without one.
-constexpr Duration kLeaderChangeGrace = std::chrono::seconds(1);
-// A wrapper (`outrider exec`) that restarts is back within this time.
-constexpr Duration kWrapperGrace = std::chrono::seconds(10);
 constexpr std::size_t kShownKeyBytesMax = 400;
 
 std::string wrapper_advice(const std::string& group) {
@@ -27,8 +23,7 @@ std::string wrapper_advice(const std::string& group) {
 Alert no_leader_alert(const config::LeadershipSettings& settings, const Leadership::View& view) {
     const std::string& group = settings.name;
     Alert alert{
-        .id = "no leader " + group,
-        .failing = true,
+        .id = {"no leader", group},
         .what = "This sidecar knows no leader of " + group,
         .action =
             "Run `outrider ctl leadership list` at each member. A member leads only while its application is "
@@ -37,7 +32,6 @@ Alert no_leader_alert(const config::LeadershipSettings& settings, const Leadersh
         settings.backend == config::LeadershipBackend::kKubernetes
             ? "the API server. After the Lease is created, the members first wait for one `lease`."
             : "a majority: look at the UDP ports and the secret.";
-    alert.grace = kLeaderChangeGrace;
     if (!view.detail.empty()) alert.details.push_back("This member: " + view.detail);
     if (view.routed) alert.action += " Until then requests on guarded routes wait and get 503.";
     if (view.lacks_wrapper) {
@@ -56,24 +50,22 @@ void check_standby(std::vector<Alert>& out, const Leadership::View& view) {
     const std::string group = "Group " + name + ": ";
     if (!view.standby_mismatch.empty()) {
         out.push_back(
-            {.id = "standby " + name,
-             .failing = true,
+            {.id = {"standby", name},
              .what = group + view.standby_mismatch,
              .action =
                  "Give all members the same `standby`, and restart those that change. While a hot member "
                  "leads, no wrapper starts the program. While a cold one leads, it may run twice."});
     }
     if (view.port_taken) {
-        out.push_back({.id = "port " + name,
-                       .failing = true,
+        out.push_back({.id = {"port", name},
                        .what = group + view.detail,
                        .action =
                            "Stop that process: it may be a second copy of the program (`ss -ltnp` names it). "
                            "Until then this member does not lead."});
     }
     if (!view.program_problem.empty()) {
-        out.push_back({.id = "program " + name,
-                       .failing = view.leads && !view.admits,
+        out.push_back({.id = {"program", name},
+                       .severe = view.leads && !view.admits,
                        .what = group + view.program_problem,
                        .action = "Read the output of `outrider exec`." +
                                  std::string(view.routed ? " If the program runs well, look at the cluster's "
@@ -82,17 +74,14 @@ void check_standby(std::vector<Alert>& out, const Leadership::View& view) {
                        .details = {"This member: " + view.detail}});
     }
     if (view.several_wrappers) {
-        out.push_back({.id = "wrappers " + name,
-                       .failing = false,
+        out.push_back({.id = {"wrappers", name},
                        .what = group + "several wrappers are connected to this sidecar",
                        .action = "Give each `outrider exec` the --admin of its own sidecar."});
     }
     if (view.lacks_wrapper && !view.leader.empty()) {
-        out.push_back({.id = "no wrapper " + name,
-                       .failing = false,
+        out.push_back({.id = {"no wrapper", name},
                        .what = group + "this member cannot take over, because it has no wrapper",
                        .action = wrapper_advice(name)});
-        out.back().grace = kWrapperGrace;
     }
 }
 
@@ -100,8 +89,7 @@ void check_standby(std::vector<Alert>& out, const Leadership::View& view) {
 void check_voters(std::vector<Alert>& out, const config::LeadershipSettings& group,
                   const std::map<std::string, bool>& running) {
     Alert alert{
-        .id = "voters " + group.name,
-        .failing = false,
+        .id = {"voters", group.name},
         .action =
             "Start the member, or look at its UDP port and its secret. Without a majority of its voters the "
             "group has no leader."};
@@ -130,18 +118,17 @@ void add_group_alerts(std::vector<Alert>& out, const Leadership& leadership,
                                  [&](const auto& view) { return belongs(view) && !view.leader.empty(); }))
             out.push_back(no_leader_alert(group, first));
         if (group.backend == config::LeadershipBackend::kKubernetes && !first.problem.empty()) {
-            out.push_back({.id = "lease " + group.name,
-                           .failing = first.leader.empty(),
+            out.push_back({.id = {"lease", group.name},
+                           .severe = first.leader.empty(),
                            .what = "Group " + group.name + ": " + first.problem,
                            .action = "Run `kubectl describe lease " + group.name +
                                      "`. A leader that cannot renew the Lease "
                                      "stops when its lease ends."});
-            out.back().grace = kLeaderChangeGrace;
         }
         if (const std::string key = leadership.unproven_key(group.name); !key.empty()) {
             out.push_back(
-                {.id = "unproven " + group.name,
-                 .failing = key.ends_with("/leader"),
+                {.id = {"unproven", group.name},
+                 .severe = key.ends_with("/leader"),
                  .what = "Group " + group.name + ": a record in the quorum does not prove the group's secret",
                  .action = "Give all members a `secret` in common, and each service its own group name. If "
                            "no running "
@@ -156,8 +143,7 @@ void add_group_alerts(std::vector<Alert>& out, const Leadership& leadership,
 void add_position_alerts(std::vector<Alert>& out, const Leadership::View& group) {
     if (!group.loss.empty()) {
         out.push_back(
-            {.id = "old data " + group.group,
-             .failing = false,
+            {.id = {"old data", group.group},
              .what = "Group " + group.group + ": " + group.loss,
              .action =
                  "Check the application's storage, and copy its data from a replica that has those writes. "
@@ -166,15 +152,13 @@ void add_position_alerts(std::vector<Alert>& out, const Leadership::View& group)
     }
     if (group.gap) {
         out.push_back(
-            {.id = "gap " + group.group,
-             .failing = false,
+            {.id = {"gap", group.group},
              .what = "Group " + group.group + ": " + describe(*group.gap),
              .action = "Save the former leader's data before you attach it again, and recover the missing "
                        "writes from it."});
     }
     if (group.deadlock) {
-        out.push_back({.id = "stale " + group.group,
-                       .failing = true,
+        out.push_back({.id = {"stale", group.group},
                        .what = "Group " + group.group + ": " + describe(*group.deadlock),
                        .action = remedy(*group.deadlock, group.group)});
     }
@@ -182,8 +166,7 @@ void add_position_alerts(std::vector<Alert>& out, const Leadership::View& group)
 
 void add_token_alert(std::vector<Alert>& out, const Leadership::View& group) {
     if (group.token_doubt.empty()) return;
-    out.push_back({.id = "clocks " + group.group,
-                   .failing = false,
+    out.push_back({.id = {"clocks", group.group},
                    .what = "Group " + group.group + ": the members' clocks did not agree, so token " +
                            std::to_string(group.token) + " may be too low",
                    .action = std::string(kTokenDoubtAdvice),

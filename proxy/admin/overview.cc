@@ -79,10 +79,10 @@ Json failures_json(const RouteOutcomes& route) {
 Json alerts_json(const std::vector<Alert>& alerts) {
     Json out = Json::array();
     for (const Alert& alert : alerts) {
-        out.push_back({{"id", alert.id},
+        out.push_back({{"id", alert.id.text},
                        {"what", alert.what},
                        {"since", rfc3339(*alert.since)},
-                       {"failing", alert.failing},
+                       {"failing", alert.failing()},
                        {"details", alert.details},
                        {"action", alert.action}});
     }

@@ -3,7 +3,6 @@
 #include <utility>
 
 #include "base/printable.h"
-#include "control/rollout/alert_ids.h"
 
 namespace outrider::proxy {
 
@@ -59,8 +58,7 @@ void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3
 std::optional<Alert> QuorumProbe::alert(Instant now) const {
     if (findings_.empty() || now - *probed_at_ > kFindingsKeptFor) return {};
     return Alert{
-        .id = rollout::alert_ids::kQuorumNodes,
-        .failing = false,
+        .id = {"quorum nodes"},
         .what = "A node of the quorum is down or cut off",
         .action =
             "Run `outrider ctl status`, and start the node or correct control.endpoints. The quorum stops "

@@ -26,8 +26,7 @@ void check_unknown_keys(std::vector<Alert>& out, const StoreReport& store) {
     const std::uint64_t unknown = store.status.unknown.value_or(0);
     if (unknown == 0) return;
     Alert alert{
-        .id = "unknown " + store.name,
-        .failing = false,
+        .id = {"unknown", store.name},
         .what = "Store " + store.name + ": the outcome of " + count_of(unknown, "key") + " is unknown",
         .action =
             "Run `outrider keys list --state unknown`, and look each request up in the application after "
@@ -45,8 +44,7 @@ void check_losses(std::vector<Alert>& out, const StoreReport& store) {
     if (!status.damage.empty()) {
         const bool log = status.kind == "log";
         out.push_back(
-            {.id = "damaged " + store.name,
-             .failing = false,
+            {.id = {"damaged", store.name},
              .what = "Store " + store.name +
                      " may have lost keys: " + (log ? "its log is damaged" : "it was emptied or replaced"),
              .action = log ? "Each lost record belongs to one key, whose retry may be executed again or get "
@@ -58,8 +56,7 @@ void check_losses(std::vector<Alert>& out, const StoreReport& store) {
              .details = status.damage});
     }
     if (!status.risks.empty()) {
-        out.push_back({.id = "risks " + store.name,
-                       .failing = false,
+        out.push_back({.id = {"risks", store.name},
                        .what = "Store " + store.name + " may lose keys",
                        .action = "Remove these risks: the retry of a lost key is executed again.",
                        .details = status.risks});
@@ -72,14 +69,14 @@ void check_room(std::vector<Alert>& out, const StoreReport& store) {
         status.kind == "log" ? "Raise max_disk, enlarge the disk, or shorten the routes' window."
                              : "Raise max_memory, shorten the routes' window, or keep the keys on a disk.";
     if (status.keys_kept_for) {
-        out.push_back({.id = "window " + store.name,
+        out.push_back({.id = {"window", store.name},
                        .what = "Store " + store.name + " is full, and keeps keys for only " +
                                rough_duration(*status.keys_kept_for),
                        .action = "A later retry is executed again. " + advice,
                        .details = store.largest_paths});
     }
     if (status.responses_kept_for) {
-        out.push_back({.id = "responses " + store.name,
+        out.push_back({.id = {"responses", store.name},
                        .what = "Store " + store.name + " is full, and keeps responses for only " +
                                rough_duration(*status.responses_kept_for),
                        .action = "A later retry gets 409 instead of its response. " + advice,
@@ -90,7 +87,7 @@ void check_room(std::vector<Alert>& out, const StoreReport& store) {
     const auto& shortage = status.shortage;
     if (shortage && 100 * shortage->used_bytes >= kForecastFromPercent * shortage->limit_bytes) {
         const bool of_index = status.kind == "log" && !shortage->of_disk;
-        out.push_back({.id = "forecast " + store.name,
+        out.push_back({.id = {"forecast", store.name},
                        .what = "Store " + store.name + ": " + forecast_text(*shortage),
                        .action = of_index ? "Raise max_memory, or shorten the routes' window." : advice,
                        .details = store.largest_paths});
@@ -123,8 +120,7 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
     const idempotency::StoreStatus& status = store.status;
     if (!status.ok) {
         out.push_back(
-            {.id = "store " + name,
-             .failing = true,
+            {.id = {"store", name},
              .what = "Store " + name + (status.full ? " is full, and refuses new keys" : " does not work"),
              .action =
                  "Requests with an idempotency key are refused, or run unprotected, until it works again.",
@@ -132,7 +128,7 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
     }
     if (status.schema_is_old) {
         out.push_back(
-            {.id = "schema " + name,
+            {.id = {"schema", name},
              .what = "Store " + name + " has the schema of an earlier release",
              .action = "Apply `outrider schema postgres` to the store's database. Until then, a route with "
                        "\"reexecute\" and upstream_deduplicates refuses the retries of unknown keys."});
@@ -141,8 +137,7 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
     if (const auto percent = percent_of(status.memory_bytes, status.memory_bytes_max);
         percent >= kStoreFullPercent) {
         out.push_back(
-            {.id = "full " + name,
-             .failing = false,
+            {.id = {"full", name},
              .what = "Store " + name + " is " + std::to_string(percent) + " % full",
              .action = std::string("Raise ") + (status.kind == "redis" ? "Redis's maxmemory" : "max_memory") +
                        ", or shorten the routes' window. A full store loses responses, and refuses new "
@@ -151,8 +146,7 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
     }
     if (const auto percent = percent_of(status.volume_bytes, status.volume_bytes_max);
         percent >= kStoreFullPercent) {
-        out.push_back({.id = "volume " + name,
-                       .failing = false,
+        out.push_back({.id = {"volume", name},
                        .what = "The disk of store " + name + " is " + std::to_string(percent) + " % full",
                        .action = "Enlarge the disk, or delete other files on it, but none of the store's. "
                                  "With a full disk the store refuses new keys with 503."});

@@ -7,7 +7,6 @@
 #include <fmt/format.h>
 
 #include "base/bytes.h"
-#include "control/rollout/alert_ids.h"
 
 namespace outrider::proxy {
 
@@ -83,13 +82,12 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
     const Causes causes = causes_of(counts, failed);
     const bool unmatched = causes.size() == 1 && causes.front().first.error == Failure::kNoRoute;
     out.push_back(
-        {.id = rollout::alert_ids::kTrafficFailures + route.name,
-         .failing = true,
+        {.id = {"traffic failures", route.name},
+         .severe = others_fail,
          .what = fmt::format("{}: {} of {} {} in the last minute", subject_of(route), failures,
                              count_of(requests, "request"), unmatched ? "matched no route" : "failed"),
          .action = action_for(causes.empty() ? Ending{} : causes.front().first),
-         .details = cause_lines(causes),
-         .only_refusals = !others_fail});
+         .details = cause_lines(causes)});
 }
 
 // A single rejected or abandoned request is its client's fault. If half of all requests end so, the service
@@ -107,8 +105,8 @@ void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::ui
         return ending.client == Ending::Client::kGaveUp;
     }));
     out.push_back(
-        {.id = rollout::alert_ids::kTrafficUnserved + route.name,
-         .failing = gave_up * 100 >= requests * kHungPercent,
+        {.id = {"traffic unserved", route.name},
+         .severe = gave_up * 100 >= requests * kHungPercent,
          .what = fmt::format("{}: {} of {} were refused or abandoned in the last minute", subject_of(route),
                              unserved, count_of(requests, "request")),
          .action = causes.front().first.client == Ending::Client::kGaveUp
@@ -124,8 +122,7 @@ void check_batches(std::vector<Alert>& out, const RouteMinute& route) {
         route.counts.outcomes, [](const Ending& ending) { return ending.error == Failure::kBatchResponse; });
     if (causes.empty()) return;
     out.push_back(
-        {.id = rollout::alert_ids::kTrafficBatch + route.name,
-         .failing = true,
+        {.id = {"traffic batch", route.name},
          .what = fmt::format(
              "{}: {} got 502 in the last minute, because the response to a batch could not be split",
              subject_of(route), count_of(sum_of(causes), "request")),
@@ -145,14 +142,12 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
     const std::uint64_t requests = counts.outcomes.requests();
     if (counts.retries_refused != 0) {
         out.push_back(
-            {.id = rollout::alert_ids::kTrafficBudget + route.name,
-             .failing = true,
+            {.id = {"traffic budget", route.name},
              .what = subject + ": the retry budget is spent",
              .action = "Fix the failing endpoints. Raising route.retry.budget would add to their load."});
     } else if (counts.retries >= kSymptomsMin && counts.retries * 100 >= requests * kRetriedPercent) {
         out.push_back(
-            {.id = rollout::alert_ids::kTrafficRetries + route.name,
-             .failing = false,
+            {.id = {"traffic retries", route.name},
              .what = fmt::format("{}: {} retries for {} in the last minute", subject, counts.retries,
                                  count_of(requests, "request")),
              .action =
@@ -160,8 +155,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
     }
     if (counts.unmarked != 0) {
         out.push_back(
-            {.id = "unmarked " + route.name,
-             .failing = false,
+            {.id = {"unmarked", route.name},
              .what = subject + ": " + count_of(counts.unmarked, "request") +
                      " succeeded without outrider.mark() in the last minute",
              .action = "Make the handler commit its mark before it responds, or set on_unknown = \"reject\". "
@@ -169,8 +163,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
              .details = latest_request_line(route.last_unmarked)});
     }
     if (counts.early_marks != 0) {
-        out.push_back({.id = "early mark " + route.name,
-                       .failing = false,
+        out.push_back({.id = {"early mark", route.name},
                        .what = subject + ": " + count_of(counts.early_marks, "request") +
                                " called outrider.mark() too early in the last minute",
                        .action =
@@ -184,8 +177,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
 void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
     const TrafficCounts& counts = route.counts;
     if (counts.shed != 0) {
-        out.push_back({.id = rollout::alert_ids::kTrafficShed,
-                       .failing = true,
+        out.push_back({.id = {"traffic shed"},
                        .what = "This sidecar closed " + count_of(counts.shed, "connection") +
                                " unserved in the last minute",
                        .action =
@@ -195,8 +187,7 @@ void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
     // Scanners fail a few handshakes.
     if (counts.handshakes_failed < kRefusalsMin || counts.handshakes_failed * 2 < counts.handshakes) return;
     out.push_back(
-        {.id = rollout::alert_ids::kTrafficHandshakes + route.listener,
-         .failing = true,
+        {.id = {"traffic handshakes", route.listener},
          .what = fmt::format("{}: {} of {} TLS handshakes failed in the last minute", subject_of(route),
                              counts.handshakes_failed, counts.handshakes),
          .action =
@@ -227,8 +218,8 @@ std::optional<Alert> overdue_alert(std::vector<PathReport> paths) {
     if (all.overdue < kSymptomsMin && !serves_nobody) return std::nullopt;
     const std::string others = paths.size() > 1 ? " and " + count_of(paths.size() - 1, "other path") : "";
     return Alert{
-        .id = rollout::alert_ids::kTrafficOverdue,
-        .failing = all.gave_up != 0 || all.longest_wait >= kHungWait,
+        .id = {"traffic overdue"},
+        .severe = all.gave_up != 0 || all.longest_wait >= kHungWait,
         .what = fmt::format("{} {}{}: {} had no response in time in the last minute", paths.front().method,
                             paths.front().path, others, count_of(all.overdue, "request")),
         .action =
@@ -244,8 +235,7 @@ std::optional<Alert> eviction_alert(const EvictionCounts& evictions) {
     std::ranges::stable_sort(counts, std::greater(), &Count::second);
     counts.resize(std::min(counts.size(), kCausesMax));
 
-    Alert alert{.id = rollout::alert_ids::kTrafficEvicted,
-                .failing = false,
+    Alert alert{.id = {"traffic evicted"},
                 .what = "Memory ran out in the last minute, so requests of slow clients were ended",
                 .action =
                     "If these clients are honest, raise the sidecar's memory limit. Otherwise block them, "
@@ -278,15 +268,13 @@ std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
 
     if (out.size() <= kTrafficAlertsMax) return out;
 
-    // `outrider check` must see its findings.
-    std::stable_partition(out.begin(), out.end(),
-                          [](const Alert& alert) { return is_alert_of(kFindingAlerts, alert.id); });
+    // The Prometheus rules and `outrider check` must see the worst alerts.
+    std::ranges::stable_sort(out, std::greater(), &Alert::harm);
     const auto rest = out.begin() + kTrafficAlertsMax - 1;
-    Alert more{.id = rollout::alert_ids::kTrafficMore,
-               .failing = std::any_of(rest, out.end(), [](const Alert& alert) { return alert.failing; }),
+    Alert more{.id = {"traffic more"},
+               .severe = is_critical(*rest),
                .what = fmt::format("{} more alerts about routes", out.end() - rest),
-               .action = "Look at the table of routes. So many alerts usually have one cause.",
-               .only_refusals = std::none_of(rest, out.end(), is_critical)};
+               .action = "Look at the table of routes. So many alerts usually have one cause."};
     out.erase(rest, out.end());
     out.push_back(std::move(more));
     return out;

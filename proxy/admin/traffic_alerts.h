@@ -1,8 +1,5 @@
 // Derives alerts from the requests of the last minute, which Overview has counted. The functions
 // keep no state.
-//
-// Some alerts depend on which requests a sidecar happens to get. Their ids begin with "traffic ". A rollout's
-// trial ignores those alerts, because it evaluates the same requests itself.
 #pragma once
 
 #include <optional>

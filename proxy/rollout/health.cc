@@ -6,7 +6,6 @@
 #include <fmt/format.h>
 
 #include "base/contains.h"
-#include "control/rollout/alert_ids.h"
 
 namespace outrider::proxy {
 namespace {
@@ -40,10 +39,8 @@ rollout::Health health_of(const std::vector<Readiness::Dependency>& application,
                           const std::vector<Leadership::View>& groups, const std::vector<Alert>& alerts) {
     rollout::Health out{application_state(application), groups_led(groups), {}};
     for (const Alert& alert : alerts) {
-        // Alerts about the quorum stay out. A quorum that receives the report is reachable again, and its
-        // other problems are not the sidecar's.
-        if (!rollout::alert_ids::is_about_quorum(alert.id))
-            out.alerts.push_back({alert.id, alert.failing, alert.what});
+        if (alert.id.row.trial != AlertRow::Trial::kUnreported)
+            out.alerts.push_back({alert.id.text, alert.failing(), alert.what});
     }
     return out;
 }

@@ -111,21 +111,34 @@ def in_tables(root, page):
     return set(re.findall(r"`(?:outrider_)?([\w ]+)`", " ".join(cells)))
 
 
-def misdeclared_alerts(root):
-    """Returns the alerts whose level in `outrider check` differs between the page and the sources."""
-    wrong = set()
-    for level in "finding", "note":
-        (names,) = in_sources(root, rf"k{level.title()}Alerts\[\] = ([^;]*)", "proxy/telemetry/alert.h")
-        on_page = in_sources(root, rf"(?m)^\| `([a-z ]+)` .*\| {level} \|$", "docs/reference/alerts.md")
-        wrong |= on_page ^ set(re.findall(r'"([a-z ]+)"', names))
-    return wrong
+def alert_rows(root):
+    """Returns each alert's id, harm, harm if severe, and meaning for a trial and for `outrider check`."""
+    return re.findall(r'(?m)^ +\{"([a-z ]+)", +k(\w+), +(?:k(\w+)|\{\}), +k(\w+), +k(\w+)',
+                      (root / "base/alert_table.h").read_text())
+
+
+def alerts(root):
+    """Alerts with the same meaning share a row."""
+    def described(harm):
+        return f"{'warning' if harm in ('None', 'Refusals') else '**critical**'}: `{harm.lower()}`"
+
+    ids = {}
+    for name, harm, if_severe, trial, check in alert_rows(root):
+        can_fail = (if_severe or harm) != "None"
+        in_check = {"IfFailing": "finding while requests fail" if can_fail else "", "Note": "note",
+                    "IfLasting": "finding if it lasts", "Finding": "finding"}[check]
+        meaning = (described(harm), if_severe and described(if_severe), "yes" if trial == "EndsIt" else "no",
+                   in_check)
+        ids.setdefault(meaning, []).append(f"`{name}`")
+    order = sorted(ids, key=lambda meaning: ("critical" not in "".join(meaning), meaning))
+    return "\n" + table(["severity and harm", "if severe", "ends a trial", "in `check`", "alerts"],
+                        [[*meaning, ", ".join(ids[meaning])] for meaning in order])
 
 
 def mismatches(root):
     """Maps each hand-written page to the names that only the page has, or only the sources."""
-    alerts = in_sources(root, r'(?:out\.push_back\(\s*\{|\bAlert(?: \w+)?\{)\s*(?:\.id = )?"([a-z ]+?) ?"',
-                        "proxy/admin/*alerts.cc", "proxy/admin/quorum_probe.cc")
-    alerts |= in_sources(root, r'\bk\w+ = "([a-z ]+?) ?"', "control/rollout/alert_ids.h")
+    declared = {row[0] for row in alert_rows(root)}
+    raised = in_sources(root, r'\.id = \{"([a-z ]+)"', "proxy/admin/*.cc")
     fields = in_sources(root, r'line\.key\(" ?(\w+)="', "proxy/telemetry/access_log.cc")
     flags = in_sources(root, r'"([A-Z]{2,3})"', "filters/flags.h")
     code = [f"{folder}/**/*.cc" for folder in ("base", "filters", "proxy", "control")]
@@ -133,7 +146,7 @@ def mismatches(root):
     variables = set(re.findall(r"`(OUTRIDER_\w+)`", (root / "docs/reference/ctl.md").read_text()))
     metrics = in_tables(root, "metrics.md")
     # Some metrics are registered through a variable, so any string literal may be the name of one.
-    return {"alerts.md": (alerts ^ in_tables(root, "alerts.md")) | misdeclared_alerts(root),
+    return {"alerts.md": (declared ^ in_tables(root, "alerts.md")) | (declared ^ raised),
             "quorum.md": node ^ in_tables(root, "quorum.md"),
             "ctl.md": variables ^ in_sources(root, r'"(OUTRIDER_\w+)"', "cli/ctl/**/*.cc"),
             "access-log.md": (fields | flags) ^ in_tables(root, "access-log.md"),
@@ -146,7 +159,7 @@ def main():
         sys.exit(__doc__)
     root, problems = pathlib.Path(sys.argv[1]), []
     for name, generated in (("commands", commands(sys.argv[2])), ("reasons", reasons(root)),
-                            ("admin", admin_paths(sys.argv[2]))):
+                            ("admin", admin_paths(sys.argv[2])), ("alerts", alerts(root))):
         path = root / f"docs/reference/{name}.md"
         current = path.read_text().partition(MARK)[0] + MARK + generated
         if sys.argv[3:]:

@@ -9,8 +9,17 @@ using namespace std::chrono_literals;
 constexpr WallTime at(std::int64_t seconds) {
     return {seconds * 1'000'000};
 }
-Alert alert(const char* id, bool failing = false) {
-    return {id, failing, "what", "action"};
+Alert alert(const char* cluster, bool failing = false) {
+    return {.id = {"endpoints", cluster}, .severe = failing};
+}
+
+TEST(AlertTable, AReceivedIdFindsItsRowWithAnyName) {
+    for (const AlertRow& row : alert_table::kRows) {
+        EXPECT_EQ(std::ranges::count(alert_table::kRows, row.id, &AlertRow::id), 1) << row.id;
+        for (const char* name : {"", " window", " inbound/(no route)"})
+            EXPECT_EQ(alert_row_of(std::string(row.id) + name).id, row.id);
+    }
+    EXPECT_EQ(alert_row_of("files of a later release").trial, AlertRow::Trial::kEndsIt);
 }
 
 TEST(AlertHistory, AnAlertKeepsTheTimeOfItsFirstSight) {
@@ -33,14 +42,13 @@ TEST(AlertHistory, FailingOnesComeFirstThenTheOldest) {
     history.update({alert("old")}, at(1));
     const auto shown = history.update({alert("new"), alert("old"), alert("failing", true)}, at(2));
     ASSERT_EQ(shown.size(), 3u);
-    EXPECT_EQ(shown[0].id, "failing");
-    EXPECT_EQ(shown[1].id, "old");
+    EXPECT_EQ(shown[0].id.text, "endpoints failing");
+    EXPECT_EQ(shown[1].id.text, "endpoints old");
 }
 
 TEST(AlertHistory, OneShorterThanItsGraceIsNotShown) {
     AlertHistory history(at(0));
-    Alert brief = alert("waits");
-    brief.grace = 1s;
+    const Alert brief{.id = {"waiting", "app"}};
     EXPECT_TRUE(history.update({brief}, at(10)).empty());
     EXPECT_EQ(history.well_since().unix_seconds(), 0);
     EXPECT_EQ(history.update({brief}, at(11)).size(), 1u);

@@ -142,7 +142,7 @@ RouteMinute minute(const std::string& name, std::initializer_list<std::pair<Endi
 std::vector<std::string> headlines(std::vector<RouteMinute> routes) {
     std::vector<std::string> out;
     for (const Alert& alert : traffic_alerts(std::move(routes))) {
-        EXPECT_TRUE(alert.id.starts_with("traffic ")) << alert.id;
+        EXPECT_EQ(alert.id.row.trial, AlertRow::Trial::kIgnored) << alert.id.text;
         out.push_back(alert.what);
     }
     return out;
@@ -214,6 +214,7 @@ TEST(TrafficAlerts, RefusalsNeitherHideNorInflateOtherFailures) {
     EXPECT_FALSE(wakes_somebody(routes));
     routes.push_back(minute("b", {{kCut, 1}}));
     EXPECT_TRUE(wakes_somebody(routes));
+    EXPECT_EQ(traffic_alerts(routes).front().id.text, "traffic failures b");
 }
 
 TEST(TrafficAlerts, AbandonedRequestsAreCriticalWhenTheyAreNineInTen) {
