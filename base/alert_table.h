@@ -53,7 +53,7 @@ inline constexpr AlertRow kRows[] = {
     {"traffic retries",     kNone,     {},        kIgnored,    kIfFailing},
     {"traffic budget",      kFailures, {},        kIgnored,    kIfFailing},
     {"traffic batch",       kFailures, {},        kIgnored,    kIfFailing},
-    {"traffic handshakes",  kFailures, {},        kIgnored,    kIfFailing},
+    {"traffic handshakes",  kRefusals, {},        kIgnored,    kIfFailing},
     {"traffic evicted",     kNone,     {},        kIgnored,    kIfFailing},
     {"traffic shed",        kFailures, {},        kIgnored,    kIfFailing},
     {"traffic more",        kNone,     kFailures, kIgnored,    kIfFailing},

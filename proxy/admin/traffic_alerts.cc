@@ -70,10 +70,7 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
     const std::uint64_t failures = counts.failures();
     if (failures == 0 || failures * 100 < requests * kFailedPercent) return;
     const auto failed = [](const Ending& ending) { return outcome_of(ending) == RequestOutcome::kFailure; };
-    const auto refused = [&](const Ending& ending) {
-        return failed(ending) && ending.error && problem_for(*ending.error).status / 100 == 4;
-    };
-    const std::uint64_t refusals = sum_of(causes_of(counts, refused));
+    const std::uint64_t refusals = sum_of(causes_of(counts, stranger_can_provoke));
     if (failures < kRefusalsMin && refusals == failures) return;
 
     // A flood of refusals must not hide the failures among the other requests.

@@ -17,6 +17,13 @@ RequestOutcome outcome_of(const Ending& ending) {
     return ending.status >= 300 && ending.status != 304 ? kRedirect : kSuccess;
 }
 
+bool stranger_can_provoke(const Ending& ending) {
+    if (!ending.error || outcome_of(ending) != RequestOutcome::kFailure) return false;
+    // A real loop still shows, because each earlier pass through this sidecar relays the 502.
+    return ending.error == Failure::kLoop || ending.error == Failure::kDeadlinePassed ||
+           !http::is_server_error(problem_for(*ending.error).status);
+}
+
 std::string describe(const Ending& ending) {
     const std::string status =
         ending.code == grpc::Code::kOk

@@ -60,6 +60,10 @@ struct Ending {
 // own errors, Hint::is_rejection decides instead of the status.
 RequestOutcome outcome_of(const Ending& ending);
 
+// Returns true if the request counts as failed, although any client can get this ending from a healthy
+// service.
+bool stranger_can_provoke(const Ending& ending);
+
 // Returns a phrase such as "429 by outrider: the rate limit was exceeded". The phrase quotes neither the
 // client nor the upstream.
 std::string describe(const Ending& ending);

@@ -15,6 +15,15 @@ namespace {
 // The main thread learns of an outage from a request, so that request fails a moment before /ready does.
 constexpr Duration kReadinessLag = std::chrono::milliseconds(250);
 
+// A healthy application can miss a shorter deadline, so such a timeout counts against the caller.
+constexpr Duration kFairDeadlineMin = std::chrono::milliseconds(10);
+
+Failure counted_failure(Failure failure, const Request& request) {
+    const bool unfair = failure == Failure::kRouteTimeout && request.client_set_deadline() &&
+                        request.context.time_left.value_or(Duration::max()) < kFairDeadlineMin;
+    return unfair ? Failure::kDeadlinePassed : failure;
+}
+
 }  // namespace
 
 // Drains the client's connection while the application is down, so that the client moves to another replica.
@@ -34,7 +43,7 @@ void Exchange::fail(const Failed& failed) {
 
     // An error in the rest of an upload does not change a response that the client already has.
     if (!client_->response_finished() && !delivery_.ended_early) {
-        request_->ending.error = failed.failure;
+        request_->ending.error = counted_failure(failed.failure, *request_);
         request_->ending.cut = client_->response_started();
     }
 

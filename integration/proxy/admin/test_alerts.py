@@ -92,6 +92,26 @@ def test_each_kind_of_failure_is_an_alert_that_names_its_setting():
         assert "route.match" in call(sidecar, method="/typo/M").details
 
 
+def test_a_strangers_fields_only_warn_but_a_real_loop_or_timeout_is_critical():
+    grpc = ("Content-Type", "application/grpc")
+    with app() as healthy, app(script=lambda exchange: exchange.connection.wait_closed()) as silent:
+        body = (under("via") + under("passed") + cluster("app", healthy.port)
+                + under("tiny", cluster="silent") + under("fair", cluster="silent")
+                + cluster("silent", silent.port))
+        with Sidecar(body) as sidecar, Sidecar(route(cluster="back") + cluster("back", sidecar.port)) as back:
+            assert sidecar.reload(body + under("loop", cluster="loop") + cluster("loop", back.port))[0] == 200
+            scenes = {"via": ([("Via", sidecar.get("/via").one("via").decode())] * 30, "warning"),
+                      "passed": ([grpc, ("grpc-timeout", "0n")], "warning"),
+                      "tiny": ([grpc, ("grpc-timeout", "1m")], "warning"),
+                      "fair": ([grpc, ("grpc-timeout", "10m")], "critical"),
+                      "loop": ([], "critical")}
+            for name, (fields, _) in 3 * list(scenes.items()):
+                sidecar.get("/" + name, method="POST", body=b"", fields=fields)
+            clock.advance(6)
+            assert severities(sidecar).items() >= {
+                (f"traffic failures {name}", severity) for name, (_, severity) in scenes.items()}
+
+
 @pytest.mark.slow
 def test_an_endpoint_shows_the_failures_that_retries_hide_and_a_reload_loses_no_count():
     turns = itertools.cycle([503, 200, 200, 200, 200])
@@ -122,6 +142,7 @@ def test_failed_handshakes_and_a_certificate_near_its_end_are_alerts():
                 plain.recv(100)
         alert(sidecar, "A certificate of [tls] expires")
         assert "listener.tls" in alert(sidecar, "3 of 3 TLS handshakes failed")["action"]
+        assert set(severities(sidecar).values()) == {"warning"}
 
 
 def test_a_certificate_is_critical_once_it_has_expired():
