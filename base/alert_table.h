@@ -54,6 +54,7 @@ inline constexpr AlertRow kRows[] = {
     {"traffic budget",      kFailures, {},        kIgnored,    kIfFailing},
     {"traffic batch",       kFailures, {},        kIgnored,    kIfFailing},
     {"traffic handshakes",  kRefusals, {},        kIgnored,    kIfFailing},
+    {"traffic unprotected", kDoubles,  {},        kIgnored,    kFinding},
     {"traffic evicted",     kNone,     {},        kIgnored,    kIfFailing},
     {"traffic shed",        kFailures, {},        kIgnored,    kIfFailing},
     {"traffic more",        kNone,     kFailures, kIgnored,    kIfFailing},

@@ -39,6 +39,13 @@ struct Certificate {
     Names names;
     WallTime not_before;
     WallTime not_after;
+
+    // Returns true from the last tenth of the lifetime on, by when any issuer would have renewed the
+    // certificate.
+    bool expires_soon(WallTime now) const {
+        return not_after.unix_micros - now.unix_micros <=
+               (not_after.unix_micros - not_before.unix_micros) / 10;
+    }
 };
 
 class Context {

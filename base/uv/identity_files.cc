@@ -1,5 +1,6 @@
 #include "base/uv/identity_files.h"
 
+#include <algorithm>
 #include <array>
 #include <ctime>
 
@@ -166,6 +167,12 @@ void IdentityFiles::collect(Samples& samples) const {
         samples.gauge("tls_certificate_expiry_seconds",
                       "Time until the certificate in use expires; below zero afterwards.",
                       static_cast<double>(context->expiry().unix_seconds() - loop_.wall().unix_seconds()));
+        const auto expires_soon = [this](const tls::Certificate& one) {
+            return one.expires_soon(loop_.wall());
+        };
+        samples.gauge("tls_certificate_expires_soon",
+                      "1 once less than a tenth of the certificate's life is left.",
+                      std::ranges::any_of(context->chain(), expires_soon) ? 1 : 0);
     }
 }
 

@@ -55,7 +55,7 @@ class IdentityFiles final : private Timer {
     // Returns the body of the admin page /certificates.
     std::string json() const;
 
-    // Adds the gauges tls_files_refused and tls_certificate_expiry_seconds, if files are configured.
+    // Adds the gauges about refused files and the expiry, if files are configured.
     void collect(Samples& samples) const;
 
   private:

@@ -171,6 +171,12 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
                        .action = std::string(kKeylessRequest.advice),
                        .details = {*why}});
     }
+    if (const std::optional<std::string> store = route.idempotency->ran_without_store.recent_detail(now)) {
+        out.push_back(
+            {.id = {"traffic unprotected", name},
+             .what = "Route " + name + ": a request ran unprotected, because store " + *store + " failed",
+             .action = std::string(kRanWithoutStore.advice)});
+    }
     if (const std::optional<std::string> why = route.idempotency->unreadable.recent_detail(now)) {
         out.push_back({.id = {"unreadable", name},
                        .what = "Route " + name + ": a stored response cannot be read",
@@ -260,13 +266,11 @@ void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     }
 }
 
-// Warns in the last tenth of a certificate's lifetime, by when any issuer would have renewed it.
 void check_expiry(std::vector<Alert>& out, const uv::IdentityFiles& files, WallTime now) {
     const auto context = files.identity()->context();
     if (!context || !files.valid() || !files.problem().empty()) return;
     for (const tls::Certificate& certificate : context->chain()) {
-        const std::int64_t end = certificate.not_after.unix_micros;
-        if (end - now.unix_micros > (end - certificate.not_before.unix_micros) / 10) continue;
+        if (!certificate.expires_soon(now)) continue;
         out.push_back(
             {.id = {"expiry"},
              .what = "A certificate of [tls] expires at " + rfc3339(certificate.not_after),
@@ -361,7 +365,9 @@ void collect_alerts(const std::vector<Alert>& alerts, Samples& samples) {
                       {{"id", id},
                        {"severity", is_critical(*alert) ? "critical" : "warning"},
                        {"kind", std::string(alert->id.row.id)},
-                       {"harm", kHarmNames[static_cast<std::size_t>(alert->harm())]}});
+                       {"harm", kHarmNames[static_cast<std::size_t>(alert->harm())]},
+                       {"listener", alert->listener},
+                       {"route", alert->route}});
     }
 }
 

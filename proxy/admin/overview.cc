@@ -125,12 +125,9 @@ Json expiry_json(const uv::IdentityFiles& certificates, WallTime now) {
 
     const auto list = [&](const char* role, const tls::Certificate& certificate) {
         const std::vector<std::string>& uris = certificate.names.uris;
-        // A certificate is normally renewed long before the last tenth of its lifetime.
-        const std::int64_t end = certificate.not_after.unix_seconds();
-        const std::int64_t tenth = (end - certificate.not_before.unix_seconds()) / 10;
         out.push_back({{"role", role},
                        {"name", uris.empty() ? certificate.subject : uris.front()},
-                       {"expires_soon", now.unix_seconds() >= end - tenth},
+                       {"expires_soon", certificate.expires_soon(now)},
                        {"not_after", rfc3339(certificate.not_after)}});
     };
     for (const tls::Certificate& certificate : context->chain())
@@ -173,7 +170,8 @@ void Overview::sample_routes(Instant now) {
         active.push_back({.listener = key.first,
                           .name = page_name(snapshot, key),
                           .unrouted = unrouted,
-                          .counts = std::move(counts)});
+                          .counts = std::move(counts),
+                          .label = unrouted ? "" : key.second});
         if (keys == nullptr) return;
         active.back().last_unmarked = keys->last_unmarked.recent_detail(server_.loop().wall());
         active.back().last_early_mark = keys->last_early_mark.recent_detail(server_.loop().wall());

@@ -84,7 +84,9 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
          .what = fmt::format("{}: {} of {} {} in the last minute", subject_of(route), failures,
                              count_of(requests, "request"), unmatched ? "matched no route" : "failed"),
          .action = action_for(causes.empty() ? Ending{} : causes.front().first),
-         .details = cause_lines(causes)});
+         .details = cause_lines(causes),
+         .listener = route.listener,
+         .route = route.label});
 }
 
 // A single rejected or abandoned request is its client's fault. If half of all requests end so, the service

@@ -19,6 +19,7 @@ struct RouteMinute {
     std::string name;       // as the page shows it
     bool unrouted = false;  // stands for OutcomeTable::kNoRoute
     TrafficCounts counts{};
+    std::string label{};  // the route in metrics
 
     // These name the latest requests that counts.unmarked and counts.early_marks have counted.
     std::optional<std::string> last_unmarked{};

@@ -422,6 +422,9 @@ void IdempotentRequest::forward_without_store() {
     }
 
     request_->context.flags.set(filters::Flag::kStoreError);
+    const config::RouteSettings& route = *request_->route->settings;
+    request_->route->idempotency->ran_without_store.record(route.name, route.idempotency->store,
+                                                           loop().wall());
     forward_unprotected();
 }
 

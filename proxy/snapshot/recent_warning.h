@@ -84,6 +84,16 @@ inline constexpr RecentWarning::Kind kUnreadableResponse{
     .recent_seconds = 3600,
     .once_a_second = true};
 
+// The detail is the store's name. The alert must outlast the interval between two scrapes.
+inline constexpr RecentWarning::Kind kRanWithoutStore{
+    .subject = "route",
+    .event = "a request ran unprotected during a failure of store",
+    .advice =
+        "A retry of such a request is executed again. Look for duplicates among the requests with the flag "
+        "IS in the access log.",
+    .recent_seconds = 120,
+    .once_a_second = true};
+
 // The detail names the compared fields. Any stranger can cause such a refusal, so it raises no alert.
 inline constexpr RecentWarning::Kind kOtherCredentialsRefusal{
     .subject = "route",

@@ -70,6 +70,7 @@ struct RouteIdempotency {
     mutable RecentWarning last_early_mark{kMarkedEarly};
     mutable RecentWarning last_unmarked{kNotMarked};
     mutable RecentWarning keyless{kKeylessRequest};
+    mutable RecentWarning ran_without_store{kRanWithoutStore};
     mutable RecentWarning unreadable{kUnreadableResponse};
     mutable RecentWarning other_credentials{kOtherCredentialsRefusal};
 

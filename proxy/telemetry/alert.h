@@ -25,6 +25,10 @@ struct Alert {
     std::string action{};  // what the operator should do
     std::vector<std::string> details{};
 
+    // Only `traffic failures` has these labels, by which a Prometheus rule finds the route's counters.
+    std::string listener{};
+    std::string route{};
+
     // If the alert's source leaves this unset, AlertHistory sets it to the time at which it first
     // saw the alert.
     std::optional<WallTime> since{};
