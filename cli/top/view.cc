@@ -159,12 +159,19 @@ void add_header(Screen& out, const Overview& overview) {
          Tone::kSoft});
 }
 
+void add_headline(Screen& out, const Overview& overview) {
+    // A sidecar of 0.7 sends none.
+    if (!overview.contains("headline")) return;
+    const Overview& headline = overview.at("headline");
+    ScreenLine line{text_at(headline, "text"), Tone::kWarning};
+    if (text_at(headline, "tone") == "good") line.tone = Tone::kGood;
+    if (text_at(headline, "tone") == "bad") line.tone = Tone::kBad;
+    if (headline.contains("since")) line.text += ", " + since_label(overview, text_at(headline, "since"));
+    out.push_back(line);
+}
+
 void add_alerts(Screen& out, const Overview& overview) {
-    const Overview& alerts = overview.at("alerts");
-    if (alerts.empty())
-        out.push_back(
-            {"All is well, " + since_label(overview, text_at(overview, "well_since")), Tone::kGood});
-    for (const Overview& alert : alerts) {
+    for (const Overview& alert : overview.at("alerts")) {
         out.push_back({text_at(alert, "what") + ", " + since_label(overview, text_at(alert, "since")),
                        alert.at("failing").get<bool>() ? Tone::kBad : Tone::kWarning});
         for (const Overview& detail : alert.at("details"))
@@ -407,6 +414,7 @@ Result<Screen> overview_lines(std::string_view json, std::size_t columns) {
     try {
         const Overview overview = Overview::parse(json);
         add_header(out, overview);
+        add_headline(out, overview);
         add_alerts(out, overview);
         add_chart(out, overview.at("hour"), width);
         add_routes(out, overview, width);

@@ -308,9 +308,21 @@ Json server_json(Server& server) {
 
 namespace {
 
-std::vector<EndpointStatus> statuses_of(const Snapshot& snapshot, const std::string& cluster) {
-    for (const ClusterEntry& entry : snapshot.clusters) {
-        if (entry.settings->name == cluster) return entry.health->statuses();
+std::vector<EndpointStatus> statuses_of(const Server& server, const std::string& cluster) {
+    for (const ClusterEntry& entry : server.snapshot().clusters) {
+        if (entry.settings->name != cluster) continue;
+        std::vector<EndpointStatus> statuses = entry.health->statuses();
+        if (entry.settings->health || !server.health().ports_closed(cluster)) return statuses;
+
+        // Without a health check, a dead endpoint never becomes unhealthy.
+        for (EndpointStatus& status : statuses) {
+            if (!status.usable) continue;
+            status.usable = false;
+            status.state = "down";
+            status.reason = "connection refused";
+            status.since = {};
+        }
+        return statuses;
     }
     return {};
 }
@@ -324,12 +336,11 @@ void add_status(Json& endpoint, const EndpointStatus& status) {
 
 }  // namespace
 
-Json clusters_json(const Snapshot& snapshot, const Discovery& discovery,
-                   const std::vector<ClusterReport>& reports) {
+Json clusters_json(const Server& server, const std::vector<ClusterReport>& reports) {
     Json out = Json::array();
     for (const ClusterReport& report : reports) {
         Json endpoints = Json::array();
-        const std::vector<EndpointStatus> statuses = statuses_of(snapshot, report.name);
+        const std::vector<EndpointStatus> statuses = statuses_of(server, report.name);
         for (const EndpointReport& e : report.endpoints) {
             endpoints.push_back({{"endpoint", e.id},
                                  {"in_flight", e.in_flight},
@@ -359,7 +370,7 @@ Json clusters_json(const Snapshot& snapshot, const Discovery& discovery,
         cluster["usable"] = report.panic ? statuses.size() : usable;
         cluster["pending"] = report.pending;
         cluster["panic"] = report.panic;
-        if (const std::string failure = discovery.failure(report.name); !failure.empty())
+        if (const std::string failure = server.discovery().failure(report.name); !failure.empty())
             cluster["discovery_failure"] = failure;
         out.push_back(std::move(cluster));
     }
@@ -385,8 +396,7 @@ void Admin::overview(const AdminRequest& request, const Done& done) {
 
 void Admin::clusters(const AdminRequest&, const Done& done) {
     server_.collect_reports([this, done](const WorkerReport& report) {
-        done(json_reply(
-            {{"clusters", clusters_json(server_.snapshot(), server_.discovery(), report.clusters)}}));
+        done(json_reply({{"clusters", clusters_json(server_, report.clusters)}}));
     });
 }
 

@@ -13,7 +13,6 @@
 
 namespace outrider::proxy {
 
-class Discovery;
 class Gossip;
 class Leadership;
 class Rollouts;
@@ -25,8 +24,7 @@ struct TrafficReport;
 using Json = nlohmann::ordered_json;
 
 // Builds the list of /clusters. `reports` comes from Server::collect_reports().
-Json clusters_json(const Snapshot& snapshot, const Discovery& discovery,
-                   const std::vector<ClusterReport>& reports);
+Json clusters_json(const Server& server, const std::vector<ClusterReport>& reports);
 
 // Builds the list of /routes, in the order of the snapshot's listeners and their routes.
 Json routes_json(const Snapshot& snapshot);
@@ -39,6 +37,9 @@ Json paths_json(const TrafficReport& traffic);
 
 // Builds the overview's section on repeated requests. Returns a JSON null unless a route is observed.
 Json repeats_json(const Snapshot& snapshot);
+
+// Counts the repeats with a key since the start, on the paths that still lack a route with keys.
+std::uint64_t unstopped_retries(const Snapshot& snapshot);
 
 // Builds the contents of /server_info.
 Json server_json(Server& server);

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/uv/acceptor.h"
+#include "proxy/admin/headline.h"
 #include "proxy/admin/store_alerts.h"
 #include "proxy/admin/traffic_alerts.h"
 #include "proxy/server/server.h"
@@ -86,6 +87,12 @@ Json alerts_json(const std::vector<Alert>& alerts) {
                        {"details", alert.details},
                        {"action", alert.action}});
     }
+    return out;
+}
+
+Json headline_json(const Headline& headline) {
+    Json out = {{"text", headline.text}, {"tone", headline.tone}};
+    if (headline.since) out["since"] = rfc3339(*headline.since);
     return out;
 }
 
@@ -314,12 +321,18 @@ Json Overview::overview_json(const WorkerReport& report, Points points) {
     const std::vector<Alert> wrong = alerts();
     Json out = {{"time", rfc3339(server_.loop().wall())}, {"alerts", alerts_json(wrong)}};
     if (wrong.empty()) out["well_since"] = rfc3339(history_.well_since());
+    out["headline"] =
+        headline_json(headline_of({.alerts = wrong,
+                                   .well_since = history_.well_since(),
+                                   .ready = server_.not_ready_reason().empty(),
+                                   .serves_nothing = server_.serves_nothing(),
+                                   .unstopped_retries = unstopped_retries(server_.snapshot())}));
     out["server"] = server_json(server_);
     out["minute"] = minute_json(minute_.counts().outcomes);
     out["routes"] = all_routes_json();
     out["paths"] = paths_json(traffic_);
     out["in_flight"] = requests_json(traffic_, kRequestsListedMax);
-    out["clusters"] = clusters_json(server_.snapshot(), server_.discovery(), report.clusters);
+    out["clusters"] = clusters_json(server_, report.clusters);
     out["stores"] = Json::array();
     for (const StoreReport& store : stores_.reports())
         out["stores"].push_back(store_json(store.name, store.status, server_.loop().wall()));

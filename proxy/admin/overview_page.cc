@@ -53,10 +53,12 @@ std::string tables(const Json& overview) {
     out += page::escaped(overview["server"]["node"]["name"].get<std::string>());
     out += "</h1><p>outrider " + overview["server"]["version"].get<std::string>() + ", as of " +
            overview["time"].get<std::string>() + ". Load the page again for newer figures.</p>";
-    if (overview["alerts"].empty()) {
-        out += "<p><b class=\"good\">All is well</b> since " + overview["well_since"].get<std::string>() +
-               "</p>";
-    } else {
+    const Json& headline = overview["headline"];
+    out += "<p><b class=\"" + headline["tone"].get<std::string>() + "\">" +
+           page::escaped(headline["text"].get<std::string>()) + "</b>";
+    if (headline.contains("since")) out += " since " + headline["since"].get<std::string>();
+    out += "</p>";
+    if (!overview["alerts"].empty()) {
         out += "<h2>What is wrong</h2>";
         out += "<ul class=\"alerts\">";
         for (const Json& alert : overview["alerts"])

@@ -38,10 +38,8 @@ let begin = data.hour.begin;          // the first point that was sampled
 
 function summary() {
   if (lost) return ['bad', 'The sidecar does not respond', h('span', {}, `since ${clock(lost)}. The data below is stale.`)];
-  const alerts = data.alerts, first = alerts.map(a => a.since).sort()[0];
-  if (!alerts.length) return ['good', 'All is well', since(data.well_since, data.time)];
-  if (alerts.some(a => a.failing)) return ['bad', 'Requests are failing', since(alerts.filter(a => a.failing).map(a => a.since).sort()[0], data.time)];
-  return ['warn', `Working, with ${plural(alerts.length, 'problem')}`, since(first, data.time)];
+  const line = data.headline;
+  return [line.tone, line.text, line.since ? since(line.since, data.time) : null];
 }
 
 function version(r) {
@@ -222,7 +220,7 @@ function duplicates() {
     h('p', {class: 'note'}, d.note)];
 }
 
-const TONES = {healthy: 'good', cold: 'soft', new: 'warn', avoided: 'warn', unhealthy: 'bad', ejected: 'bad'};
+const TONES = {healthy: 'good', cold: 'soft', new: 'warn', avoided: 'warn', down: 'bad', unhealthy: 'bad', ejected: 'bad'};
 function clusters() {
   if (!data.clusters.length) return null;
   return [h('h2', {}, 'Clusters'), h('div', {class: 'card'}, data.clusters.map(c => {

@@ -254,6 +254,24 @@ Remedy lines_for(const config::Settings& settings, const config::RouteSettings& 
     return {.advice = advice, .lines = text.toml + store};
 }
 
+config::MatchSettings narrowed_match(config::MatchSettings match, const PathRepeats& row) {
+    match.methods = {row.method};
+    match.path = whole_path(match, row.path);
+    match.path_prefix.clear();
+    return match;
+}
+
+// Returns the route with keys that a reload has put above `present` for the row's requests, or null.
+const config::RouteSettings* keyed_route_above(const config::Settings& settings,
+                                               const config::RouteSettings& present, const PathRepeats& row) {
+    const config::MatchSettings match = narrowed_match(present.match, row);
+    for (const config::RouteSettings* above = settings.routes.data(); above != &present; ++above) {
+        if (above->listener == present.listener && above->idempotency && config::shadows(above->match, match))
+            return above;
+    }
+    return nullptr;
+}
+
 Remedy remedy_for(const config::Settings& settings, const config::RouteSettings& present,
                   const PathRepeats& row, const std::vector<PathRepeats>& all) {
     if (row.many_operations && !row.content_mode)
@@ -275,18 +293,13 @@ Remedy remedy_for(const config::Settings& settings, const config::RouteSettings&
             "let the client send them."};
 
     config::RouteSettings route = present;
-    route.match.methods = {row.method};
-    route.match.path = whole_path(present.match, row.path);
-    route.match.path_prefix.clear();
+    route.match = narrowed_match(present.match, row);
     if (route.match.path.empty() || (by_content && covers_other_paths(route.match.path, row, all)))
         return {
             "A route for this path would also take other requests. Write a route for the exact path by "
             "hand."};
-    for (const config::RouteSettings* above = settings.routes.data(); above != &present; ++above) {
-        if (above->listener == route.listener && above->idempotency &&
-            config::shadows(above->match, route.match))
-            return {fmt::format("Route {} now gets these requests.", above->name)};
-    }
+    if (const config::RouteSettings* above = keyed_route_above(settings, present, row))
+        return {fmt::format("Route {} now gets these requests.", above->name)};
     return lines_for(settings, present, std::move(route), row);
 }
 
@@ -325,6 +338,19 @@ Json repeated_paths_json(const Snapshot& snapshot) {
 }
 
 }  // namespace
+
+std::uint64_t unstopped_retries(const Snapshot& snapshot) {
+    if (!snapshot.repeats) return 0;
+    const std::vector<config::RouteSettings>& routes = snapshot.settings.routes;
+    std::uint64_t sum = 0;
+    for (const PathRepeats& row : snapshot.repeats->paths()) {
+        if (row.repeats_with_key == 0) continue;
+        const auto route = std::ranges::find(routes, row.route, &config::RouteSettings::name);
+        if (route == routes.end() || !route->is_observed() || route->idempotency) continue;
+        if (keyed_route_above(snapshot.settings, *route, row) == nullptr) sum += row.repeats_with_key;
+    }
+    return sum;
+}
 
 Json repeats_json(const Snapshot& snapshot) {
     if (!snapshot.repeats) return nullptr;

@@ -92,6 +92,17 @@ std::vector<Readiness::Dependency> ApplicationWatch::state() const {
     return out;
 }
 
+bool ApplicationWatch::is_dead() const {
+    const auto may_serve = [](const EndpointStatus& status) { return status.usable || status.busy; };
+    const auto dead = [&](const config::ClusterSettings* cluster) {
+        if (health_.paused(cluster->name)) return false;
+        if (!cluster->health && health_.ports_closed(cluster->name)) return true;
+        return cluster->panic_percent == 0 &&
+               std::ranges::none_of(health_.health(cluster->name)->statuses(), may_serve);
+    };
+    return !clusters_.empty() && std::ranges::all_of(clusters_, dead);
+}
+
 // Tests whether the application speaks plain HTTP. In a pod, its port may be a guess of `outrider inject`. If
 // any open port made the pod ready, a wrong guess would let Kubernetes replace all working pods.
 void ApplicationWatch::probe_protocols() {

@@ -58,6 +58,10 @@ class ApplicationWatch {
     // Returns one element for each cluster of the application.
     std::vector<Readiness::Dependency> state() const;
 
+    // Returns true if no cluster of the application can serve a request. A pause or a busy endpoint is no
+    // death.
+    bool is_dead() const;
+
     // Returns a sentence if an endpoint does not speak plain HTTP, and otherwise an empty string.
     std::string wrong_protocol() const;
 

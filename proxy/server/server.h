@@ -117,6 +117,9 @@ class Server {
     // not_ready_reason(): without a health check or requests, nothing else notices an outage.
     void check_application() { application_->check(); }
 
+    // Returns true if the application is down, and no other member of a group takes this sidecar's requests.
+    bool serves_nothing() const;
+
     // From now on, the server calls check_application() periodically, and logs each change of readiness.
     void watch_application() { application_->watch(); }
 

@@ -107,6 +107,13 @@ std::string Server::not_ready_reason(Readiness::Scope scope) const {
     return readiness_.reason(scope);
 }
 
+bool Server::serves_nothing() const {
+    const auto forwards = [](const Leadership::View& group) {
+        return group.routed && !group.leads && !group.leader.empty();
+    };
+    return application_->is_dead() && std::ranges::none_of(leadership_->view(), forwards);
+}
+
 void Server::schedule_application_poll() {
     application_->schedule(!listeners_.reopen_problem().empty() ||
                            readiness_.application_fails_at() != Instant::max());

@@ -11,10 +11,11 @@ from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
 from harness.exposition import scrape, severities
 from harness.grpc_peers import GrpcServer, call, fails
+from harness.keyed import post
 from harness.ledger_group import Group
 from harness.pki import DOMAIN, ROOT, TlsSidecar
 from harness.quorum import Quorum
-from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated
 
@@ -25,6 +26,16 @@ def alerts(sidecar):
 
 def alert(sidecar, text):
     return wait_until(lambda: [one for one in alerts(sidecar) if text in one["what"]], DEADLINE, text, 0.1)[0]
+
+
+def top(sidecar):
+    return run("top", "--admin", f"127.0.0.1:{sidecar.admin_port}", "--once").stdout
+
+
+def begins_with(sidecar, text):
+    """Looks at `top` below its header, and at the page without scripts."""
+    page = sidecar.admin("/", fields=[("Accept", "text/html")]).body.decode()
+    return top(sidecar).splitlines()[1].startswith(text) and f'">{text}' in page
 
 
 def under(name, **keys):
@@ -165,6 +176,45 @@ def test_a_dead_application_shows_although_nothing_asks_for_readiness():
         alert(sidecar, "not ready: the application does not respond")
         with ScriptedUpstream(port=upstream.port):
             assert not alerts(sidecar) and scrape(sidecar).value("outrider_ready") == 1
+
+
+@pytest.mark.parametrize("check, state", [({}, "down"), ({"health": {"interval": "100ms"}}, "unhealthy")])
+def test_the_first_line_says_that_a_dead_application_serves_nothing(check, state):
+    port = free_port()
+    with Sidecar(route(cluster="app") + cluster("app", port, **check)) as sidecar:
+        with ScriptedUpstream(lambda exchange: exchange.reply(), port=port):
+            wait_until(lambda: begins_with(sidecar, "All is well"))
+            assert " healthy\n" in top(sidecar)
+        wait_until(lambda: begins_with(sidecar, "Nothing is served"))
+        assert f" {state}: " in top(sidecar) and " healthy\n" not in top(sidecar)
+
+
+def test_an_application_with_one_dead_port_of_two_still_serves():
+    body = under("old", cluster="dead") + route(cluster="app") + cluster("dead", free_port())
+    with app() as upstream, Sidecar(body + cluster("app", upstream.port)) as sidecar:
+        assert sidecar.get().status == 200
+        assert begins_with(sidecar, "Not ready, with 1 problem")
+
+
+@pytest.mark.slow
+def test_a_follower_with_a_dead_application_still_serves_through_its_leader():
+    with Group() as group:
+        leader = group.leader()
+        follower = next(one for one in group.sidecars if one is not leader)
+        follower.ledger.stop()
+        alert(follower, "Cluster app: no endpoint is usable")
+        wait_until(lambda: "Nothing is served" not in follower.json("/overview")["headline"]["text"])
+
+
+def test_the_first_line_names_retries_that_ran_again_until_their_path_has_keys():
+    with app() as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
+        for number in 2 * list(range(40)):
+            assert post(sidecar, f"order-{number}", "/pay").status == 200
+        wait_until(lambda: begins_with(sidecar, "40 repeats with an idempotency key"))
+        assert not alerts(sidecar)
+        (path,) = sidecar.json("/overview")["duplicates"]["paths"]
+        assert sidecar.reload(path["lines"] + sidecar.body)[0] == 200
+        assert begins_with(sidecar, "All is well")
 
 
 @pytest.mark.slow

@@ -118,6 +118,17 @@ def test_the_page_shows_repeats_with_their_lines(browser):
         assert browser.console_errors() == []
 
 
+def test_the_heading_names_retries_that_ran_again_and_a_dead_application(browser):
+    with app() as upstream, Sidecar(route(cluster="app") + cluster("app", upstream.port)) as sidecar:
+        browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
+        for _ in range(2):
+            post(sidecar, "order")
+        wait_until(lambda: browser.text("h1").startswith("1 repeat with an idempotency key"))
+        upstream.stop()
+        wait_until(lambda: browser.text("h1").startswith("Nothing is served"))
+        assert "down" in browser.text("#clusters") and browser.console_errors() == []
+
+
 def test_the_page_says_when_the_sidecar_does_not_respond(pair, browser):
     browser.open(f"http://127.0.0.1:{pair.admin_port}/")
     pair.child.send_signal(signal.SIGSTOP)

@@ -2,6 +2,8 @@
 
 #include <gtest/gtest.h>
 
+#include "proxy/admin/headline.h"
+
 namespace outrider::proxy::alerts_test {
 namespace {
 using namespace std::chrono_literals;
@@ -54,6 +56,24 @@ TEST(AlertHistory, OneShorterThanItsGraceIsNotShown) {
     EXPECT_EQ(history.update({brief}, at(11)).size(), 1u);
     EXPECT_TRUE(history.update({}, at(12)).empty());
     EXPECT_EQ(history.well_since().unix_seconds(), 11);
+}
+
+TEST(Headline, TheWorstFactComesFirst) {
+    HeadlineFacts facts;
+    EXPECT_EQ(headline_of(facts).text, "All is well");
+    facts.unstopped_retries = 40;
+    const std::string repeats = "40 repeats with an idempotency key reached the application again";
+    EXPECT_EQ(headline_of(facts).text, repeats);
+
+    std::vector alerts{alert("app")};
+    facts.alerts = alerts;
+    EXPECT_EQ(headline_of(facts).text, "Working, with 1 problem; " + repeats);
+    facts.ready = false;
+    EXPECT_EQ(headline_of(facts).text, "Not ready, with 1 problem; " + repeats);
+    alerts[0].severe = true;
+    EXPECT_EQ(headline_of(facts).text, "Requests are failing");
+    facts.serves_nothing = true;
+    EXPECT_EQ(headline_of(facts).text, "Nothing is served: the application is down");
 }
 
 }  // namespace

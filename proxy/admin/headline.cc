@@ -1,0 +1,27 @@
+#include "proxy/admin/headline.h"
+
+#include <fmt/format.h>
+
+#include "base/bytes.h"
+
+namespace outrider::proxy {
+
+Headline headline_of(const HeadlineFacts& facts) {
+    if (facts.serves_nothing) return {"bad", "Nothing is served: the application is down"};
+
+    const std::string repeats = fmt::format("{} with an idempotency key reached the application again",
+                                            count_of(facts.unstopped_retries, "repeat"));
+    if (facts.alerts.empty()) {
+        if (facts.unstopped_retries != 0) return {"warn", repeats};
+        return {"good", "All is well", facts.well_since};
+    }
+
+    const Alert& worst = facts.alerts.front();
+    if (worst.failing()) return {"bad", "Requests are failing", worst.since};
+    const std::string state = fmt::format("{}, with {}", facts.ready ? "Working" : "Not ready",
+                                          count_of(facts.alerts.size(), "problem"));
+    if (facts.unstopped_retries != 0) return {"warn", state + "; " + repeats};
+    return {"warn", state, worst.since};
+}
+
+}  // namespace outrider::proxy
