@@ -189,6 +189,8 @@ def test_the_first_row_shows_what_is_wrong(scene):
     application.stop()
     for title in "Not ready", "Endpoints out", "No leader":
         prometheus.waits_to_show(title, 1)
+    (alerts,) = PANELS["Alerts"]["targets"]
+    wait_until(lambda: "endpoints app" in [labels["id"] for labels, _ in prometheus.series(alerts)])
 
 
 @pytest.mark.needs("promtool")
