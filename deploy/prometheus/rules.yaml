@@ -1,44 +1,78 @@
 # Alerting rules for sidecars and for the quorum. Let the label severity="critical" wake somebody.
-# docs/reference/alerts.md describes each id. Give each service its own job.
+# Only harm to a whole service is critical. A service is a job in a namespace, so give each service its own job.
+# docs/reference/alerts.md describes each rule, and what the rules cannot tell.
 groups:
   - name: outrider
     rules:
-      # The first four rules pass on the alerts of the sidecar's page, each with its own id and severity.
-      # This rule has no `for`, because some of its alerts last only a minute.
-      - alert: OutriderPaymentsCanDouble
-        expr: outrider_alert{id=~"(store|damaged|window|keyless|unprotected|unmarked|early mark) .+"}
-        annotations:
-          summary: "The sidecar has the alert `{{ $labels.id }}`. `outrider top` says what to do."
-
-      # The page forgets a request after a minute, so the range bridges the gaps of a quiet service.
-      # A single failure stays in that range for four minutes, and wakes nobody.
-      - alert: OutriderRequestsFail
-        expr: max_over_time(outrider_alert{severity="critical", id=~"traffic .+"}[3m])
-        for: 5m
-        annotations:
-          summary: "The sidecar has the alert `{{ $labels.id }}`. `outrider top` says what to do."
-
-      - alert: OutriderCritical
-        expr: |
-          outrider_alert{severity="critical",
-            id!~"traffic .+|(store|damaged|window|keyless|unprotected|unmarked|early mark) .+"}
-        for: 1m
-        annotations:
-          summary: "The sidecar has the alert `{{ $labels.id }}`. `outrider top` says what to do."
-
-      - alert: OutriderWarning
-        expr: outrider_alert{severity="warning"}
-        for: 10m
-        annotations:
-          summary: "The sidecar has the alert `{{ $labels.id }}`. `outrider top` says what to do."
-
       # The second line leaves out the jobs of other programs.
-      - alert: OutriderDown
+      - record: instance:outrider:down
         expr: |
           up == 0 and on (namespace, job)
             (max_over_time(outrider_build_info[1d]) or up{job=~".*outrider.*"} or up{container="outrider"})
-        for: 2m
+
+      # An application that crashes in a loop is never ready for a whole minute.
+      - alert: OutriderServiceDown
+        expr: |
+          group by (namespace, job) (outrider_ready or instance:outrider:down) unless on (namespace, job)
+            (outrider_ready and min_over_time(outrider_ready[1m]) == 1 or outrider_control_has_leader)
+        for: 4m
         labels: { severity: critical }
+        annotations:
+          summary: "No replica of this service is up and ready. `outrider ready` says why."
+
+      # `for` outlasts the short range, so one burst wakes nobody. increase() extrapolates, so 2.5 means three.
+      # The counter includes what a stranger can provoke; the sidecar's alert leaves that out.
+      - alert: OutriderRequestsFail
+        expr: |
+          sum by (namespace, job, listener, route) (increase(outrider_http_failures_total[15m])) > 2.5
+            > 0.01 * sum by (namespace, job, listener, route) (increase(outrider_http_requests_total[15m]))
+          and sum by (namespace, job, listener, route) (increase(outrider_http_failures_total[3m]))
+            > 0.01 * sum by (namespace, job, listener, route) (increase(outrider_http_requests_total[3m]))
+          and on (namespace, job, listener, route) max_over_time(outrider_alert{harm="failures"}[3m])
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "More than 1 % of this route's requests fail. `outrider top` says why."
+
+      # Clients also leave healthy streams and long polls, so the code 0 alone means nothing.
+      - alert: OutriderApplicationHangs
+        expr: |
+          sum by (namespace, job, listener, route) (increase(outrider_http_requests_total{code="0"}[15m])) > 2.5
+            > 0.01 * sum by (namespace, job, listener, route) (increase(outrider_http_requests_total[15m]))
+          and on (namespace, job) max_over_time(outrider_alert{harm="hangs"}[3m])
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Clients give up before they get a response. `outrider top` names the paths."
+
+      # An expired certificate, a failed store or a group without a leader may leave every replica ready.
+      - alert: OutriderMostReplicasFail
+        expr: |
+          count by (namespace, job, id) (outrider_alert{severity="critical", harm!="doubles", kind!="traffic failures"})
+            > on (namespace, job) group_left count by (namespace, job) (outrider_ready) / 2
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Most replicas have the alert `{{ $labels.id }}`. `outrider top` says what to do."
+
+      # This rule has no `for`, because some of its alerts last only a minute.
+      - alert: OutriderPaymentsCanDouble
+        expr: group by (namespace, job, id) (outrider_alert{harm="doubles"})
+        labels: { severity: critical }
+        annotations:
+          summary: "A replica has the alert `{{ $labels.id }}`. The metric outrider_alert names that replica."
+
+      - alert: OutriderWarning
+        expr: group without (severity, harm) (outrider_alert)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The sidecar has the alert `{{ $labels.id }}`. `outrider top` says what to do."
+
+      - alert: OutriderDown
+        expr: instance:outrider:down
+        for: 5m
+        labels: { severity: warning }
         annotations:
           summary: "Prometheus cannot scrape this sidecar or node. Look at its process and its port."
 
@@ -80,11 +114,11 @@ groups:
   - name: outrider-control
     rules:
       - alert: OutriderControlNoLeader
-        expr: outrider_control_has_leader == 0
-        for: 30s
+        expr: max by (namespace, job) (outrider_control_has_leader) == 0
+        for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "This node knows no leader, so its writes wait or fail. Run `outrider ctl status`."
+          summary: "No node knows a leader, so writes wait or fail. Run `outrider ctl status`."
 
       - alert: OutriderControlPeerMissing
         expr: outrider_control_peers_connected < outrider_control_members - 1
@@ -92,6 +126,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A node is missing, so one more failure may lose the majority. Run `outrider ctl status`."
+
+      - alert: OutriderControlCertificateExpires
+        expr: outrider_tls_certificate_expires_soon == 1 and outrider_control_has_leader
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The node's certificate expires soon, or has expired. Look at the program that renews it."
 
       - alert: OutriderControlElections
         expr: changes(outrider_control_term[15m]) > 3

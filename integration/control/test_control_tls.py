@@ -72,6 +72,15 @@ def test_ctl(node, tmp_path):
     assert node.metric("outrider_tls_certificate_expiry_seconds") > 0
 
 
+def test_a_node_says_that_its_certificate_expires_soon(node):
+    class OldNode(TlsNode):
+        own = ROOT.issue(CORE.name, "localhost", "127.0.0.1", begins=-86400, lasts=3600)
+
+    assert node.metric("outrider_tls_certificate_expires_soon") == 0
+    with running(Quorum(1, OldNode, tls="mutual")) as quorum:
+        assert quorum.nodes[0].metric("outrider_tls_certificate_expires_soon") == 1
+
+
 @pytest.mark.needs("etcdctl")
 def test_etcdctl(node):
     def etcdctl(own, *arguments):

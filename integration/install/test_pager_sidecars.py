@@ -1,0 +1,85 @@
+"""The shipped alerting rules judge the scrapes of real sidecars. The virtual clock skips the minutes."""
+import pytest
+
+from harness import clock, free_port, toml_table
+from harness.alert_rules import check_scrapes, series_name
+from harness.exposition import scrape, severities
+from harness.keyed import keyed_body, post
+from harness.postgres import Postgres
+from harness.sidecar import Sidecar, app, cluster, listener, route, wait_until
+
+pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("promtool")]
+
+
+def watch(sidecars, minutes, traffic=lambda minute: None):
+    """Returns a scrape of all sidecars for each half minute."""
+    scrapes = []
+    for step in range(2 * minutes + 1):
+        scrapes.append({})
+        for sidecar in sidecars:
+            target = {"job": "shop", "instance": sidecar.admin_port}
+            for metric, labels, value in ("up", {}, 1), *scrape(sidecar).order:
+                # The latency depends on the machine.
+                if not metric.endswith("_bucket"):
+                    scrapes[-1][series_name(metric, **target, **labels)] = value
+        traffic(step / 2)
+        clock.advance(30)
+    return scrapes
+
+
+def replica(application, more="", **keys):
+    return Sidecar(route(cluster="app") + cluster("app", application.port, **keys) + more)
+
+
+def has_a_bug(exchange):
+    exchange.reply(500 if exchange.request.target == b"/bug" else 200)
+
+
+def test_dead_applications_wake_somebody_although_the_balancer_sends_them_nothing():
+    with app() as application, replica(application) as one, replica(application) as other:
+        application.stop()
+        wait_until(lambda: one.admin("/ready").status == other.admin("/ready").status == 503)
+        check_scrapes(watch([one, other], 5), {"ServiceDown": "critical"})
+
+
+def test_one_dead_application_of_two_only_warns():
+    with app() as doomed, app() as well, replica(doomed, health={"interval": "100ms"}) as one, \
+            replica(well) as other:
+        doomed.stop()
+        wait_until(lambda: severities(one).get("endpoints app") == "critical")
+        check_scrapes(watch([one, other], 10, lambda _: other.get()), {"Warning": "warning"})
+
+
+@pytest.mark.parametrize("error_minutes, fired", [((1, 3), {}), (range(9), {"RequestsFail": "critical"})],
+                         ids=["two", "lasting"])
+def test_only_lasting_errors_wake_somebody(error_minutes, fired):
+    # With a second listener, the alert's id no longer ends with the route's own name.
+    second = listener(free_port(), "second") + route(listener="second", name="other", cluster="app")
+    with app(script=has_a_bug) as application, replica(application, second) as sidecar:
+        def traffic(minute):
+            assert {sidecar.get().status for _ in range(30)} == {200}
+            if minute in error_minutes:
+                assert sidecar.get("/bug").status == 500
+
+        check_scrapes(watch([sidecar], 9, traffic), fired)
+
+
+@pytest.mark.parametrize("keys, key, fired", [
+    ({}, "refused", {}),
+    ({"on_store_error": "forward"}, None, {}),
+    ({"mode": "content", "cookies": ["session"]}, None, {}),
+    ({"on_store_error": "forward"}, "forwarded", {"PaymentsCanDouble": "critical"})],
+    ids=["refused", "no payment", "anonymous", "forwarded"])
+def test_a_restart_of_postgres_wakes_somebody_only_if_a_request_ran_unprotected(keys, key, fired):
+    def restart(minute):
+        if minute == 0:
+            database.kill()
+            post(sidecar, key)
+            wait_until(lambda: "store keys" in severities(sidecar))
+        elif minute == 0.5:
+            database.start()
+
+    with Postgres() as database, app() as application:
+        store = toml_table("[store.keys]", {"url": database.url()})
+        with Sidecar(keyed_body(application.port, keys, match={"path": "/pay"}) + store) as sidecar:
+            check_scrapes(watch([sidecar], 6, restart), fired)
