@@ -9,21 +9,15 @@
 
 namespace outrider::leadership {
 
-// Says what the health checks have found of a group's application, from worst to best.
-enum class Health : std::uint8_t {
-    kDown,
-    kSlow,  // the checks only time out
-    kHealthy,
-};
-
 // A hand-over is the orderly end of a term: the leader admits no more requests, waits for those in flight,
 // and releases its lease. The kind decides how long the leader waits, from longest to shortest.
 enum class HandOver : std::uint8_t {
     // The application works, so its requests may finish: a transfer, a drain, a partition's placement.
     kPlanned,
-    // The application is slow, so it may be overloaded or frozen. RequestWait tells the two apart.
-    kBusy,
-    // The application is down, the leader is unreachable, or its token is outdated.
+    // The application fails its checks. It may be dead, or only wait for its database. How a check fails does
+    // not tell these apart, so RequestWait watches whether writes still finish.
+    kUnhealthy,
+    // The leader is unreachable, has an outdated token, or has lost writes or its program.
     kUrgent,
 };
 
@@ -92,13 +86,17 @@ class RequestWait {
 
     // Describes the requests in flight.
     struct Requests {
-        std::uint64_t responses = 0;  // grows with each response
+        // This grows with each response to a write. Reads do not count, because the next leader can serve
+        // them, and long polls would delay all writes.
+        std::uint64_t write_responses = 0;
+
+        bool has_writes = false;
 
         // True if an abort would leave an idempotency key that no retry can end safely.
         bool key_at_stake = false;
     };
 
-    // Protects the requests of a busy hand-over against a stall that hits all members, such as the fail-over
+    // Protects the writes of an unhealthy leader against a stall that hits all members, such as the fail-over
     // of a shared database. The default gives no protection.
     struct Patience {
         // The other members notice a common stall up to one interval of the health check later.
@@ -108,17 +106,18 @@ class RequestWait {
         bool nobody_may_lead = false;
     };
 
-    // Returns the `limit` for step(). A busy hand-over gives up after kUrgentWait without a response and
-    // without a key at stake, unless `patience` demands more.
+    // Returns the `limit` for step(). An unhealthy leader gives up after kUrgentWait without a response to a
+    // write and without a key at stake, unless `patience` demands more.
     Duration limit_for(HandOver kind, const HandOverLimits& limits, Requests requests, Patience patience,
                        Instant now) {
-        const bool responded = requests.responses != responses_;
-        responses_ = requests.responses;
-        if (kind != HandOver::kBusy) return limits.request_wait(kind);
+        const bool responded = requests.write_responses != write_responses_;
+        write_responses_ = requests.write_responses;
+        if (kind != HandOver::kUnhealthy) return limits.request_wait(kind);
 
         if (patience.nobody_may_lead) abort_at_ = Instant::max();
         if (!useful_at_ || responded || requests.key_at_stake || patience.nobody_may_lead) useful_at_ = now;
-        if (now >= *useful_at_ + std::max(kUrgentWait, patience.check_interval)) return Duration(0);
+        const Duration notice_time = requests.has_writes ? patience.check_interval : Duration(0);
+        if (now >= *useful_at_ + std::max(kUrgentWait, notice_time)) return Duration(0);
         return std::max(limits.request_wait(kind), patience.check_interval);
     }
 
@@ -141,7 +140,7 @@ class RequestWait {
     Instant sweep_at_ = Instant::min();
     std::optional<Instant> aborted_at_;
     std::optional<Instant> useful_at_;  // latest reason to wait
-    std::uint64_t responses_ = 0;
+    std::uint64_t write_responses_ = 0;
 };
 
 // Measures the time that counts against one request's `hold`. The clock stops while a leader has the request,

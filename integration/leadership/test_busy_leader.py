@@ -1,4 +1,4 @@
-"""A leader whose health checks only time out lets its payments finish before it hands over."""
+"""A leader whose health checks fail lets its payments finish before it hands over."""
 import contextlib
 import signal
 import sys
@@ -41,8 +41,19 @@ def await_hand_over(leader, group="ledger"):
     wait_until(lambda: f"{group}: this sidecar hands over" in leader.log(None), DEADLINE, "the hand-over")
 
 
+def hang(member):
+    member.ledger.hangs = True
+
+
+def say_503(member):
+    member.ledger.healthy = False
+
+
+however_checks_fail = pytest.mark.parametrize("fail", [hang, say_503])
+
+
 @contextlib.contextmanager
-def hanging_leader(fields, drain_timeout="5m", idempotency=None, **keys):
+def hanging_leader(fields, drain_timeout="5m", idempotency=None, fail=hang, **keys):
     """Yields a leader that hands over, a follower, and the client of a request that hangs at that leader."""
     with Redis() as redis:
         group = BusyGroup(redis, drain_timeout=drain_timeout)
@@ -56,15 +67,16 @@ def hanging_leader(fields, drain_timeout="5m", idempotency=None, **keys):
             leader, follower, _ = group.roles()
             with begin(follower, "/gated", body=b"payment", fields=fields) as client:
                 wait_until(lambda: leader.ledger.writes)
-                leader.ledger.hangs = True
+                fail(leader)
                 await_hand_over(leader)
                 yield leader, follower, client
 
 
-@pytest.mark.parametrize("on_unknown", ["reject", "reexecute"])
-def test_a_payment_finishes_and_later_ones_wait_for_the_next_leader(on_unknown):
+@pytest.mark.parametrize("on_unknown, fail", [("reject", hang), ("reexecute", hang), ("reject", say_503)])
+def test_a_payment_finishes_and_later_ones_wait_for_the_next_leader(on_unknown, fail):
     fields = key()
-    with (hanging_leader(fields, idempotency={"on_unknown": on_unknown}) as (leader, follower, first),
+    with (hanging_leader(fields, idempotency={"on_unknown": on_unknown}, fail=fail)
+          as (leader, follower, first),
           begin(follower, "/", body=b"later", fields=key()) as later):
         clock.sleep(LONG)
         assert leader.json("/leader/ledger")["state"] == "releasing" and not leader.ledger.has("/")
@@ -76,6 +88,7 @@ def test_a_payment_finishes_and_later_ones_wait_for_the_next_leader(on_unknown):
 
 @pytest.mark.parametrize("keyed, settings", [
     pytest.param(False, {}, id="no key"),
+    pytest.param(False, {"fail": say_503}, id="no key and 503"),
     pytest.param(True, {"idempotency": {"on_unknown": "reexecute"}, "upstream_deduplicates": True},
                  id="a retry is safe"),
     pytest.param(True, {"drain_timeout": "3s"}, id="drain.timeout"),
@@ -86,10 +99,17 @@ def test_a_frozen_application_is_given_up(keyed, settings):
         assert follower.get("/", method="POST", body=b"later").status == 200
 
 
-def test_a_wrong_status_makes_the_hand_over_urgent():
-    with hanging_leader(key()) as (leader, _, client):
-        leader.ledger.healthy = leader.ledger.hangs = False
-        assert client.response().status == 502
+@however_checks_fail
+def test_long_polls_do_not_prolong_the_hand_over(fail):
+    with BusyGroup(drain_timeout="5m") as group, contextlib.ExitStack() as stack:
+        leader, follower, _ = group.roles()
+        polls = [f"/sleep/{n / 2}" for n in range(1, 21)]
+        for poll in polls:
+            stack.enter_context(begin(follower, poll, "GET"))
+        wait_until(lambda: all(map(leader.ledger.has, polls)))
+        fail(leader)
+        wait_until(lambda: any(one.ledger.has(polls[-1]) for one in group.sidecars if one is not leader),
+                   what="the last poll at the next leader")
 
 
 def test_a_response_after_the_end_of_the_lease_is_neither_delivered_nor_stored():
@@ -104,34 +124,36 @@ def test_a_response_after_the_end_of_the_lease_is_neither_delivered_nor_stored()
         problem_of(follower.get("/gated", method="POST", body=b"payment", fields=fields), 409, "unknown")
 
 
-def test_requests_without_keys_are_awaited_while_they_keep_finishing():
+@however_checks_fail
+def test_writes_without_keys_are_awaited_while_they_keep_finishing(fail):
     with BusyGroup() as group, contextlib.ExitStack() as stack:
         leader, follower, _ = group.roles()
         clients = [stack.enter_context(begin(follower, f"/sleep/{n / 4}")) for n in range(1, 21)]
         wait_until(lambda: len(leader.ledger.writes) == len(clients))
-        leader.ledger.hangs = True
+        fail(leader)
         await_hand_over(leader)
         assert {client.response().status for client in clients} == {200}
 
 
 @contextlib.contextmanager
-def stalled_group(quorum=None):
+def stalled_group(quorum=None, fail=hang):
     """Yields the members, with the leader first, and a write in flight. All applications stand still."""
     with BusyGroup(quorum=quorum, drain_timeout="2s", health=DEFAULT_CHECK) as group:
         leader, *others = settle(group)
         with begin(others[0], "/gated", body=b"payment") as client:
             wait_until(lambda: leader.ledger.writes)
             for other in others:
-                other.ledger.hangs = True
+                fail(other)
             wait_until(lambda: may_lead(leader) == {leader.member})
-            leader.ledger.hangs = True
+            fail(leader)
             await_hand_over(leader)
             yield (leader, *others), client
 
 
 @on_backends(MEMBERS, OUTRIDER_NODE)
-def test_no_write_is_aborted_while_no_member_may_lead(quorum):
-    with stalled_group(quorum) as (members, client):
+@however_checks_fail
+def test_no_write_is_aborted_while_no_member_may_lead(quorum, fail):
+    with stalled_group(quorum, fail) as (members, client):
         clock.sleep(LONG)
         assert members[0].json("/leader/ledger")["state"] == "releasing"
         for member in members:

@@ -88,12 +88,10 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
         constexpr int kUnchecked = EndpointHealth::kNew | EndpointHealth::kCold;
         const bool was_new = (endpoint.bits_.load(std::memory_order_relaxed) & kUnchecked) != 0;
         endpoint.clear(EndpointHealth::kRefused | kUnchecked);
-        const bool slow = symptoms.only_timeouts && !healthy && !endpoint.misdirected();
-        const bool was_slow = std::exchange(endpoint.only_timeouts_, slow);
-        const bool busy = slow && symptoms.responds;
+        const bool busy = !healthy && symptoms.only_timeouts && symptoms.responds && !endpoint.misdirected();
         const bool was_healthy = !endpoint.unhealthy();
         const bool changed = was_new || was_healthy != healthy;
-        if (!changed && endpoint.busy() == busy && was_slow == slow) return;
+        if (!changed && endpoint.busy() == busy) return;
 
         if (healthy) {
             log_info("cluster {}: {} is healthy", name_, endpoint.id_);
@@ -238,7 +236,6 @@ void ClusterHealth::mark_refused(EndpointHealth& endpoint, Refusal refusal, std:
         if (refusal == Refusal::kTimeout && alive && !usable_without(&endpoint)) return;
 
         endpoint.unhealthy_reason_ = reason;
-        endpoint.only_timeouts_ = refusal == Refusal::kTimeout && checked_;
         endpoint.checked_since_ = wall;
         log_warning("cluster {}: {} is unhealthy: {}", name_, endpoint.id_, reason);
         if (!busy) endpoint.clear(EndpointHealth::kBusy);
@@ -329,7 +326,6 @@ std::vector<EndpointStatus> ClusterHealth::statuses() const {
             status.state = "avoided";
             status.reason = "marked by an operator; see /members";
         } else if (member->unhealthy()) {
-            status.slow = member->only_timeouts_;
             status.state = "unhealthy";
             status.reason = member->unhealthy_reason_;
         } else if (!member->usable() && !member->ejected()) {

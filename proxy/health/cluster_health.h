@@ -111,7 +111,6 @@ class EndpointHealth {
 
     // These members are guarded by ClusterHealth::mutex_.
     bool probe_requested_ = false;
-    bool only_timeouts_ = false;
     std::string id_;
     OutlierHandle outlier_{};
     std::string unhealthy_reason_;
@@ -136,7 +135,6 @@ struct EndpointStatus {
     std::uint64_t ejections = 0;
     bool usable = true;
     bool busy = false;
-    bool slow = false;  // unhealthy only by timeouts
     bool cold = false;
     bool unchecked = false;     // the state is "new"
     bool avoided = false;       // never set while cold

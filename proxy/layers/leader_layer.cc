@@ -65,9 +65,11 @@ class LocalHooks final : public CallHooks {
           response_to_(request.is_read_only() ? Reads::ResponseTo::kRead : Reads::ResponseTo::kWrite) {
         if (request.route->partition_by != nullptr) partition_ = request.partition;
         if (guard) floor_ = state.reads.floor();
+        if (is_guarded_write()) guard_.add_writes(1);
         if (key_at_stake_) guard_.add_keys_at_stake(1);
     }
     ~LocalHooks() override {
+        if (is_guarded_write()) guard_.add_writes(-1);
         if (key_at_stake_) guard_.add_keys_at_stake(-1);
     }
 
@@ -104,7 +106,7 @@ class LocalHooks final : public CallHooks {
     // The application may report its applied position and the last fencing token that it has seen. A token
     // above the current one makes the sidecar acquire the leadership again.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint&) override {
-        if (guard_) guard_.on_response();
+        if (is_guarded_write()) guard_.on_write_response();
         if (const std::string_view applied = head.value_of(http::kAppliedField); !applied.empty()) {
             state_.reads.on_applied(applied, state_.group(), floor_, response_to_);
             if (guard_ && !guard_.reported() && leadership::parse_position(applied)) guard_.on_reported();
@@ -123,6 +125,8 @@ class LocalHooks final : public CallHooks {
     }
 
   private:
+    bool is_guarded_write() const { return guard_ && response_to_ == Reads::ResponseTo::kWrite; }
+
     std::optional<Failure> fail_if(bool lead_lost, bool sent) const {
         if (!lead_lost && !(guard_ && state_.reads.lost_writes())) return {};
         return sent ? Failure::kLeaderLost : Failure::kNotLeading;

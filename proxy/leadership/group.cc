@@ -11,7 +11,6 @@
 namespace outrider::proxy {
 
 using leadership::HandOver;
-using leadership::Health;
 
 namespace {
 
@@ -134,10 +133,10 @@ void Leadership::Group::on_timeout(Instant) {
 
 // 1. Campaigning
 
-void Leadership::Group::set_health(Health health, Duration check_interval) {
+void Leadership::Group::set_health(bool healthy, Duration check_interval) {
     check_interval_ = check_interval;
-    health_ = health;
-    if (health != Health::kHealthy && gate_.admits())
+    healthy_ = healthy;
+    if (!healthy && gate_.admits())
         log_warning("{}: the application is not healthy, so this sidecar hands over the lead", name_);
     advance();
 }
@@ -152,16 +151,13 @@ void Leadership::Group::set_reach(const leadership::ReachStatus& reach) {
     advance();
 }
 
-Health Leadership::Group::health() const {
-    if (!standby_ || standby_->program().may_lead()) return health_;
-    // A program that has failed its checks is stopped in any case, but it may finish its requests first.
-    const bool runs = standby_->program().phase() == leadership::ColdStandby::Phase::kFailed;
-    return std::min({health_, program_health_, runs ? Health::kSlow : Health::kDown});
-}
-
 void Leadership::Group::report_health(Instant now) {
-    const bool fit = health() == Health::kHealthy;
-    HandOver kind = health() == Health::kSlow ? HandOver::kBusy : HandOver::kUrgent;
+    const bool program_fit = !standby_ || standby_->program().may_lead();
+    const bool fit = healthy_ && program_fit;
+    // A program that has failed its checks is stopped in any case, but it may finish its requests first.
+    const bool may_finish =
+        program_fit || standby_->program().phase() == leadership::ColdStandby::Phase::kFailed;
+    HandOver kind = may_finish ? HandOver::kUnhealthy : HandOver::kUrgent;
     // An application that stops together with its sidecar fails its checks, but finishes its requests. So a
     // hand-over during a drain stays a planned one.
     if (fit || (owner_.draining_ && !standby_)) kind = HandOver::kPlanned;
@@ -257,10 +253,8 @@ bool Leadership::Group::wants_checks() const {
     return standby_ && standby_->program().wants_checks();
 }
 
-void Leadership::Group::set_program_health(Health health, const std::string& start_failure) {
-    program_health_ = health;
-    if (standby_)
-        standby_->program().on_health(health == Health::kHealthy, uv::read_boot_clock(), start_failure);
+void Leadership::Group::set_program_health(bool healthy, const std::string& start_failure) {
+    if (standby_) standby_->program().on_health(healthy, uv::read_boot_clock(), start_failure);
     advance();
 }
 

@@ -47,10 +47,10 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
 
     // Leadership passes these calls on; leadership.h describes them.
     void configure(const config::LeadershipSettings& group, const config::DrainSettings& drain);
-    void set_health(leadership::Health health, Duration check_interval);
+    void set_health(bool healthy, Duration check_interval);
     void set_failed(bool failed);
     bool wants_checks() const;
-    void set_program_health(leadership::Health health, const std::string& start_failure);
+    void set_program_health(bool healthy, const std::string& start_failure);
     std::optional<leadership::WrapperOrder> on_wrapper_report(const leadership::WrapperReport& report);
     bool reserve(Duration time);
     void drain(Duration successor_wait);
@@ -85,9 +85,6 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     void on_timeout(Instant) override;
     void schedule_wakeup(Instant now);
     void log_backend_problem();
-
-    // Returns the health of the application, or of a cold standby with its program.
-    leadership::Health health() const;
 
     // Tells the candidacy whether this member is fit to lead, and how urgent a hand-over would be.
     void report_health(Instant now);
@@ -154,8 +151,7 @@ class Leadership::Group final : public Partitions::Candidate, private Timer {
     std::optional<Instant> drain_by_;
 
     std::optional<Standby> standby_;  // only with standby = "cold"
-    leadership::Health health_ = leadership::Health::kDown;
-    leadership::Health program_health_ = leadership::Health::kDown;
+    bool healthy_ = false;
     Duration check_interval_{};
     bool closed_ = false;
 };

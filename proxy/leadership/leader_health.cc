@@ -6,14 +6,7 @@
 
 namespace outrider::proxy {
 
-using leadership::Health;
-
 namespace {
-Health best_health(const std::vector<EndpointStatus>& endpoints) {
-    if (std::ranges::any_of(endpoints, &EndpointStatus::usable)) return Health::kHealthy;
-    return std::ranges::any_of(endpoints, &EndpointStatus::slow) ? Health::kSlow : Health::kDown;
-}
-
 bool may_serve_group(const Snapshot& snapshot, const std::string& group, MemberCondition member) {
     const auto& routes = snapshot.settings.routes;
     const auto route = std::ranges::find(routes, group, &config::RouteSettings::leader_guard);
@@ -28,13 +21,13 @@ bool may_serve_group(const Snapshot& snapshot, const std::string& group, MemberC
 void report_leader_health(Leadership& leadership, const Snapshot& snapshot, const HealthChecker& health,
                           MemberCondition member) {
     for (const config::LeadershipSettings& group : snapshot.settings.leadership) {
-        Health application = Health::kHealthy;
+        bool healthy = true;
         bool checked = true;
         Duration check_interval{};
         std::string start_failure;
         for (const std::string& cluster : snapshot.guarded_clusters(group.name)) {
             const std::vector<EndpointStatus> statuses = health.health(cluster)->statuses();
-            application = std::min(application, best_health(statuses));
+            healthy &= std::ranges::any_of(statuses, &EndpointStatus::usable);
             check_interval = std::max(check_interval, health.interval(cluster));
             checked &= !std::ranges::all_of(statuses, &EndpointStatus::unchecked);
             for (const EndpointStatus& status : statuses) {
@@ -44,14 +37,13 @@ void report_leader_health(Leadership& leadership, const Snapshot& snapshot, cons
 
         // A cold member may lead without a running application.
         const bool cold = group.standby == config::Standby::kCold;
-        const Health own = cold ? Health::kHealthy : application;
-        leadership.set_health(group.name, may_serve_group(snapshot, group.name, member) ? own : Health::kDown,
-                              check_interval);
+        const bool fit = (cold || healthy) && may_serve_group(snapshot, group.name, member);
+        leadership.set_health(group.name, fit, check_interval);
 
         const bool routed =
             contains(snapshot.settings.routes, group.name, &config::RouteSettings::leader_guard);
         // A cluster or an endpoint that a reload has just added must not stop a running program.
-        if (cold && routed && checked) leadership.set_program_health(group.name, application, start_failure);
+        if (cold && routed && checked) leadership.set_program_health(group.name, healthy, start_failure);
     }
 }
 

@@ -167,20 +167,20 @@ void Leadership::watch_stores(const std::string& group, StoreWatch::Stores store
     store_watches_.at(group).watch(std::move(stores));
 }
 
-void Leadership::set_health(const std::string& group, leadership::Health health, Duration check_interval) {
+void Leadership::set_health(const std::string& group, bool healthy, Duration check_interval) {
     if (const auto it = partitions_.find(group); it != partitions_.end())
-        it->second->set_healthy(health == leadership::Health::kHealthy && !draining_);
+        it->second->set_healthy(healthy && !draining_);
     for (const auto& partition : groups_[group])
-        partition->set_health(health, check_interval);
+        partition->set_health(healthy, check_interval);
 }
 
 bool Leadership::wants_checks(const std::string& group) const {
     return groups_.at(group).front()->wants_checks();
 }
 
-void Leadership::set_program_health(const std::string& group, leadership::Health health,
+void Leadership::set_program_health(const std::string& group, bool healthy,
                                     const std::string& start_failure) {
-    groups_.at(group).front()->set_program_health(health, start_failure);
+    groups_.at(group).front()->set_program_health(healthy, start_failure);
 }
 
 std::optional<leadership::WrapperOrder> Leadership::on_wrapper_report(

@@ -114,7 +114,7 @@ class Leadership {
     // Reports whether the application behind the group's routes is healthy. An unhealthy member does not
     // campaign, and hands over its lead. `check_interval` is the longest interval of the application's
     // checks.
-    void set_health(const std::string& group, leadership::Health health, Duration check_interval);
+    void set_health(const std::string& group, bool healthy, Duration check_interval);
 
     // Names the stores of keys that the group's leader needs. A member that cannot use them gives way to one
     // that can.
@@ -125,8 +125,7 @@ class Leadership {
 
     // Takes the result of those health checks. `start_failure` says why a starting program fails them,
     // or is empty.
-    void set_program_health(const std::string& group, leadership::Health health,
-                            const std::string& start_failure);
+    void set_program_health(const std::string& group, bool healthy, const std::string& start_failure);
 
     // Returns the response to a report of `outrider exec`. Returns nullopt unless the group exists and has
     // standby = "cold".

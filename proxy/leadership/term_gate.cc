@@ -47,12 +47,14 @@ void TermGate::step_down_if_outdated(leadership::Candidacy& candidacy, Instant n
     candidacy.outdated(state_.known_token(), now);
 }
 
-// For the requests that wait, a hand-over counts as planned unless it began as an urgent one.
+// For the requests that wait, a hand-over counts as planned unless it began as an urgent one. Neither does a
+// failed start count, or a program that starts at no member would keep those requests waiting.
 void TermGate::publish_hand_over(std::optional<leadership::HandOver> hand_over, Duration time_max,
                                  Instant now) {
     if (!hand_over) planned_until_.reset();
-    if (hand_over && hand_over != leadership::HandOver::kUrgent && !planned_until_)
-        planned_until_ = now + time_max;
+    const bool planned = hand_over == leadership::HandOver::kPlanned ||
+                         (hand_over == leadership::HandOver::kUnhealthy && term_opened_);
+    if (planned && !planned_until_) planned_until_ = now + time_max;
     state_.set_hands_over(planned_until_ && now < *planned_until_);
 }
 
@@ -67,8 +69,10 @@ bool TermGate::wait_for_requests(leadership::HandOver kind, const leadership::Ha
                                  leadership::RequestWait::Patience patience, Instant now) {
     using Step = leadership::RequestWait::Step;
     require(state_.term() != nullptr, "requests in flight belong to a term");
-    const leadership::RequestWait::Requests requests{.responses = state_.term()->responses_while_closed,
-                                                     .key_at_stake = state_.term()->keys_at_stake != 0};
+    const leadership::RequestWait::Requests requests{
+        .write_responses = state_.term()->write_responses_while_closed,
+        .has_writes = state_.term()->writes != 0,
+        .key_at_stake = state_.term()->keys_at_stake != 0};
     const Step step = request_wait_.step(now, request_wait_.limit_for(kind, limits, requests, patience, now));
     if (step == Step::kSweep) abort_requests_(AbortScope::kUnsent);
     if (step == Step::kAbort) abort_requests_(AbortScope::kAdmitted);

@@ -52,9 +52,10 @@ struct LeaderTerm {
     std::atomic<bool> open{true};  // false: no new request
     std::atomic<std::int64_t> in_flight{0};
 
-    // These tell a busy leader whether its requests are worth waiting for; see leadership::RequestWait.
+    // These tell an unhealthy leader whether its requests are worth waiting for; see leadership::RequestWait.
+    std::atomic<std::int64_t> writes{0};
     std::atomic<std::int64_t> keys_at_stake{0};
-    std::atomic<std::uint64_t> responses_while_closed{0};
+    std::atomic<std::uint64_t> write_responses_while_closed{0};
 
     // This is true once the application has reported its position to a request with this token. Until then
     // the application may lack a dead leader's writes.
@@ -217,9 +218,10 @@ class LeaseGuard {
     std::uint64_t token() const { return term_->token; }
     bool reported() const { return term_->reported.load(); }
     void on_reported() const { term_->reported.store(true); }
+    void add_writes(int count) const { term_->writes += count; }
     void add_keys_at_stake(int count) const { term_->keys_at_stake += count; }
-    void on_response() const {
-        if (!term_->open.load(std::memory_order_relaxed)) ++term_->responses_while_closed;
+    void on_write_response() const {
+        if (!term_->open.load(std::memory_order_relaxed)) ++term_->write_responses_while_closed;
     }
 
     // Returns the lease's end, or Instant::max() for an empty guard.

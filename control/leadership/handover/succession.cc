@@ -51,6 +51,8 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
         if (input.leader != leader_) end_inquiry();
     }
     leader_ = input.leader;
+    if (!input.hand_over) hand_over_from_.reset();
+    if (input.hand_over && !hand_over_from_) hand_over_from_ = reported_.highest;
 
     if (input.leads) {
         lead(input, now, out);
@@ -117,7 +119,9 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
 }
 
 void Succession::hand_over(const Input& input, Instant now, Decision& out) {
-    const bool urgent = input.hand_over == HandOver::kUrgent;
+    // An unhealthy application that has still finished a write is alive, so its replicas can catch up.
+    const bool stands_still = input.hand_over == HandOver::kUnhealthy && hand_over_from_ == reported_.highest;
+    const bool urgent = input.hand_over == HandOver::kUrgent || stands_still;
     const Duration wait =
         urgent ? kUrgentWait : std::clamp(settings_.max_staleness, kSuccessorWaitMin, kSuccessorWaitMax);
     // An aborted write may have taken effect, so the leader first asks its own application.

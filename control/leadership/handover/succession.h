@@ -152,6 +152,9 @@ class Succession {
     LeaderPosition heard_;
     std::deque<Sample> samples_;  // younger than max_staleness
 
+    // Holds this leader's last position from the beginning of its hand-over.
+    std::optional<Position> hand_over_from_;
+
     std::optional<Inquiry> inquiry_;
     std::optional<Position> position_;  // from the inquiry's latest check
     std::optional<Instant> first_checked_at_;

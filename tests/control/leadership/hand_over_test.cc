@@ -17,11 +17,11 @@ TEST(HandOverLimits, TheDefaultHoldCoversACrashOrAnUrgentStopAndThenAStart) {
     EXPECT_EQ((HandOverLimits{.lease = 5s, .configured_hold = 1s, .start_timeout = 60s}.hold()), 1s);
 }
 
-TEST(HandOverLimits, ATransferAndABusyLeaderWaitTheWholeDrainTimeout) {
+TEST(HandOverLimits, ATransferAndAnUnhealthyLeaderWaitTheWholeDrainTimeout) {
     for (const Duration stop : {10s, 25s, 60s}) {
         const HandOverLimits limits{.drain_timeout = 25s, .stop_timeout = stop};
         EXPECT_EQ(limits.request_wait(HandOver::kPlanned), 25s);
-        EXPECT_EQ(limits.request_wait(HandOver::kBusy), 25s);
+        EXPECT_EQ(limits.request_wait(HandOver::kUnhealthy), 25s);
     }
 }
 
@@ -67,7 +67,8 @@ Duration abort_after(HandOver kind, Duration responds_for, Duration key_for, Dur
     RequestWait wait;
     for (Duration time{};; time += 100ms) {
         const RequestWait::Requests requests{
-            .responses = static_cast<std::uint64_t>(std::min(time, responds_for) / 500ms),
+            .write_responses = static_cast<std::uint64_t>(std::min(time, responds_for) / 500ms),
+            .has_writes = true,
             .key_at_stake = time <= key_for};
         const RequestWait::Patience patience{.check_interval = interval,
                                              .nobody_may_lead = time <= alone_for};
@@ -76,26 +77,35 @@ Duration abort_after(HandOver kind, Duration responds_for, Duration key_for, Dur
     }
 }
 
-TEST(RequestWait, ABusyLeaderWaitsOnlyForResponsesOrKeys) {
-    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 0s), 1s);
-    EXPECT_EQ(abort_after(HandOver::kBusy, 4s, 0s), 5s);
-    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 10s), 11s);
-    EXPECT_EQ(abort_after(HandOver::kBusy, 1h, 1h), 25s);
+TEST(RequestWait, AnUnhealthyLeaderWaitsOnlyForResponsesOrKeys) {
+    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 0s), 1s);
+    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 4s, 0s), 5s);
+    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 10s), 11s);
+    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 1h, 1h), 25s);
     EXPECT_EQ(abort_after(HandOver::kPlanned, 0s, 0s), 25s);
     EXPECT_EQ(abort_after(HandOver::kUrgent, 1h, 1h), 1s);
 }
 
-TEST(RequestWait, ABusyLeaderAbortsNothingWithinOneIntervalOfItsCheck) {
-    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 0s, 100ms), 1s);
-    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 0s, 2s), 2s);
-    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 1h, 30s), 30s);
+TEST(RequestWait, AnUnhealthyLeaderAbortsNothingWithinOneIntervalOfItsCheck) {
+    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 0s, 100ms), 1s);
+    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 0s, 2s), 2s);
+    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 1h, 30s), 30s);
 }
 
-TEST(RequestWait, ABusyLeadersWaitBeginsOnceAMemberMayLead) {
-    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 0s, 2s, 40s), 42s);
-    EXPECT_EQ(abort_after(HandOver::kBusy, 0s, 1h, 2s, 40s), 65s);
+TEST(RequestWait, AnUnhealthyLeadersWaitBeginsOnceAMemberMayLead) {
+    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 0s, 2s, 40s), 42s);
+    EXPECT_EQ(abort_after(HandOver::kUnhealthy, 0s, 1h, 2s, 40s), 65s);
     EXPECT_EQ(abort_after(HandOver::kPlanned, 0s, 0s, 2s, 40s), 25s);
     EXPECT_EQ(abort_after(HandOver::kUrgent, 0s, 0s, 2s, 40s), 1s);
+}
+
+TEST(RequestWait, ReadsAloneAreNotAwaitedForAnIntervalOfTheCheck) {
+    RequestWait wait;
+    const auto limit_at = [&wait](Instant now) {
+        return wait.limit_for(HandOver::kUnhealthy, {.drain_timeout = 25s}, {}, {.check_interval = 10s}, now);
+    };
+    EXPECT_EQ(limit_at(t0), 25s);
+    EXPECT_EQ(limit_at(t0 + 1s), 0s);
 }
 
 TEST(HoldClock, AddsUpTheWaitsUntilAPlannedHandOver) {

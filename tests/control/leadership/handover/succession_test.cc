@@ -327,13 +327,13 @@ TEST(Succession, ReturnsToTheFormerLeaderWhenItsSuccessorFails) {
 }
 
 TEST(Succession, ADrainThatWaitedInVainEndsWithTheMostAdvancedMemberAndAGap) {
-    for (const HandOver kind : {HandOver::kPlanned, HandOver::kUrgent}) {
+    for (const HandOver kind : {HandOver::kPlanned, HandOver::kUnhealthy, HandOver::kUrgent}) {
         Group group = written();
         const Position has = write_without(group, {"b"});
         const Position last = write_without(group, {"c"});
         group.run(kStaleness / 2);
         group.drain(kind);
-        const Duration wait = (kind == HandOver::kUrgent ? kUrgentWait : kStaleness) + kLease / 10;
+        const Duration wait = (kind == HandOver::kPlanned ? kStaleness : kUrgentWait) + kLease / 10;
         const Duration took = group.settle();
         EXPECT_TRUE(took >= wait && took < wait + 50ms);
         ASSERT_EQ(group.leader, "c");
@@ -341,6 +341,20 @@ TEST(Succession, ADrainThatWaitedInVainEndsWithTheMostAdvancedMemberAndAGap) {
         EXPECT_EQ(group["c"].decision.gap->position, has);
         EXPECT_EQ(group["c"].decision.gap->known, last);
     }
+}
+
+TEST(Succession, AnUnhealthyLeaderThatStillFinishesAWriteAwaitsItsReplicasAsInADrain) {
+    Group group = written();
+    write_without(group, {"b", "c"});
+    group.drain(HandOver::kUnhealthy);
+    group.run(50ms);
+    const Position last = group.write();
+    group.run(kStaleness - 100ms);
+    ASSERT_EQ(group.leader, "a");
+    group["c"].applied = last;
+    group.settle();
+    EXPECT_EQ(group.leader, "c");
+    EXPECT_FALSE(group["c"].decision.gap);
 }
 
 TEST(Succession, ADrainDoesNotWaitWhenNoOtherMemberMayLead) {
