@@ -66,7 +66,10 @@ async function pay(body, claim) {
 }
 
 async function serve(request, response) {
-  if (request.method != 'POST') return slowDown().then(() => response.end())
+  if (request.method != 'POST') {
+    await slowDown()
+    return response.writeHead(fs.existsSync('unhealthy') ? 503 : 200).end()
+  }
   const [status, body] = await pay(await json(request), request.headers['outrider-claim'])
   response.statusCode = status
   response.end(JSON.stringify(body))

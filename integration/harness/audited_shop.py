@@ -10,6 +10,7 @@ before its commit, and 20 ms after it. The shop books each request that it gets,
 POST /pay/bulk books a list of payments, or declines the whole list.
 While the file "hold" exists in its folder, a handler waits between its commit and its response.
 While the file "slow" exists, each request takes 0.7 s longer, and so does each health check.
+While the file "unhealthy" exists, each health check gets 503.
 """
 import collections
 import pathlib

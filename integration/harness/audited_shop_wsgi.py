@@ -74,6 +74,8 @@ def application(request, start_response):
     status, result = 200, {}
     if request["REQUEST_METHOD"] == "POST":
         status, result = pay(json.load(request["wsgi.input"]), request.get("HTTP_OUTRIDER_CLAIM"))
+    elif os.path.exists("unhealthy"):
+        status = 503
     else:
         slow_down()
     text = json.dumps(result).encode()

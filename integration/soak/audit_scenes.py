@@ -31,6 +31,7 @@ from harness.sidecar import Sidecar, cluster, route, wait_until
 
 OUTAGE_SECONDS = 45
 LOCK_SECONDS = 10
+STALL_SECONDS = 12
 DRAIN_SECONDS = 5
 LEASE_SECONDS = 5  # the default
 WORKERS = 2
@@ -62,7 +63,7 @@ class Scene(collections.namedtuple("Scene", "store on_unknown feature applicatio
             return False
         if self.feature == "http2" and self.application != "node":
             return False
-        return self.fault != "quorum_away" or self.feature == "leader"
+        return self.fault not in ("quorum_away", "everything_unhealthy") or self.feature == "leader"
 
 
 Replica = collections.namedtuple("Replica", "sidecar shop")
@@ -153,13 +154,28 @@ class World(contextlib.ExitStack):
         clock.sleep(2)
 
     @contextlib.contextmanager
-    def busy(self):
-        """Locks the bookings, so that a fault meets payments at each stage."""
+    def locked(self):
         with self.recorded(Outage, "the table is locked"), \
                 contextlib.closing(self.postgres.connect(autocommit=False)) as connection:
             query(connection, "LOCK bookings")
+            yield
+
+    @contextlib.contextmanager
+    def busy(self):
+        """Locks the bookings, so that a fault meets payments at each stage."""
+        with self.locked():
             self.let_payments_queue()
             yield
+
+    @contextlib.contextmanager
+    def all_shops(self, state):
+        """Creates one of the files that harness/audited_shop.py lists, for each shop."""
+        markers = [replica.shop.directory / state for replica in self.replicas]
+        for marker in markers:
+            marker.touch()
+        yield
+        for marker in markers:
+            marker.unlink()
 
     @contextlib.contextmanager
     def after_a_commit(self, shop):
@@ -290,13 +306,17 @@ def everything_slow(world):
     """Slows all applications down together, as a shared database does. Each can still serve."""
     # Three slow workers serve four payments a second, so the usual rate would be an overload.
     world.payers.rate = RATE / 2
-    markers = [replica.shop.directory / "slow" for replica in world.replicas]
-    with world.recorded(Fault, "everything is slow"):
-        for marker in markers:
-            marker.touch()
+    with world.recorded(Fault, "everything is slow"), world.all_shops("slow"):
         clock.sleep(OUTAGE_SECONDS)
-        for marker in markers:
-            marker.unlink()
+
+
+def everything_unhealthy(world):
+    """Stops the shared database, while all health pages say 503."""
+    # A threaded shop must keep a thread free for its health page, or the checks would only time out.
+    world.payers.rate = RATE / 10
+    with world.locked(), world.all_shops("unhealthy"):
+        world.payers.burst(2, 0.5)
+        clock.sleep(STALL_SECONDS)
 
 
 def take_away(world, name, process):
@@ -322,7 +342,7 @@ def quorum_away(world):
 
 FAULTS = {fault.__name__: fault for fault in
           (no_fault, reload, sigterm, kill_application, kill_replica, kill_after_commit, lock,
-           everything_slow, store_away, quorum_away)}
+           everything_slow, everything_unhealthy, store_away, quorum_away)}
 
 
 # ---- scenes ------------------------------------------------------------------------------------------------
