@@ -22,17 +22,20 @@ HealthChecker::Cluster::Cluster(HealthChecker& checker, const config::ClusterSet
 void HealthChecker::Cluster::configure(const config::ClusterSettings& settings) {
     checked_ = settings.health.has_value();
     settings_ = settings.health.value_or(tcp_check_settings());
-    protocol = settings.protocol;
     connect_timeout_ = settings.connect_timeout;
 
-    signature = fmt::format("{} {} {} {} {} {} {} {} {} {} {} {}", name_, static_cast<int>(settings_.kind),
-                            settings_.path, settings_.host, settings_.service, settings_.timeout.count(),
-                            static_cast<int>(protocol), static_cast<int>(settings.tls), settings.server_name,
-                            settings.ca, settings_.port, settings_.expect_body);
-    for (const std::string& status : settings_.expect_status)
-        signature.append("\n").append(status);
-    for (const auto& [field, value] : settings_.headers)
-        signature.append("\n").append(field).append(": ").append(value);
+    question_ = {.kind = settings_.kind,
+                 .path = settings_.path,
+                 .host = settings_.host,
+                 .service = settings_.service,
+                 .port = settings_.port,
+                 .headers = settings_.headers,
+                 .expect_status = settings_.expect_status,
+                 .expect_body = settings_.expect_body,
+                 .protocol = settings.protocol,
+                 .tls = settings.tls,
+                 .server_name = settings.server_name,
+                 .ca = settings.ca};
 
     health_->configure(settings);
     for (const auto& [id, check] : checks_)
@@ -40,6 +43,19 @@ void HealthChecker::Cluster::configure(const config::ClusterSettings& settings) 
     // Endpoints that were attached before the reload may need a check now.
     update_checks();
     end_ejections();
+}
+
+std::string HealthChecker::Cluster::signature() const {
+    const auto& [kind, path, host, service, port, headers, statuses, body, protocol, tls_mode, server_name,
+                 ca] = question_;
+    std::string text = fmt::format("{} {} {} {} {} {} {} {} {} {} {} {}", name_, static_cast<int>(kind), path,
+                                   host, service, settings_.timeout.count(), static_cast<int>(protocol),
+                                   static_cast<int>(tls_mode), server_name, ca, port, body);
+    for (const std::string& status : statuses)
+        text.append("\n").append(status);
+    for (const auto& [field, value] : headers)
+        text.append("\n").append(field).append(": ").append(value);
+    return text;
 }
 
 EndpointSet HealthChecker::Cluster::attach(const EndpointSet& endpoints) {
@@ -138,7 +154,7 @@ void HealthChecker::Cluster::probe_restart(const EndpointAddress& endpoint) {
     // A check on another port says nothing about the endpoint's own port.
     const bool decides = !checks_other_port(settings_, endpoint);
     restart.check =
-        start_probe(checker_.loop_, settings_, endpoint, protocol,
+        start_probe(checker_.loop_, settings_, endpoint, question_.protocol,
                     [&restart, decides](ProbeResult result, const std::string&, const std::string&) {
                         restart.check_passed = result == ProbeResult::kPassed;
                         restart.responded = restart.check_passed && decides;

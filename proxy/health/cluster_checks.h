@@ -54,11 +54,11 @@ class HealthChecker::Cluster final : private Timer {
     const std::shared_ptr<ClusterHealth>& health() const { return health_; }
     CheckReport count;
 
-    // This text joins all settings that decide whether a check passes. Sidecars share results only if
-    // it is equal.
-    std::string signature;
+    const ProbeQuestion& question() const { return question_; }
 
-    config::Protocol protocol{};
+    // Joins the question and the timeout into a text. Sidecars share results only if their texts are equal,
+    // so the format must stay the same between releases.
+    std::string signature() const;
 
     // True if probe_ports() last found an endpoint that listens, and false if all endpoints refused.
     std::optional<bool> listens;
@@ -89,6 +89,7 @@ class HealthChecker::Cluster final : private Timer {
     std::shared_ptr<ClusterHealth> health_;
     bool checked_ = false;  // the cluster has [cluster.health]
     config::HealthSettings settings_;
+    ProbeQuestion question_;
     Duration connect_timeout_{};
     EndpointSet members_;
     std::map<const EndpointHealth*, http::Fetch> closing_probes_;

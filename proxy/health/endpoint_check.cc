@@ -37,7 +37,8 @@ HealthChecker::Check::Check(HealthChecker& checker, Cluster& cluster, const Endp
       endpoint_(endpoint),
       health_(std::move(health)),
       detector_(detector_limits(cluster.settings())),
-      signature_(cluster.signature) {
+      question_(cluster.question()),
+      timeout_(cluster.settings().timeout) {
     update_subject();
     down_since_ = checker_.loop_.now();
     next_probe_ = down_since_ + first_probe_wait(cluster_.settings().interval, checker_.random_);
@@ -49,8 +50,11 @@ void HealthChecker::Check::configure() {
     update_subject();
     detector_.configure(detector_limits(cluster_.settings()));
     next_probe_ = std::min(next_probe_, checker_.loop_.now() + cluster_.settings().interval);
-    if (signature_ != cluster_.signature) {
-        signature_ = cluster_.signature;
+    // A probe in flight has the old timeout, whose expiry would also fail the later probes.
+    if (timeout_ != cluster_.settings().timeout) probes_.clear();
+    timeout_ = cluster_.settings().timeout;
+    if (question_ != cluster_.question()) {
+        question_ = cluster_.question();
         probes_.clear();
         detector_.on_check_changed();
         reports_position_ = false;
@@ -94,7 +98,7 @@ bool HealthChecker::Check::shared() const {
 }
 
 void HealthChecker::Check::update_subject() {
-    const std::uint64_t subject = shared() ? checker_.sharing_.subject(cluster_.signature, endpoint_) : 0;
+    const std::uint64_t subject = shared() ? checker_.sharing_.subject(cluster_.signature(), endpoint_) : 0;
     if (subject != subject_) prober_result_until_ = {};
     subject_ = subject;
 }
@@ -168,7 +172,7 @@ void HealthChecker::Check::send_probe() {
 
     probed_at_ = now;
     const auto probe = probes_.emplace(probes_.end());
-    *probe = start_probe(checker_.loop_, cluster_.settings(), endpoint_, cluster_.protocol,
+    *probe = start_probe(checker_.loop_, cluster_.settings(), endpoint_, question_.protocol,
                          [this, probe, on_applied = checker_.on_check_(cluster_.name())](
                              ProbeResult result, const std::string& reason, const std::string& applied) {
                              if (!applied.empty()) reports_position_ = true;
@@ -180,7 +184,7 @@ void HealthChecker::Check::send_probe() {
 
 void HealthChecker::Check::probe_own_port() {
     const auto probe = probes_.emplace(probes_.end());
-    *probe = start_probe(checker_.loop_, tcp_check_settings(), endpoint_, cluster_.protocol,
+    *probe = start_probe(checker_.loop_, tcp_check_settings(), endpoint_, question_.protocol,
                          [this, probe](ProbeResult result, const std::string& reason, const std::string&) {
                              if (result != ProbeResult::kPassed) {
                                  on_result(probe, result, reason);

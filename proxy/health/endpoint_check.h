@@ -7,6 +7,8 @@
 #include <map>
 #include <memory>
 #include <string>
+#include <utility>
+#include <vector>
 
 #include "proxy/health/health_checker.h"
 #include "proxy/health/health_detector.h"
@@ -15,6 +17,24 @@ namespace outrider::proxy {
 
 // Returns the check for an endpoint that refused a connection in a cluster without [cluster.health].
 config::HealthSettings tcp_check_settings();
+
+// Says what a probe asks, and which response passes. It has no times, because the results so far remain valid
+// when only those change.
+struct ProbeQuestion {
+    config::HealthKind kind{};
+    std::string path;
+    std::string host;
+    std::string service;
+    std::uint32_t port = 0;
+    std::vector<std::pair<std::string, std::string>> headers;
+    std::vector<std::string> expect_status;
+    std::string expect_body;
+    config::Protocol protocol{};
+    tls::Mode tls{};
+    std::string server_name;
+    std::string ca;
+    friend bool operator==(const ProbeQuestion&, const ProbeQuestion&) = default;
+};
 
 // The inherited timer starts the next probe.
 class HealthChecker::Check final : private Timer {
@@ -26,8 +46,8 @@ class HealthChecker::Check final : private Timer {
     // Returns true unless the endpoint waits for its first result.
     bool known() const { return detector_.known() || health_->cold(); }
 
-    // Adopts the cluster's settings after a reload. The endpoint keeps its health. A changed check runs at
-    // once, so that a trial sees its result.
+    // Adopts the cluster's settings after a reload. The endpoint keeps its health. A changed question is
+    // asked at once, so that a trial sees its result.
     void configure();
 
     // Speeds up the probes if a request has failed to connect since the last check.
@@ -69,8 +89,9 @@ class HealthChecker::Check final : private Timer {
     EndpointAddress endpoint_;
     std::shared_ptr<EndpointHealth> health_;
     HealthDetector detector_;
-    std::string signature_;  // see Cluster::signature
-    Probes probes_;          // in flight, oldest first
+    ProbeQuestion question_;
+    Duration timeout_;  // of the probes in flight
+    Probes probes_;     // in flight, oldest first
     Instant next_probe_{};
 
     // While probes are in flight, the next one waits until this time. The rapid probes of a starting process

@@ -59,7 +59,8 @@ void HealthChecker::probe(const std::string& cluster, const ProbeDone& done,
     const auto it = clusters_.find(cluster);
     if (it == clusters_.end() || !it->second->checked() || !it->second->members()) return;
     for (const EndpointAddress& endpoint : *it->second->members())
-        out.push_back(start_probe(loop_, it->second->settings(), endpoint, it->second->protocol, done));
+        out.push_back(
+            start_probe(loop_, it->second->settings(), endpoint, it->second->question().protocol, done));
 }
 
 void HealthChecker::probe_ports(const std::string& cluster, bool closes_listener) {

@@ -22,6 +22,10 @@ class Checked:
     def serve(self, exchange):
         (self.page if exchange.request.target.startswith(b"/health") else echo)(exchange)
 
+    def change(self, setting):
+        body = self.sidecar.body.replace('"/healthz"', f'"/healthz", {setting}')
+        assert self.sidecar.reload(body)[0] == 200
+
     def state(self):
         return endpoint_of(self.sidecar, self.app.port)["state"]
 
@@ -106,3 +110,22 @@ def test_a_changed_check_runs_at_once_and_its_first_result_decides(in_flight):
         assert one.state() == "healthy"
         one.page.open()
         wait_for_state(one.sidecar, one.app.port, "unhealthy")
+
+
+@pytest.mark.parametrize("setting", ["unhealthy_after = 5", 'interval = "3s"', 'timeout = "10s"'])
+def test_a_check_with_other_times_still_tolerates_one_failure(setting):
+    with checked() as one:
+        one.page = status(503)
+        one.change(setting)
+        steps(2)
+        wait_until(one.failed)
+        assert one.state() == "healthy"
+
+
+def test_a_raised_timeout_spares_the_checks_in_flight():
+    with checked() as one:
+        one.page = silent
+        steps(2, 2, 2)
+        one.change('timeout = "10s"')
+        steps(2)
+        assert (one.failed(), one.state()) == (0, "healthy")
