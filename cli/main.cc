@@ -177,7 +177,8 @@ CLI::Option* add_fence(CLI::App& command, outrider::config::FenceOption& fence) 
     return command
         .add_option(
             "--fence", CLI::callback_t(read),
-            "Book exactly once at these paths, such as /orders/{id}/pay; their handlers call outrider.mark()")
+            "Book a POST or PATCH exactly once at these paths, such as /orders/{id}/pay; their handlers call "
+            "outrider.mark(). A PUT or DELETE with a key runs at most once")
         ->expected(0, -1)
         ->allow_extra_args()
         ->default_str("true")
@@ -195,12 +196,12 @@ void CommandLine::add_run() {
            "--listen", shorthand_.listen,
            "Where clients connect (default 127.0.0.1:8080; with a command, $PORT or 8080 on all addresses)")
         ->needs(to);
-    run->add_option(
-           "--keys", shorthand_.keys,
-           "Keep idempotency keys in this directory, or at this postgres://, redis:// or rediss:// URL")
+    run->add_option("--keys", shorthand_.keys,
+                    "Keep the idempotency keys of POST and PATCH in this directory, or at this postgres://, "
+                    "redis:// or rediss:// URL")
         ->needs(to)
         ->check(check_not_empty);
-    add_fence(*run, shorthand_.fence)->needs(to);
+    auto* fence = add_fence(*run, shorthand_.fence);
     run->add_option("--service", shorthand_.service,
                     "The service's name, the same for all replicas; required if --keys is a URL")
         ->needs(to)
@@ -219,6 +220,11 @@ void CommandLine::add_run() {
         ->needs(to);
     run->callback([=, this] {
         if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
+        if (!file->empty() && !fence->empty()) {
+            throw CLI::ValidationError(
+                "--fence requires --to; in a file, give the path a route with "
+                "idempotency = { store = \"NAME\", on_unknown = \"fence\" }");
+        }
         if (const auto dashes = std::ranges::find(arguments_, "--"); dashes != arguments_.end()) {
             shorthand_.command.assign(dashes + 1, arguments_.end());
             if (shorthand_.command.empty()) throw CLI::RequiredError("a command after `--`");

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/contains.h"
 #include "base/policy_kinds.h"
 #include "base/tls/caller.h"
 #include "config/text/fields.h"
@@ -107,6 +108,15 @@ struct IdempotencySettings {
         });
     }
 
+    // Returns whether a request with this method may have a key. A fenced path books, so there a PUT or
+    // DELETE may have one too. A key in another place than Idempotency-Key may only name the resource, and
+    // would then block its second update.
+    bool covers(std::string_view method) const {
+        if (contains(methods, method)) return true;
+        return on_unknown == OnUnknown::kFence && (method == "PUT" || method == "DELETE") &&
+               key_is_standard_header() && key_in_field("Idempotency-Key");
+    }
+
     // Returns whether `ignore_headers` lists the field `name`. Letter case is ignored.
     bool ignores(std::string_view name) const {
         return std::any_of(ignore_headers.begin(), ignore_headers.end(),
@@ -140,7 +150,8 @@ inline void describe(FieldVisitor& v, IdempotencySettings& s) {
            {.values = "HTTP methods",
             .doc = "Requests with other methods are forwarded without protection, with or without a key. PUT "
                    "and DELETE are idempotent as they are; list them when their responses matter. Safe "
-                   "methods only take room (a warning says so)."});
+                   "methods only take room (a warning says so). A fenced route also [protects an unlisted "
+                   "PUT or DELETE](marks.md#fenced-routes)."});
     v.list(
         "scope", s.scope, parse_scope_entry, {0, 8},
         {.values = "`credentials` `header:NAME` `query:NAME` `source` `caller`",

@@ -182,8 +182,9 @@ FilterStatus read_content(Context& context, const config::IdempotencySettings& s
 
 // Reads a key that is one header field in the syntax of Idempotency-Key.
 FilterStatus read_key_field(Context& context, const config::IdempotencySettings& settings) {
+    const bool required = settings.require && contains(settings.methods, context.request->method_text());
     const idempotency::KeyField field =
-        idempotency::read_idempotency_key(lines_of(context, settings.key[0].name), settings.require);
+        idempotency::read_idempotency_key(lines_of(context, settings.key[0].name), required);
     if (std::holds_alternative<idempotency::NoKey>(field))
         return settings.content() ? read_content(context, settings) : Continue{};
     if (std::holds_alternative<idempotency::MissingKey>(field)) return refuse_missing_key(context, {});
@@ -223,7 +224,7 @@ class Idempotency final : public Filter {
         if (!context.idempotency_settings()) return Continue{};
         const config::IdempotencySettings& settings = *context.idempotency_settings();
         const std::string_view method = context.request->method_text();
-        if (!contains(settings.methods, method)) return Continue{};
+        if (!settings.covers(method)) return Continue{};
         return settings.key_is_standard_header() ? read_key_field(context, settings)
                                                  : read_key_parts(context, settings);
     }

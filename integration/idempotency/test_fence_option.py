@@ -1,16 +1,21 @@
 """`outrider run --fence`, with a real PostgreSQL."""
+import contextlib
+import re
 import tomllib
 
 import pytest
 
+from harness import toml_table
 from harness.frameworks import FencedSidecar
 from harness.keyed import assert_replay, fresh_key, post, problem_of
 from harness.postgres import MISSING, Postgres
+from harness.recipe_text import Section
 from harness.resilience import closes
-from harness.sidecar import run
+from harness.sidecar import Sidecar, cluster, run
 from harness.upstream import ScriptedUpstream, respond_ok
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
+RECIPE = Section("exactly-once", "Fence the paths that mark")
 
 
 @pytest.fixture(scope="module")
@@ -68,3 +73,48 @@ def test_a_key_is_found_through_each_step_of_a_switch(postgres):
                 responses.append(post(sidecar, key))
     for later in responses[1:]:
         assert_replay(later, responses[0])
+
+
+@pytest.mark.parametrize("method", ["PUT", "DELETE"])
+def test_another_write_with_a_key_runs_at_most_once_without_a_claim(postgres, method):
+    key, cut = fresh_key(), fresh_key()
+    with ScriptedUpstream() as app, FencedSidecar(app, postgres) as sidecar:
+        assert post(sidecar, None, method=method).status == 200
+        first = post(sidecar, key, "/Pay/", method=method)
+        assert_replay(post(sidecar, key, "/Pay/", method=method), first)
+        for _ in range(2):
+            assert not post(sidecar, key, "/profile", method=method).all("idempotent-replayed")
+
+        app.script = closes
+        assert post(sidecar, cut, method=method).status == 502
+        problem_of(post(sidecar, cut, method=method), 409, "unknown")
+        assert [head.all("outrider-claim") for head in app.heads] == [[]] * 5
+
+
+@contextlib.contextmanager
+def fenced_in_a_file(postgres, setting=""):
+    lines = "".join(re.findall(r"^    (.*\n)", RECIPE.text, re.M)) + setting + "\n"
+    store = toml_table("[store.db]", {"url": postgres.url(), "operation_timeout": "10s"})
+    store += toml_table("[node]", {"service": "shop"})
+    with ScriptedUpstream() as app, Sidecar(lines + cluster("app", app.port) + store) as sidecar:
+        yield sidecar, app
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT"])
+def test_the_recipes_route_gives_its_methods_a_claim(postgres, method):
+    (with_put,) = RECIPE.settings
+    with fenced_in_a_file(postgres, with_put if method == "PUT" else "") as (sidecar, app):
+        problem_of(post(sidecar, None, method=method), 400, "missing")
+        post(sidecar, fresh_key(), method=method)
+        assert app.heads[0].one("outrider-claim")
+
+
+def test_a_key_that_names_the_resource_blocks_no_update(postgres):
+    with fenced_in_a_file(postgres, 'header = "X-Order"') as (sidecar, _):
+        for body in b"one", b"two":
+            assert post(sidecar, method="PUT", body=body, fields=[("X-Order", "7")]).status == 200
+
+
+def test_beside_a_file_the_option_names_its_setting():
+    result = run("run", "-c", "shop.toml", "--fence", "/pay")
+    assert result.returncode == 2 and 'on_unknown = "fence"' in result.stderr

@@ -112,8 +112,9 @@ ResponseHandle IdempotencyLayer::handle(const Ref<Request>& request, ResponseSin
 IdempotentRequest::IdempotentRequest(IdempotencyLayer& layer, const Ref<Request>& request, ResponseSink& sink)
     : Relay(request, sink),
       layer_(layer),
-      policy_(key_policy_of(*request->route->settings, {.from_content = request->context.key->from_content,
-                                                        .deduplicated = request->deduplicated})),
+      policy_(key_policy_of(
+          *request->route->settings, request->head().method_text(),
+          {.from_content = request->context.key->from_content, .deduplicated = request->deduplicated})),
       request_body_(*this, request, sink, whole_body_max(request->context), WholeBody::WhenFull::kWait) {}
 
 void IdempotentRequest::start() {

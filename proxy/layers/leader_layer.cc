@@ -5,7 +5,6 @@
 #include <optional>
 #include <string>
 
-#include "base/contains.h"
 #include "base/debug_log.h"
 #include "base/http/field_names.h"
 #include "base/log.h"
@@ -36,7 +35,7 @@ bool may_bring_key(const Request& request) {
                http::query_value(request.head().query(), part.name).has_value();
     };
     return keys && std::all_of(keys->key.begin(), keys->key.end(), may_be_present) &&
-           contains(keys->methods, request.head().method_text());
+           keys->covers(request.head().method_text());
 }
 
 // True if the leader may claim an idempotency key for this request, in the store that the group shares.
@@ -49,7 +48,8 @@ bool has_key(const Request& request) {
 bool has_key_at_stake(const Request& request) {
     if (!may_bring_key(request)) return false;
     const config::RouteSettings& route = *request.route->settings;
-    const idempotency::KeyPolicy policy = key_policy_of(route, {.deduplicated = route.upstream_deduplicates});
+    const idempotency::KeyPolicy policy =
+        key_policy_of(route, request.head().method_text(), {.deduplicated = route.upstream_deduplicates});
     return policy != idempotency::KeyPolicy::kFence && policy != idempotency::KeyPolicy::kDeduplicated;
 }
 

@@ -2,7 +2,9 @@
 #pragma once
 
 #include <algorithm>
+#include <string_view>
 
+#include "base/contains.h"
 #include "config/settings/route.h"
 #include "filters/idempotency/rules/key_policy.h"
 
@@ -13,12 +15,15 @@ struct KeyTraits {
     bool deduplicated = false;  // see Request::deduplicated
 };
 
-inline idempotency::KeyPolicy key_policy_of(const config::RouteSettings& route, KeyTraits key) {
+inline idempotency::KeyPolicy key_policy_of(const config::RouteSettings& route, std::string_view method,
+                                            KeyTraits key) {
     using enum idempotency::KeyPolicy;
     const config::IdempotencySettings& keys = *route.idempotency;
     if (key.from_content) return kContent;
     if (keys.webhook()) return kWebhook;
-    if (keys.on_unknown == config::OnUnknown::kFence) return kFence;
+    // The handler of an unlisted method may not mark, and would then run twice with a claim.
+    if (keys.on_unknown == config::OnUnknown::kFence)
+        return contains(keys.methods, method) ? kFence : kAtMostOnce;
     if (keys.on_unknown == config::OnUnknown::kReject) return kAtMostOnce;
     return key.deduplicated ? kDeduplicated : kReexecute;
 }

@@ -70,7 +70,7 @@ const std::string& pattern_of(const RouteEntry& route) {
 }
 
 bool has_keys_for(const config::RouteSettings& route, std::string_view method) {
-    return route.idempotency && contains(route.idempotency->methods, method);
+    return route.idempotency && route.idempotency->covers(method);
 }
 
 bool denies_all(const config::RouteSettings& route) {

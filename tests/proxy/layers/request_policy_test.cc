@@ -21,10 +21,11 @@ config::RouteSettings route_with(KeyMode mode, OnUnknown on_unknown = OnUnknown:
 TEST(RequestPolicy, ADeduplicatingUpstreamCountsOnlyWithReexecute) {
     for (const bool deduplicated : {false, true}) {
         const KeyTraits key{.deduplicated = deduplicated};
-        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest), key), kAtMostOnce);
-        EXPECT_EQ(key_policy_of(route_with(KeyMode::kWebhook), key), kWebhook);
-        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest, OnUnknown::kFence), key), kFence);
-        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest, OnUnknown::kReexecute), key),
+        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest), "POST", key), kAtMostOnce);
+        EXPECT_EQ(key_policy_of(route_with(KeyMode::kWebhook), "POST", key), kWebhook);
+        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest, OnUnknown::kFence), "POST", key), kFence);
+        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest, OnUnknown::kFence), "PUT", key), kAtMostOnce);
+        EXPECT_EQ(key_policy_of(route_with(KeyMode::kRequest, OnUnknown::kReexecute), "POST", key),
                   deduplicated ? kDeduplicated : kReexecute);
     }
 }
@@ -32,9 +33,9 @@ TEST(RequestPolicy, ADeduplicatingUpstreamCountsOnlyWithReexecute) {
 TEST(RequestPolicy, AClientsOwnKeyKeepsItsPromiseInContentMode) {
     config::RouteSettings route = route_with(KeyMode::kContent);
     route.idempotency->window = 10s;
-    EXPECT_EQ(key_policy_of(route, {.from_content = true}), kContent);
+    EXPECT_EQ(key_policy_of(route, "POST", {.from_content = true}), kContent);
     EXPECT_EQ(claim_terms(route, kContent).window, 10s);
-    EXPECT_EQ(key_policy_of(route, {}), kAtMostOnce);
+    EXPECT_EQ(key_policy_of(route, "POST", {}), kAtMostOnce);
     EXPECT_EQ(claim_terms(route, kAtMostOnce).window, 24h);
 }
 
