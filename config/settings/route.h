@@ -319,8 +319,8 @@ inline void describe(FieldVisitor& v, RouteSettings& s) {
     v.field("observe_duplicates", s.observe_duplicates,
             {.shown = !s.clusters.empty(),
              .doc = "Counts the POST and PATCH requests that [reach the application more than "
-                    "once](../recipes/duplicates.md). It changes, delays and stores no request. Needs a "
-                    "cluster. A route in content mode is always observed."});
+                    "once](../recipes/duplicates.md), and other writes that repeat a key. It changes, delays "
+                    "and stores no request. Needs a cluster. A route in content mode is always observed."});
     v.list(
         "callers", s.callers, tls::parse_caller_pattern, kCallersCount,
         {.unset = "everybody",

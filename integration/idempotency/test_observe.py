@@ -319,3 +319,24 @@ def test_only_the_leader_counts_and_its_lines_name_a_shared_store(tmp_path, monk
     result = run("validate", "-c", edited)
     assert result.returncode == 0, result.stderr
     assert re.search(r'^leader_guard = "ledger"$', path["lines"], re.M)
+
+
+@pytest.mark.parametrize("method", ["PUT", "DELETE"])
+def test_another_write_counts_only_with_a_key_and_its_lines_stop_it(method):
+    with observing() as sidecar:
+        twice(sidecar, method=method, fields=ADA)
+        twice(sidecar, "read", method="GET")
+        twice(sidecar, "first", method=method)
+        (row,) = duplicates(sidecar, 2)["paths"]
+        assert (row["method"], row["repeats"]) == (method, 1)
+        paste(sidecar, row["lines"])
+        twice(sidecar, "second", method=method)
+        assert len(sidecar.upstream.heads) == 7
+
+
+def test_the_page_names_a_method_whose_keys_the_route_ignores():
+    with observing(STORE, idempotency={"store": "keys"}) as sidecar:
+        twice(sidecar, "first", method="PUT")
+        (row,) = duplicates(sidecar, 2)["paths"]
+        assert "add PUT to its idempotency.methods" in row["advice"]
+        assert len(sidecar.upstream.heads) == 2

@@ -213,7 +213,7 @@ function duplicates() {
   const d = data.duplicates;
   if (!d?.requests) return null;
   return [h('h2', {}, 'Duplicates'), h('div', {class: 'card plain'},
-    h('p', {}, `POST and PATCH requests: ${count(d.requests)}. With a key: ${count(d.with_key)}. Repeats: ${count(d.repeats)}.`),
+    h('p', {}, `Observed writes: ${count(d.requests)}. With a key: ${count(d.with_key)}. Repeats: ${count(d.repeats)}.`),
     d.paths.map(p => h('div', {class: 'repeats', id: `repeats ${p.route} ${p.method} ${p.path}`},
       h('b', {}, p.summary), p.details ? h('p', {}, message(p.details)) : null,
       p.advice ? h('p', {class: 'soft'}, message(p.advice)) : null, p.lines ? h('pre', {}, p.lines) : null))),

@@ -201,6 +201,13 @@ std::string advice_without_lines(const config::RouteSettings& route, const PathR
                "Otherwise these are different requests.";
     if (row.content_mode && row.passed(PassReason::kNoPerson) != 0 && !row.cookies.empty())
         return fmt::format("The copies had these cookies: {}.", cookie_names(row));
+    if (route.idempotency && row.repeats_with_key != 0 && !route.idempotency->covers(row.method)) {
+        const bool fenced = route.idempotency->on_unknown == config::OnUnknown::kFence;
+        return fmt::format(
+            "This route ignores the key of a {0}. To stop these copies, {1}add {0} to its "
+            "idempotency.methods.",
+            row.method, fenced ? "let the handler mark, and " : "");
+    }
     if (route.idempotency && row.repeats_with_key != 0)
         return "Either the first copy failed, or this route's `key`, `cookies` or `scope` miss these "
                "requests.";
@@ -235,6 +242,7 @@ config::LinesByKey extra_lines_for(const config::Settings& settings, const confi
 Remedy lines_for(const config::Settings& settings, const config::RouteSettings& present,
                  config::RouteSettings route, const PathRepeats& row) {
     const std::string store = choose_store(route, settings);
+    if (!route.idempotency->covers(row.method)) route.idempotency->methods = {row.method};
     std::string advice = fmt::format("To stop them, put these lines directly above route {}.", present.name);
     if (content_mode_helps(present, row)) advice += use_content_mode(route);
     const std::string suffix = cgi_name(row.method + route.match.path);

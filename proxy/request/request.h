@@ -299,8 +299,8 @@ class Request final : public RefCounted, public Linked, public RequestState {
     // copied, so `part` must outlive this request.
     void begin_batch(const Request& part);
 
-    // Marks a POST or PATCH as `observed`, and starts to hash its body for `observe_duplicates`. The route
-    // must be one that is observed.
+    // Marks a POST, a PATCH or another write with a key as `observed`, and starts to hash its body for
+    // `observe_duplicates`. The route must be one that is observed.
     void begin_observation();
 
     // Updates the metrics, and writes the access log and the trace. `client` must be set. Further

@@ -87,7 +87,10 @@ PassReason pass_reason(const Request& request) {
 
 void Request::begin_observation() {
     const http::Method method = head().method;
-    observed = (method == http::Method::kPost || method == http::Method::kPatch) && !head().upgrade;
+    // An equal PUT or DELETE is harmless by its definition, unless its client says otherwise with a key.
+    const bool repeat_matters = method == http::Method::kPost || method == http::Method::kPatch ||
+                                (!http::is_safe(method) && !head().value_of("Idempotency-Key").empty());
+    observed = repeat_matters && !head().upgrade;
     if (observed) body_hash.start(route->seed, head().value_of(http::FieldId::kContentType));
 }
 

@@ -59,7 +59,7 @@ struct ObservedField {
     std::uint64_t digest = 0;  // of name and value
 };
 
-// Describes a POST or PATCH that has ended. The views need to be valid only during RepeatObserver::record().
+// Describes a write that has ended. The views need to be valid only during RepeatObserver::record().
 struct ObservedRequest {
     std::string_view route;
     std::string_view method;
