@@ -43,6 +43,8 @@ constexpr FieldRow kFieldTable[] = {
     // Clients count their attempts in these.
     {.kind = FieldKind::kNote,
      .patterns = "x-stainless-retry-count x-retry-count retry-count x-retry-attempt retry-attempt amz-sdk-*"},
+    // Firefox gives a click another priority (RFC 9218) than the retry by a script.
+    {.kind = FieldKind::kNote, .patterns = "priority"},
     // Envoy, Azure, Varnish, Heroku, Fastly and Vercel add these.
     {.kind = FieldKind::kNote,
      .patterns = "x-envoy-* x-arr-log-id x-azure-ref* x-varnish* connect-time total-route-time x-timer "

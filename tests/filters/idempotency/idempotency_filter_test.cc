@@ -245,7 +245,8 @@ TEST_F(ContentKey, IdsTracesAndDroppedFieldsDoNotCount) {
 TEST_F(ContentKey, NotesOfOneAttemptAndIgnoredHeadersDoNotCount) {
     EXPECT_NE(of("X-Try: 1\r\n"), of());
     one_.route.idempotency->ignore_headers = {"x-try"};
-    for (const std::string name : {"X-Stainless-Retry-Count", "X-ARR-LOG-ID", "Connect-Time", "X-Try"})
+    for (const std::string name :
+         {"X-Stainless-Retry-Count", "X-ARR-LOG-ID", "Connect-Time", "Priority", "X-Try"})
         EXPECT_EQ(of(name + ": 1\r\n"), of()) << name;
 }
 
