@@ -71,8 +71,8 @@ Problem server_problem(std::string_view where, std::string_view sqlstate, std::s
         return problem(fmt::format("lacks outrider's schema; {}", kApplySchema), Kind::kRefused);
     if (sqlstate == kInsufficientPrivilege) {
         return problem(
-            "denies permission; run GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outrider TO ROLE, where ROLE is "
-            "the user of the store's url",
+            "denies permission; apply `outrider schema postgres` again, and run GRANT EXECUTE ON ALL "
+            "FUNCTIONS IN SCHEMA outrider TO ROLE, where ROLE is the user of the store's url",
             Kind::kRefused);
     }
     if (sqlstate == kReadOnlySqlTransaction) return read_only_problem(where);

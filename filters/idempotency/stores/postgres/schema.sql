@@ -958,6 +958,30 @@ BEGIN
     END LOOP;
 END $$;
 
+DO $$ DECLARE
+    publication name;
+BEGIN
+    FOR publication IN SELECT DISTINCT pubname FROM pg_publication_tables WHERE schemaname = 'outrider' LOOP
+        RAISE WARNING USING MESSAGE = 'the publication ' || publication || ' includes the schema outrider, '
+            || 'so its subscribers stop, or receive all stored responses. Publish only your own schemas.';
+    END LOOP;
+END $$;
+
+-- PostgreSQL deletes no row of a published table that lacks a replica identity. Sidecars queue behind this
+-- ALTER until its transaction ends, so it comes last, runs only once, and does not wait for a dump.
+DO $$ DECLARE
+    callers_timeout constant text := current_setting('lock_timeout');
+BEGIN
+    IF (SELECT relreplident FROM pg_class WHERE oid = 'outrider.renewals'::regclass) = 'd' THEN
+        SET LOCAL lock_timeout = '200ms';
+        ALTER TABLE outrider.renewals REPLICA IDENTITY FULL;
+        PERFORM set_config('lock_timeout', callers_timeout, true);
+    END IF;
+EXCEPTION WHEN lock_not_available THEN
+    RAISE WARNING USING MESSAGE = 'outrider.renewals is in use, perhaps by a dump, and got no replica '
+        || 'identity. Apply this text again later, or a publication stops the deletion of expired keys.';
+END $$;
+
 -- A migration's next step must find its own tables.
 PERFORM set_config('client_min_messages', callers_messages, true),
         set_config('search_path', callers_path, true);
