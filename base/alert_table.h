@@ -68,6 +68,7 @@ inline constexpr AlertRow kRows[] = {
     {"unknown",             kNone,     {},        kEndsIt,     kIfFailing},
     {"store",               kFailures, {},        kEndsIt,     kIfLasting},
     {"schema",              kNone,     {},        kEndsIt,     kNote},
+    {"cleanup",             kNone,     {},        kIgnored,    kIfFailing},
     {"risks",               kNone,     {},        kEndsIt,     kNote},
     {"damaged",             kDoubles,  {},        kEndsIt,     kFinding},
     {"full",                kNone,     {},        kEndsIt,     kIfFailing},

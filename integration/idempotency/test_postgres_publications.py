@@ -4,10 +4,13 @@ import subprocess
 
 import pytest
 
+from harness.clock import DEADLINE
 from harness.key_schema import Key
 from harness.postgres import BIN, MISSING, SCHEMA, Postgres, query
 from harness.postgres_store import assert_refuses, assert_works, sidecar_on
 from harness.recipe_text import Section
+from harness.replicas import alert
+from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
 
@@ -86,3 +89,19 @@ def test_the_advice_mends_a_restore_without_privileges(server):
         assert_refuses(sidecar, "apply `outrider schema postgres` again, and run GRANT")
         server.apply_schema()
         assert_works(sidecar)
+
+
+@pytest.mark.slow
+def test_a_cleanup_that_keeps_failing_warns_until_the_schema_is_applied(server):
+    def warns():
+        return b'outrider_alert{id="cleanup keys",severity="warning"} 1' in sidecar.admin("/metrics").body
+
+    server.sql(f"{AS_IN_0_7}; {PUBLISH_ALL}")
+    with sidecar_on(server.url()) as sidecar:
+        wait_until(lambda: "cannot delete expired keys" in sidecar.log(None), what="the first failure")
+        assert "cannot delete" not in str(sidecar.json("/overview")["alerts"])
+        wait_until(warns, DEADLINE, "the warning", 0.2)
+        assert "replica identity" in alert(sidecar, "cannot delete expired keys")["details"][0]
+        assert_works(sidecar)
+        migrate(server)
+        wait_until(lambda: not warns(), DEADLINE, "the end of the warning", 0.2)

@@ -133,6 +133,13 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
              .action = "Apply `outrider schema postgres` to the store's database. Until then, a route with "
                        "\"reexecute\" and upstream_deduplicates refuses the retries of unknown keys."});
     }
+    if (!status.cleanup_problem.empty()) {
+        out.push_back({.id = {"cleanup", name},
+                       .what = "Store " + name + " cannot delete expired keys, so its table keeps growing",
+                       .action = "Remove the cause of this error. If a replica identity is missing, apply "
+                                 "`outrider schema postgres` again.",
+                       .details = {status.cleanup_problem}});
+    }
     check_losses(out, store);
     if (const auto percent = percent_of(status.memory_bytes, status.memory_bytes_max);
         percent >= kStoreFullPercent) {

@@ -185,6 +185,9 @@ struct StoreStatus {
     std::optional<StoreDatabase> database;
     bool schema_is_old = false;
 
+    // Says why a store that responds keeps failing to delete its expired keys, or is empty.
+    std::string cleanup_problem;
+
     // Each sentence says why a working store may lose keys.
     std::vector<std::string> risks;
 

@@ -27,6 +27,8 @@ namespace {
 // An expired key is absent even before its row is deleted, so deleting only frees the disk.
 constexpr Duration kDeleteInterval = std::chrono::seconds(5);
 constexpr std::uint32_t kDeleteRowsMax = 200;
+// A restart of the server or a brief lock fails fewer deletions in a row.
+constexpr std::uint64_t kDeleteFailuresToReport = 3;
 
 // Runs one worker's commands (shared/backend.h) in the pool. It has no notifications, because LISTEN does
 // not work through PgBouncer. Waiting duplicates poll.
@@ -199,6 +201,7 @@ class PostgresStore final : public Store, private Batcher::Listener {
         identity_.describe(found, longest_window, main_.now());
         if (state_->unreplicated_commit_at.load() > main_.now() - longest_window)
             found.risks.emplace_back(kUnreplicatedCommitRisk);
+        if (survey && delete_failures_ >= kDeleteFailuresToReport) found.cleanup_problem = delete_problem_;
         return found;
     }
 
@@ -244,6 +247,8 @@ class PostgresStore final : public Store, private Batcher::Listener {
     }
 
     void on_deleted(const Result<std::uint64_t>& deleted) {
+        delete_failures_ = deleted ? 0 : delete_failures_ + 1;
+        if (!deleted) delete_problem_ = deleted.error().message;
         const bool more_to_delete = deleted && *deleted == kDeleteRowsMax;
         if (more_to_delete) main_.schedule(delete_timer_, Duration(0));
         if (!deleted && delete_warnings_.allows(main_.now()))
@@ -253,6 +258,8 @@ class PostgresStore final : public Store, private Batcher::Listener {
     uv::Loop& main_;
     std::shared_ptr<StoreState> state_;
     StoreMetrics metrics_;
+    std::uint64_t delete_failures_ = 0;  // in a row
+    std::string delete_problem_;
     LogThrottle delete_warnings_;
     MemberTimer<&PostgresStore::delete_expired_keys> delete_timer_{*this};
     Pool pool_{*state_};
