@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import json
 import threading
+import uuid
 
 import pytest
 
@@ -11,7 +12,7 @@ from harness.audit import audit
 from harness.clock import DEADLINE
 from harness.frameworks import JSON, FencedSidecar, Shop, create_tables, pay_under_kills
 from harness.keyed import post_bytes
-from harness.postgres import MISSING, Postgres
+from harness.postgres import MISSING, Postgres, standby_of
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("gunicorn"),
@@ -53,11 +54,15 @@ def network():
         yield started
 
 
+def card_shop(postgres, network):
+    return Shop("django", postgres, CARD_NETWORK_URL=f"http://127.0.0.1:{network.port}/", no_proxy="*")
+
+
 @pytest.fixture
 def shop(postgres, network):
     """The shop is not started yet."""
     create_tables(postgres)
-    return Shop("django", postgres, CARD_NETWORK_URL=f"http://127.0.0.1:{network.port}/", no_proxy="*")
+    return card_shop(postgres, network)
 
 
 @pytest.fixture
@@ -92,12 +97,57 @@ def test_after_a_timeout_only_the_same_amount_is_booked(postgres, network, sidec
     assert charges_and_bookings(network, postgres) == (1, 1)
 
 
-def test_an_atomic_request_charges_twice(postgres, network, shop):
-    with shop.changed("@transaction.non_atomic_requests\n", ""):
-        with network.timing_out():
-            assert pay(shop).status == 500
-        assert pay(shop).status == 201
-    assert charges_and_bookings(network, postgres) == (2, 1)
+def test_an_atomic_request_leaves_no_trace_of_its_charge(postgres, network, shop):
+    with shop.changed("@transaction.non_atomic_requests\n", ""), network.timing_out():
+        assert pay(shop).status == 500
+    assert (len(network.card_of_key), postgres.sql("SELECT state FROM intents")) == (1, [])
+
+
+def test_a_standby_that_lacks_the_intent_charges_no_card_again(postgres, network, sidecar):
+    standby = standby_of(postgres)
+    # Without this file, the copy starts as a primary, and never gets the later commits.
+    (standby.data / "standby.signal").unlink()
+    with network.timing_out():
+        assert pay(sidecar).status == 500
+    with standby, card_shop(standby, network) as moved, FencedSidecar(moved, standby) as other:
+        assert pay(other).status == 201
+        assert charges_and_bookings(network, standby) == (1, 1)
+
+
+def test_an_open_intent_with_a_random_id_keeps_it(postgres, network, sidecar):
+    random_id = str(uuid.uuid4())
+    postgres.sql("INSERT INTO intents VALUES (%s, 'ann', 'first', 5, 'open', now())", random_id)
+    assert pay(sidecar).status == 201
+    assert list(network.card_of_key) == [random_id.encode()]
+
+
+def test_no_separator_joins_an_account_and_a_key_to_those_of_another(postgres, network, shop):
+    with shop:
+        for separator in "", ":", "-", "/":
+            assert pay(shop, account=f"a{separator}b", key="c").status == 201
+            assert pay(shop, account="a", key=f"b{separator}c").status == 201
+    assert charges_and_bookings(network, postgres) == (8, 8)
+
+
+def test_an_amount_in_text_is_booked_after_a_timeout(postgres, network, sidecar):
+    with network.timing_out():
+        assert pay(sidecar, amount="5").status == 500
+    assert pay(sidecar, amount="5").status == 201
+    assert charges_and_bookings(network, postgres) == (1, 1)
+
+
+def test_a_wrong_amount_charges_nothing(postgres, network, sidecar):
+    for amount in 5.5, "five", True, None, 0, -5:
+        assert pay(sidecar, key=str(amount), amount=amount).status == 422
+    assert charges_and_bookings(network, postgres) == (0, 0)
+
+
+def test_a_retry_after_a_refund_gets_no_receipt(postgres, network, sidecar):
+    with network.timing_out():
+        assert pay(sidecar).status == 500
+    postgres.sql("UPDATE intents SET state = 'refunded'")
+    assert (pay(sidecar).status, len(network.requests)) == (409, 1)
+    assert charges_and_bookings(network, postgres) == (1, 0)
 
 
 def test_a_paid_intent_outlives_its_key(postgres, network, sidecar):

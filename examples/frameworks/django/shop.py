@@ -78,7 +78,10 @@ def charge(card, amount, idempotency_key):
 
 
 class Intent(models.Model):
-    id = models.UUIDField(primary_key=True, default=uuid.uuid4)
+    # Each shop that shares an account at the card network needs its own name. Never change that name.
+    NAMESPACE = uuid.uuid5(uuid.NAMESPACE_DNS, "shop.example")
+
+    id = models.UUIDField(primary_key=True)
     account = models.TextField()
     key = models.TextField()
     amount = models.IntegerField()
@@ -93,10 +96,16 @@ class Intent(models.Model):
 @transaction.non_atomic_requests
 def pay_by_card(request):
     form = json.loads(request.body)
+    amount = int(form["amount"]) if str(form["amount"]).isdecimal() else 0
+    if amount <= 0:
+        return JsonResponse({"error": "the amount must be a positive integer"}, status=422)
+
+    account, key = str(account_of(request)), request.headers["Idempotency-Key"]
+    # A failover can lose the intent, so its retry must get the same id. JSON keeps the two parts apart.
+    intent_id = uuid.uuid5(Intent.NAMESPACE, json.dumps([account, key]))
     intent, _ = Intent.objects.get_or_create(
-        account=account_of(request), key=request.headers["Idempotency-Key"],
-        defaults={"amount": form["amount"]})
-    if intent.amount != form["amount"]:
+        account=account, key=key, defaults={"id": intent_id, "amount": amount})
+    if intent.amount != amount:
         # Outrider would store a 422, and then refuse the retry with the right amount.
         return JsonResponse({"error": "this key belongs to another amount"}, status=409)
 
@@ -113,6 +122,8 @@ def pay_by_card(request):
             intent.state = "paid"
             intent.save()
             Payment.objects.create(reference=str(intent.id), amount=intent.amount)
+        if intent.state != "paid":
+            return JsonResponse({"error": f"this payment is {intent.state}"}, status=409)
         response = JsonResponse({"reference": intent.id}, status=201)
         mark(request, response)
     return response
