@@ -136,9 +136,10 @@ def test_the_production_recipe_bounds_what_a_stranger_stores_and_serves_only_its
         text = configuration("production", {":3000": f":{shop.port}", "${HOME}": str(tmp_path)})
         shop.defer_accepts()
         with running(text) as sidecar, clock.stopped():
-            assert [post(sidecar, f"order-{n}").status for n in range(21)] == [200] * 20 + [429]
-            assert post(sidecar, "page", target="/shop/catalog").status == 200
-            assert post(sidecar, "other", target="/pay.json").status == 404
+            statuses = [post(sidecar, f"order-{n}", target="/transfers").status for n in range(21)]
+            assert statuses == [200] * 20 + [429]
+            assert post(sidecar, "page", target="/accounts/1").status == 200
+            assert post(sidecar, "other", target="/transfers.json").status == 404
             assert len(listed(sidecar)) == 20
 
 
