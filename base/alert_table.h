@@ -52,6 +52,7 @@ inline constexpr AlertRow kRows[] = {
     {"traffic overdue",     kNone,     kHangs,    kIgnored,    kIfFailing},
     {"traffic retries",     kNone,     {},        kIgnored,    kIfFailing},
     {"traffic budget",      kFailures, {},        kIgnored,    kIfFailing},
+    {"traffic queue",       kNone,     {},        kIgnored,    kIfFailing},
     {"traffic batch",       kFailures, {},        kIgnored,    kIfFailing},
     {"traffic handshakes",  kRefusals, {},        kIgnored,    kIfFailing},
     {"traffic unprotected", kDoubles,  {},        kIgnored,    kFinding},
@@ -60,6 +61,7 @@ inline constexpr AlertRow kRows[] = {
     {"traffic more",        kNone,     kFailures, kIgnored,    kIfFailing},
 
     {"endpoints",           kNone,     kFailures, kEndsIt,     kIfFailing},
+    {"pipelining",          kNone,     {},        kEndsIt,     kFinding},
     {"waiting",             kNone,     kFailures, kEndsIt,     kIfFailing, 1s},
     {"paused",              kNone,     {},        kIgnored,    kIfFailing},
     {"discovery",           kNone,     {},        kEndsIt,     kIfFailing},

@@ -76,7 +76,7 @@ void check_pipelining(std::vector<Alert>& out, const config::ClusterSettings& cl
     }
     if (details.empty()) return;
     out.push_back(
-        {.id = "pipelining " + cluster.name,
+        {.id = {"pipelining", cluster.name},
          .what = "Cluster " + cluster.name + ": an endpoint responded to pipelined requests out of order",
          .action = "Set channel.mode = \"pooled\". Outrider withheld that response, but a response "
                    "without X-Request-Id would reach the wrong client.",
@@ -157,7 +157,7 @@ void check_batch_queue(std::vector<Alert>& out, const RouteEntry& route, WallTim
     const std::optional<std::string> why = route.batch.front().backlog->recent_detail(now);
     if (!why) return;
     const std::string& name = route.settings->name;
-    out.push_back({.id = "traffic queue " + name,
+    out.push_back({.id = {"traffic queue", name},
                    .what = "Route " + name + ": requests waited in outrider's own queue, because " + *why,
                    .action = std::string(kBatchBacklog.advice)});
 }

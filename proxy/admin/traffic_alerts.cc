@@ -109,7 +109,8 @@ void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::ui
          .what = fmt::format("{}: {} of {} were refused or abandoned in the last minute", subject_of(route),
                              unserved, count_of(requests, "request")),
          .action = causes.front().first.client == Ending::Client::kGaveUp
-                       ? "Look whether the application hangs, or is slower than its clients' timeouts."
+                       ? "/requests shows what the requests wait for. If that is the response head, the "
+                         "application hangs, or is slower than its clients' timeouts."
                        : "Look at the clients: the access log has their addresses.",
          .details = cause_lines(causes)});
 }

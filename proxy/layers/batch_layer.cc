@@ -407,8 +407,9 @@ void BatchLayer::Part::expire() {
 }
 
 // Behind a backlog, most parts get their call just before their timeout. So the longer wait decides.
+// A client's own deadline may be tiny, and so says nothing about the queue.
 Failure BatchLayer::Part::timeout_failure() const {
-    if (!group_ || group_->stalled) return Failure::kRouteTimeout;
+    if (!group_ || group_->stalled || request->client_set_deadline()) return Failure::kRouteTimeout;
     const Instant sent = batch_ != nullptr ? batch_->began() : loop().now();
     const bool mostly_queued = sent - request->last_received > loop().now() - sent;
     return mostly_queued ? Failure::kBatchTimeout : Failure::kRouteTimeout;
