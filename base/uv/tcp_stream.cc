@@ -30,12 +30,12 @@ constexpr Duration kMeasureSoon = std::chrono::milliseconds(50);
 constexpr Duration kMeasureRarely = std::chrono::seconds(1);
 
 // The kernel grows a receive buffer to megabytes, which fill whenever the stream pauses. Only a distant peer
-// needs so much. The kernel doubles these values of SO_RCVBUF, so neither is below its default of 128 KiB.
+// needs so much. The kernel doubles each value of SO_RCVBUF, and its default is 128 KiB.
 constexpr Duration kNearRoundTrip = std::chrono::milliseconds(2);
 constexpr int kNearClientBuffer = 128 * 1024;
 
-// With 64 KiB, a response of 100 KiB costs 5 to 10 % more CPU.
-constexpr int kNearUpstreamBuffer = 96 * 1024;
+// A large response costs up to twice the CPU with this buffer.
+constexpr int kSmallBuffer = 16 * 1024;
 
 // Returns zeros if the kernel does not tell.
 std::array<std::uint32_t, SK_MEMINFO_VARS> socket_memory(int fd) {
@@ -139,6 +139,7 @@ int TcpStream::dial(const SocketAddress& to) {
     }
     if (to.is_unix()) return notify_connected();
     ::setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kUnsentMax, sizeof kUnsentMax);
+    if (small_receive_buffer_) ::setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &kSmallBuffer, sizeof kSmallBuffer);
 
     auto* request = new uv_connect_t;
     request->data = this;
@@ -167,7 +168,7 @@ void TcpStream::on_dialled(int status) {
         return;
     }
     uv_tcp_nodelay(&tcp_, 1);
-    fix_receive_buffer_if_near();
+    if (!small_receive_buffer_) fix_receive_buffer_if_near();
 
     // While fallback_ is set, send_to_socket() would buffer the output again.
     const std::unique_ptr<Fallback> done = std::move(fallback_);

@@ -49,6 +49,15 @@ class TcpStream {
     // Call this at most once, right after adopt(). connect() does the same by itself.
     void fix_receive_buffer_if_near();
 
+    // connect() gives a near peer this SO_RCVBUF, which the kernel doubles. With 64 KiB, a response of
+    // 100 KiB costs 5 to 10 % more CPU.
+    static constexpr int kNearUpstreamBuffer = 96 * 1024;
+
+    // Makes unread input wait in the peer's socket instead of this one. Call this before connect(). It lasts
+    // for the whole connection, because the handshake fixes the window's scale (RFC 7323, section 2.2).
+    void use_small_receive_buffer() { small_receive_buffer_ = true; }
+    bool has_small_receive_buffer() const { return small_receive_buffer_; }
+
     // Starts to connect, without a timeout. Returns 0 if on_connected() or on_error() will follow. Otherwise
     // it returns the error, no callback follows, and the caller must call close().
     int connect(const SocketAddress& to);
@@ -323,6 +332,7 @@ class TcpStream {
     bool may_defer_ = false;
     bool has_handle_ = false;
     bool is_client_ = false;  // connect() was called
+    bool small_receive_buffer_ = false;
     bool reading_ = false;
     bool paused_ = false;  // by stop_reading()
     bool closing_ = false;

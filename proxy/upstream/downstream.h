@@ -80,7 +80,7 @@ class Downstream final : public RefCounted {
     // up its HTTP/2 connections.
     void close();
 
-    List<PoolLink<PooledConnection>> idle;  // HTTP/1.1, all clusters, newest first
+    List<PoolLink<PooledConnection>> idle;  // HTTP/1.1, all clusters, best first
     List<PoolLink<Http2Upstream>> http2;    // in use, or pinned
 
   private:

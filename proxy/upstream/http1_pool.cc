@@ -5,11 +5,18 @@
 namespace outrider::proxy {
 
 namespace {
-PooledConnection* newest_idle(Endpoint& endpoint, Downstream* owner) {
+PooledConnection* first_idle(Endpoint& endpoint, Downstream* owner) {
     for (PoolLink<PooledConnection>& link : owner != nullptr ? owner->idle : endpoint.http1.shared_idle) {
         if (link.connection.endpoint.get() == &endpoint) return &link.connection;
     }
     return nullptr;
+}
+
+// Returns true if the receive buffers of the busy upstream sockets could fill an eighth of the worker's
+// budget. Further responses then wait in the application (docs/explanations/limits.md).
+bool in_burst(const Budget& budget) {
+    constexpr std::int64_t kBufferBytes = 2 * uv::TcpStream::kNearUpstreamBuffer;
+    return budget.sockets() * kBufferBytes >= static_cast<std::int64_t>(budget.worker_share() / 8);
 }
 
 }  // namespace
@@ -41,17 +48,23 @@ Downstream* Http1Pool::owner_for(const Endpoint& endpoint, const StreamOptions& 
 }
 
 PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options) {
-    PooledConnection* idle = newest_idle(endpoint, owner);
+    PooledConnection* idle = first_idle(endpoint, owner);
 
     // An exiting upstream closes all its connections, and the loop may not have noticed yet.
     while (idle != nullptr &&
            ((options.sent_once && idle->end_arrived()) || !endpoint.trusts_connection(idle->opened))) {
         idle->abandon();
-        idle = newest_idle(endpoint, owner);
+        idle = first_idle(endpoint, owner);
     }
 
     if (idle == nullptr) return nullptr;
-    if (options.idle_max == Duration(0) || context_.loop.now() - idle->idle_since() > options.idle_max) {
+    const bool too_old =
+        options.idle_max == Duration(0) || context_.loop.now() - idle->idle_since() > options.idle_max;
+
+    // A small buffer costs CPU, so it is replaced after the burst. A pinned client would lose its login.
+    const bool too_small = idle->has_small_receive_buffer() && !in_burst(context_.loop.budget()) &&
+                           endpoint.may_connect() && (owner == nullptr || owner->pin_id() == 0);
+    if (too_old || too_small) {
         // A server with few workers might not accept the new connection while the old one is open.
         idle->abandon();
         return nullptr;
@@ -72,6 +85,8 @@ PooledConnection& Http1Pool::open(const Ref<Endpoint>& endpoint, Downstream* own
     connection->generation = endpoint->generation;
     connection->client = Ref<Downstream>(owner);
     connection->set_idle_timeout(context_.settings.idle_timeout);
+    if (endpoint->local && !endpoint->address.address.is_unix() && in_burst(context_.loop.budget()))
+        connection->use_small_receive_buffer();
 
     context_.take_slot();
     context_.count_opened(*endpoint);
@@ -171,12 +186,15 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
     }
 
     // A client keeps one connection to the endpoint, however many other clients there are.
-    const bool spare = client == nullptr || newest_idle(endpoint, client) != nullptr;
-    if (client != nullptr) {
-        client->idle.push_front(connection.link);
+    const bool spare = client == nullptr || first_idle(endpoint, client) != nullptr;
+    if (client == nullptr) ++shared_idle_;
+
+    // Small buffers are used last. Otherwise each burst would replace more of them with large ones.
+    auto& candidates = client != nullptr ? client->idle : endpoint.http1.shared_idle;
+    if (connection.has_small_receive_buffer()) {
+        candidates.push_back(connection.link);
     } else {
-        endpoint.http1.shared_idle.push_front(connection.link);
-        ++shared_idle_;
+        candidates.push_front(connection.link);
     }
 
     endpoint.http1.idle.push_front(connection);

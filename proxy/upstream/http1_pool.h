@@ -60,7 +60,7 @@ class Http1Pool final : private http::ClientOwner {
     // Returns the client whose own connection the request needs, or null for a shared connection.
     Downstream* owner_for(const Endpoint& endpoint, const StreamOptions& options) const;
 
-    // Returns an idle connection for the request, or null. It closes a candidate that is dead or too old.
+    // Returns an idle connection for the request, or null. It closes a candidate that is dead or unfit.
     PooledConnection* take_idle(Endpoint& endpoint, Downstream* owner, const StreamOptions& options);
     PooledConnection& open(const Ref<Endpoint>& endpoint, Downstream* owner, Duration connect_timeout);
     // Removes the connection from all lists and counts of idle connections, if it is idle.
