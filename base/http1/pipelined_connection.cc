@@ -68,8 +68,9 @@ void PipelinedConnection::request_written() {
 
 // Writes the requests that have been collected.
 void PipelinedConnection::on_turn_end() {
-    if (gone_ || !connected_ || outgoing_.empty()) return;
-    const std::size_t count = begun_count_ + std::min(sendable(), queue_.size() - begun_count_);
+    if (gone_ || !connected_ || outgoing_.empty() || begun_count_ == queue_.size()) return;
+    const std::size_t allowed = sendable(queue_[begun_count_].end - written_);
+    const std::size_t count = begun_count_ + std::min(allowed, queue_.size() - begun_count_);
     if (count == begun_count_) return;
     const std::size_t size = count < queue_.size() ? queue_[count - 1].end - written_ : outgoing_.size();
     const bool was_idle = begun_count_ == 0;
@@ -257,8 +258,9 @@ bool PipelinedConnection::on_informational(ResponseHead& head) {
         finish(EndReason::kConnectionLost);
         return false;
     }
-    if (ClientHandler* handler = queue_.front().handler) handler->on_response_head(head);
-    return !gone_;
+
+    // No client gets an interim response, because only the final one shows whether the upstream keeps order.
+    return true;
 }
 
 void PipelinedConnection::on_body() {

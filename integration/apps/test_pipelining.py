@@ -74,3 +74,5 @@ def test_each_client_gets_its_own_response(name, more, rng):
     assert endpoint["pipelined"] > 0
     if name in FAULTY:
         assert FAULTY[name][2] in reason
+    elif more and name in ("node", "nginx"):
+        assert endpoint["pipelined"] > 0.9 * len(results)

@@ -96,7 +96,12 @@ class Pipeline {
     Refusal refusal() const;
 
     // Returns how many requests the caller may send now, in one write. The others must wait.
-    std::size_t sendable() const;
+    // `first_bytes` is the size of the first of these requests.
+    std::size_t sendable(std::size_t first_bytes) const;
+
+    // A larger request begins no proof. It could end where the server's read ends, which is at 4 KiB or
+    // later, and then even a server that discards would get the second request.
+    static constexpr std::size_t kProofBytesMax = 4000;
 
     // Returns true while the response to the proof's second request is due. The upstream may have discarded
     // that request.

@@ -60,6 +60,22 @@ def test_a_proof_does_not_outlast_a_deploy():
         assert_a_discarded_request_gets_its_own_response(sidecar, upstream)
 
 
+def test_a_request_that_could_fill_the_servers_read_begins_no_proof():
+    large = "/" + "a" * 4000
+    with in_front_of(upstream := DiscardingUpstream()) as sidecar:
+        with send_together(sidecar, large, "/b") as client:
+            assert [client.response().body.decode() for _ in range(2)] == [large, "/b"]
+        assert_a_discarded_request_gets_its_own_response(sidecar, upstream)
+
+
+def test_an_interim_response_reaches_no_client():
+    hinted = b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
+    upstream = PipeliningUpstream(lambda _, target: hinted if target == "/a" else None, latency=0)
+    with in_front_of(upstream) as sidecar, sidecar.client() as client:
+        client.send(request_bytes("/a"))
+        assert client.sock.recv(12) == b"HTTP/1.1 200"
+
+
 def test_pipelining_resumes_when_the_second_request_was_only_slow():
     gate = threading.Event()
     upstream = PipeliningUpstream(lambda _, target: gate if target == "/slow" else None, latency=0)
