@@ -182,11 +182,11 @@ std::vector<MemberId> BatchQueue::take_call(Instant now) {
     return call;
 }
 
-void BatchQueue::finished(std::size_t members, Instant began, Instant now) {
+void BatchQueue::finished(std::size_t members, Instant began, Instant now, bool responded) {
     const auto call = std::ranges::find(calls_, began, &Call::began);
     require(call != calls_.end(), "a batch call must end exactly once");
     calls_.erase(call);
-    if (began >= last_began_) {
+    if (responded && began >= last_began_) {
         last_began_ = began;
         last_duration_ = now - began;
     }

@@ -111,7 +111,8 @@ class BatchQueue {
 
     // Must be called exactly once for each call, when it ends. `members` is the size of the call as next()
     // returned it, and `began` is the time that next() was given.
-    void finished(std::size_t members, Instant began, Instant now);
+    // A call without a response says nothing about how long the server usually takes.
+    void finished(std::size_t members, Instant began, Instant now, bool responded = true);
 
     // Records that a member's response went to `connection`, which may soon send another request.
     void responded(const void* connection, Instant now);

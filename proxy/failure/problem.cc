@@ -217,7 +217,7 @@ constexpr Problem kProblems[] = {
         "The request timed out, after it had spent most of its time in the queue of a batch.",
         hint("the request waited too long in outrider's queue for a batch",
              "route.batch.max_items, route.batch.max_bytes, route.batch.max_in_flight",
-             "The alert about that queue names the setting that binds.")),
+             "Send more or larger batches. After a wait of 2 s, an alert names the setting that binds.")),
     row(kBatchResponse, 502, "http_protocol_error", Flag::kUpstreamProtocolError, kFinal,
         "The response to the batch cannot be split.",
         hint("the response to the batch cannot be split", "route.batch.format, route.batch.results",

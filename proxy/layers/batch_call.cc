@@ -240,7 +240,7 @@ void BatchLayer::Batch::on_overdue(const Failed& failed) {
 // Lets the group's next call begin.
 void BatchLayer::Batch::unblock_queue() {
     if (queued_size_ == 0) return;
-    group_->queue.finished(queued_size_, began_, layer_->worker_.loop().now());
+    group_->queue.finished(queued_size_, began_, layer_->worker_.loop().now(), /*responded=*/status_ != 0);
     layer_->last_duration_ = group_->queue.last_duration();
     queued_size_ = 0;
     std::erase(group_->calls, &request_->endpoint);

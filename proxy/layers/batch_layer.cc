@@ -25,7 +25,8 @@ std::string describe_limit(filters::BatchQueue::Limit limit, const config::Batch
     if (limit == kItems) return fmt::format("calls are full at batch.max_items = {}", settings.max_items);
     if (limit == kBytes)
         return fmt::format("calls are full at batch.max_bytes = {} bytes", settings.max_bytes.value);
-    return "earlier calls are slow, and batch.max_in_flight allows no further one";
+    return fmt::format("earlier calls are slow, and batch.max_in_flight allows {} at an endpoint",
+                       settings.max_in_flight ? std::to_string(*settings.max_in_flight) : "1 to 4");
 }
 
 // Returns a timestamp in nanoseconds, whose microsecond no other request of this process gets. The last three

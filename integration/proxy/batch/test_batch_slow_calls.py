@@ -41,6 +41,18 @@ def test_requests_overtake_a_slow_call():
         assert slow.response().body == b"1" and len(app.requests) == 3
 
 
+def test_requests_overtake_the_retry_of_a_call_that_timed_out():
+    with batching(gate := Gate(), gate, echo) as (sidecar, app):
+        with behind(sidecar, app, [], post(1)) as (client, _):
+            clock.advance(21)
+            assert client.response().status == 504
+        clock.advance(1)
+        with behind(sidecar, app, [post(2)], post(1)) as (_, (other,)):
+            clock.advance(0.12)
+            assert other.response().body == b"2"
+            gate.open()
+
+
 def test_an_idle_route_remembers_that_its_calls_are_slow():
     with batching(first := Gate(), second := Gate()) as (sidecar, app):
         with behind(sidecar, app, [], post(1)) as (client, _):
