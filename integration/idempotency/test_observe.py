@@ -339,4 +339,5 @@ def test_the_page_names_a_method_whose_keys_the_route_ignores():
         twice(sidecar, "first", method="PUT")
         (row,) = duplicates(sidecar, 2)["paths"]
         assert "add PUT to its idempotency.methods" in row["advice"]
+        assert sidecar.json("/overview")["headline"]["text"].startswith("1 repeat with")
         assert len(sidecar.upstream.heads) == 2

@@ -158,6 +158,7 @@ CALM = {
     "PostgreSQL restarts or stalls": [Replica(0, fails=burst(10), alerts={"store": first(0.5)}), Replica(0)],
     "PostgreSQL fails over for 90 s":
         2 * [Replica(fails=per_minute(10, first(1.5)), alerts={"store": first(1.5)})],
+    "PostgreSQL stalls for two minutes, and clients give up": 2 * [hung(60, per_minute(60, first(2)))],
     "a deploy of 100 s": [Replica(absent=after(2)), Replica(absent=BEFORE, unready=first(2))],
     "the only replica restarts for 100 s": [Replica(unready=first(2), fails=burst(3))],
     "scale to zero": [Replica(dead=first(0.5), absent=after(0.5))],

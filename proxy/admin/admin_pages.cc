@@ -395,6 +395,7 @@ void Admin::overview(const AdminRequest& request, const Done& done) {
 }
 
 void Admin::clusters(const AdminRequest&, const Done& done) {
+    server_.check_application();
     server_.collect_reports([this, done](const WorkerReport& report) {
         done(json_reply({{"clusters", clusters_json(server_, report.clusters)}}));
     });

@@ -274,7 +274,8 @@ const config::RouteSettings* keyed_route_above(const config::Settings& settings,
                                                const config::RouteSettings& present, const PathRepeats& row) {
     const config::MatchSettings match = narrowed_match(present.match, row);
     for (const config::RouteSettings* above = settings.routes.data(); above != &present; ++above) {
-        if (above->listener == present.listener && above->idempotency && config::shadows(above->match, match))
+        if (above->listener == present.listener && above->idempotency &&
+            above->idempotency->covers(row.method) && config::shadows(above->match, match))
             return above;
     }
     return nullptr;
@@ -354,7 +355,8 @@ std::uint64_t unstopped_retries(const Snapshot& snapshot) {
     for (const PathRepeats& row : snapshot.repeats->paths()) {
         if (row.repeats_with_key == 0) continue;
         const auto route = std::ranges::find(routes, row.route, &config::RouteSettings::name);
-        if (route == routes.end() || !route->is_observed() || route->idempotency) continue;
+        if (route == routes.end() || !route->is_observed()) continue;
+        if (route->idempotency && route->idempotency->covers(row.method)) continue;
         if (keyed_route_above(snapshot.settings, *route, row) == nullptr) sum += row.repeats_with_key;
     }
     return sum;

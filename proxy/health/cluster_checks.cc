@@ -5,6 +5,7 @@
 
 #include <fmt/format.h>
 
+#include "config/rules/reachable_clusters.h"
 #include "filters/retry/attempt_result.h"
 
 namespace outrider::proxy {
@@ -23,6 +24,9 @@ void HealthChecker::Cluster::configure(const config::ClusterSettings& settings) 
     checked_ = settings.health.has_value();
     settings_ = settings.health.value_or(tcp_check_settings());
     connect_timeout_ = settings.connect_timeout;
+
+    // No probe would correct the last result of a cluster that has moved to other machines.
+    if (!config::is_local(settings)) listens.reset();
 
     question_ = {.kind = settings_.kind,
                  .path = settings_.path,

@@ -43,6 +43,8 @@ spec:
           expr: |
             sum by (namespace, job, listener, route) (increase(outrider_http_requests_total{code="0"}[15m])) > 2.5
               > 0.01 * sum by (namespace, job, listener, route) (increase(outrider_http_requests_total[15m]))
+            and sum by (namespace, job, listener, route) (increase(outrider_http_requests_total{code="0"}[3m]))
+              > 0.01 * sum by (namespace, job, listener, route) (increase(outrider_http_requests_total[3m]))
             and on (namespace, job) max_over_time(outrider_alert{harm="hangs"}[3m])
           for: 5m
           labels: { severity: critical }
