@@ -156,12 +156,22 @@ std::string_view keys_lost(const Route& old_route, const Route* new_route, const
     // A change to content mode keeps the keys that clients send, but not the keys of webhooks.
     if (before.mode != after.mode && (before.webhook() || !after.content()))
         return "forgets its keys, because its mode changes";
-    if (!contains(after.methods, method)) return "forgets the keys of one of its methods";
+    // Only listed methods count, because an alert advises the change from "fence" to "reject".
+    if (contains(before.methods, method) && !contains(after.methods, method))
+        return "forgets the keys of one of its methods";
     if (after.key_window() < before.key_window())
         return "forgets its keys sooner, because its window is shorter";
     if (after.on_unknown == OnUnknown::kReexecute && before.on_unknown != after.on_unknown)
         return "forgets the keys whose outcome is unknown, because on_unknown is \"reexecute\"";
     return {};
+}
+
+std::vector<std::string> methods_with_keys(const IdempotencySettings& keys) {
+    std::vector<std::string> methods = keys.methods;
+    for (const char* const method : {"PUT", "DELETE"}) {
+        if (keys.covers(method) && !contains(methods, method)) methods.emplace_back(method);
+    }
+    return methods;
 }
 
 // ---- ranges ----
@@ -215,7 +225,8 @@ class Comparison {
                 const bool lost = follow(kCallers, old_index, /*methods=*/{}, all_, callers);
                 if (!lost) find_bypass(old_index);
             }
-            if (old_route.idempotency) follow(kKeys, old_index, old_route.idempotency->methods, all_, keys);
+            if (old_route.idempotency)
+                follow(kKeys, old_index, methods_with_keys(*old_route.idempotency), all_, keys);
             if (!old_route.clusters.empty())
                 follow(kRanges, old_index, /*methods=*/{}, has_fixed_destination(old_route) ? all_ : sharded_,
                        ranges);

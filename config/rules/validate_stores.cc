@@ -165,8 +165,8 @@ class RouteWarnings {
 
     void check_matched_methods(const IdempotencySettings& keys) {
         const std::vector<std::string>& matched = route_.match.methods;
-        const bool any = std::any_of(keys.methods.begin(), keys.methods.end(),
-                                     [&](const std::string& method) { return contains(matched, method); });
+        const bool any =
+            std::ranges::any_of(matched, [&](const auto& method) { return keys.covers(method); });
         if (matched.empty() || any) return;
         warning("idempotency.methods", "has no effect: match.methods excludes all of these methods");
     }

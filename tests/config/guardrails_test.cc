@@ -114,6 +114,14 @@ TEST(Guardrails, KeysKeepTheirNamesAndTheirLifetime) {
     EXPECT_EQ(lost(route(), route(kPay)), "");
 }
 
+TEST(Guardrails, AFencedRouteKeepsTheKeysOfItsPuts) {
+    const std::string fenced = route(kPay + "idempotency.on_unknown = 'fence'");
+    const std::string puts = route("match.methods = ['PUT']");
+    EXPECT_EQ(lost(fenced, puts + fenced), "keys");
+    EXPECT_EQ(lost(route(kPay), puts + route(kPay)), "");
+    EXPECT_EQ(lost(fenced, route(kPay)), "");
+}
+
 TEST(Guardrails, ATextLeavesTheServicesNameAsANamespaceToTheSidecars) {
     const std::string named = route(kPay + "idempotency.namespace = 'shop'");
     EXPECT_EQ(lost_guardrails(route(kPay), named, "shop").size(), 0U);
