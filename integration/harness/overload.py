@@ -20,6 +20,7 @@ HERE = pathlib.Path(__file__).parent
 LOOPBACK = "127.0.0.1"
 LIMIT_MIB = 256  # as `outrider inject` sets it
 RESULT_SECONDS = 150
+MEMORY_STORE = {"kind": "memory"}  # the hard case, once it is full
 TLS_CONNECTIONS_MAX = 1000  # more handshakes would take minutes on a slow machine
 
 
@@ -38,17 +39,17 @@ class Shop(Process):
         return accepts(self.port)
 
 
-def routes_to(shop):
+def routes_to(shop, store=MEMORY_STORE):
     """Returns routes with default settings and keys, and a batch on /rows."""
     return (route("rows", match={"path": "/rows"}, cluster="app", batch={"format": "lines"})
             + route(cluster="app", idempotency={"store": "keys"})
             + cluster("app", shop.port, protocol="http2" if shop.http2 else "http1")
-            + toml_table("[store.keys]", {"kind": "memory"}))
+            + toml_table("[store.keys]", store))
 
 
-def limited_sidecar(shop, tls=False, limit=LIMIT_MIB):
+def limited_sidecar(shop, tls=False, limit=LIMIT_MIB, store=MEMORY_STORE):
     """Returns a sidecar whose limit is shown to it, but not enforced."""
-    sidecar = pki.TlsSidecar(routes_to(shop), tls="public" if tls else "off", workers=0)
+    sidecar = pki.TlsSidecar(routes_to(shop, store), tls="public" if tls else "off", workers=0)
     sidecar.prefix = memory_limit(sidecar.directory, limit)
     return sidecar
 

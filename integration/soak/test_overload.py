@@ -19,19 +19,20 @@ pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("node
 SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 20))
 
 
-def test_payments_go_on_and_nothing_hangs(rng):
+def test_payments_go_on_and_nothing_hangs(rng, tmp_path):
     raise_open_files()
     with contextlib.ExitStack() as stack:
         shop = overload.Shop()
         stack.callback(shutil.rmtree, shop.directory)
         stack.callback(shop.start().kill)
-        sidecar = stack.enter_context(overload.limited_sidecar(shop))
+        store = {"kind": "log", "path": str(tmp_path / "keys")}
+        sidecar = stack.enter_context(overload.limited_sidecar(shop, store=store))
         threads = stack.enter_context(concurrent.futures.ThreadPoolExecutor())
         with overload.memory_samples(sidecar, shop) as samples, \
                 overload.Clients(sidecar.port).customers() as http1_payments, \
                 overload.Clients(sidecar.port, http2=True).customers() as http2_payments:
-            for store_is_full in False, True:
-                if store_is_full:
+            for store_has_pages in False, True:
+                if store_has_pages:
                     # The requests of clients that have closed stay for a second, and leave no room for pages.
                     wait_until(lambda: scrape(sidecar).value("outrider_budget_bytes") < 8 * MIB,
                                what="the end of the last events")

@@ -13,13 +13,19 @@ from harness import clock, links, overload, pki
 from harness.built import SOURCE
 from harness.clock import DEADLINE
 from harness.exposition import scrape
-from harness.resources import MIB
-from harness.sidecar import Sidecar, cluster, listener, request_bytes, route
+from harness.resilience import Gate, Waiting
+from harness.resources import MIB, memory_limit
+from harness.sidecar import Sidecar, cluster, listener, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.needs("ss"), pytest.mark.realtime]
 
-CLIENT_BUFFER, UPSTREAM_BUFFER = 256 * 1024, 192 * 1024  # twice SO_RCVBUF
+CLIENT_BUFFER, UPSTREAM_BUFFER, SMALL_BUFFER = 256 * 1024, 192 * 1024, 32 * 1024  # twice SO_RCVBUF
+
+
+def buffers_of(sockets):
+    return [int(size) for size in re.findall(rb"\brb(\d+)", subprocess.check_output(
+        ["ss", "-tmnH", "state", "established", sockets]))]
 
 
 def buffers_after_transfer(place=lambda node: None, addresses=("127.0.0.1", "127.0.0.1")):
@@ -42,12 +48,42 @@ def buffers_after_transfer(place=lambda node: None, addresses=("127.0.0.1", "127
         client.request("POST", "/", body)
         assert client.getresponse().read() == body
         place(1)
-        return [int(re.search(rb"\brb(\d+)", subprocess.check_output(["ss", "-tmnH", which]))[1])
-                for which in (f"sport = {sidecar.port}", f"dport = {upstream.port}")]
+        return [buffers_of(which)[0] for which in (f"sport = {sidecar.port}", f"dport = {upstream.port}")]
 
 
 def test_the_buffers_of_near_peers_are_fixed():
     assert buffers_after_transfer() == [CLIENT_BUFFER, UPSTREAM_BUFFER]
+
+
+@contextlib.contextmanager
+def after_burst(**keys):
+    """Yields 40 clients that had requests in flight together, and a function that lists upstream buffers.
+
+    An eighth of the sidecar's budget holds 32 large buffers.
+    """
+    def buffers():
+        return sorted(buffers_of(f"dport = {upstream.port}"))
+
+    with ScriptedUpstream(gate := Gate()) as upstream:
+        text = route(cluster="app", timeout="10m") + cluster("app", upstream.port, idle_timeout="10m", **keys)
+        sidecar = Sidecar(text, workers=1)
+        sidecar.prefix = memory_limit(sidecar.directory, 64)
+        with sidecar, Waiting(sidecar.port) as waiting:
+            for count in range(1, 41):
+                waiting.send("/")
+                wait_until(lambda: gate.waiting == count)
+            assert buffers() == 8 * [SMALL_BUFFER] + 32 * [UPSTREAM_BUFFER]
+            gate.open()
+            assert {client.response().status for client in waiting.clients} == {200}
+            yield waiting.clients, buffers
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("keys, left", [({}, 0), ({"reuse": "always"}, 8)], ids=["own", "shared"])
+def test_a_small_buffer_is_replaced_after_its_burst_unless_a_large_one_is_idle(keys, left):
+    with after_burst(**keys) as (clients, buffers):
+        assert {client.request(request_bytes()).status for client in clients} == {200}
+        assert buffers() == left * [SMALL_BUFFER] + (40 - left) * [UPSTREAM_BUFFER]
 
 
 @pytest.mark.needs("namespaces")
@@ -80,17 +116,18 @@ TRANSFERS = {
 @pytest.mark.nightly
 @pytest.mark.unsanitized
 @pytest.mark.needs("node", "namespaces")
-@pytest.mark.parametrize("tls", [False, True])
+@pytest.mark.parametrize("column, limit, tls", [(2, 256, False), (3, 256, True), (4, 1024, False),
+                                                (5, 1024, True)])
 @pytest.mark.parametrize("kind", TRANSFERS)
-def test_256_mib_hold_what_the_page_says(kind, tls, report):
+def test_a_limit_holds_what_the_page_says(kind, column, limit, tls, report):
     page = (SOURCE / "docs/explanations/limits.md").read_text()
-    count = int(re.search(rf"^\| {kind}.*", page, re.M)[0].split("|")[2 + tls].replace(",", ""))
+    count = int(re.search(rf"^\| {kind}.*", page, re.M)[0].split("|")[column].replace(",", ""))
     context = pki.client_context(alpn=["http/1.1"])
     with contextlib.ExitStack() as stack:
         shop = overload.Shop()
         stack.callback(shutil.rmtree, shop.directory)
         stack.callback(shop.start().kill)
-        sidecar = stack.enter_context(overload.limited_sidecar(shop, tls))
+        sidecar = stack.enter_context(overload.limited_sidecar(shop, tls, limit))
         for _ in range(count):
             one = stack.enter_context(socket.create_connection(("127.0.0.1", sidecar.port), DEADLINE))
             one.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -109,7 +146,7 @@ def test_256_mib_hold_what_the_page_says(kind, tls, report):
         report.append(f"{count} {kind}, TLS {tls}: {memory // MIB} MiB, {counted / MIB:.0f} counted")
         assert metrics.value("outrider_budget_sockets") == count
         assert counted < metrics.value("outrider_budget_max_bytes") * 3 / 4
-        assert memory < overload.LIMIT_MIB * MIB
+        assert memory < limit * MIB
 
 
 if __name__ == "__main__":
