@@ -1,6 +1,6 @@
 // Defines the calls with which a setting is declared.
 //
-// Each struct in config/settings/ is followed by a function describe(), which presents every key to a
+// Each struct in config/settings/ has a describe() in its .cc file, which presents every key to a
 // FieldVisitor: its name, its member, its range and its documentation. The member's initializer is the
 // default. The reader, /config, the list of changes that need a restart, the key tables of
 // docs/reference/configuration.md and the JSON Schema are all visitors, so a new setting needs a member and
