@@ -35,46 +35,6 @@ std::string belongs_in(std::string_view key, const KeyIndex& index) {
     return out;
 }
 
-// A key, or a value of a key, that an older version accepted.
-struct Removed {
-    std::string_view table;
-    std::string_view key;
-
-    // The removed values begin with this text. Empty if the whole key was removed.
-    std::string_view value;
-
-    std::string_view advice;
-};
-constexpr Removed kRemoved[] = {
-    {"runtime", "spin", "", "was removed; delete the key"},
-    {"route", "hedge", "",
-     "was removed; delete the key. To repeat a slow request, set retry.per_try_timeout"},
-    {"route", "mirror", "",
-     "was removed; delete the key. To try a new version, give it a weight in clusters"},
-    {"route", "collapse", "", "was removed; delete the key. To share equal reads, put a cache in front"},
-    {"idempotency", "syntax", "", "was removed; delete the key. Quoted and unquoted keys are both valid"},
-    {"store", "segment_bytes", "", "was removed; delete the key. To bound the folder, set max_disk"},
-    {"cluster", "balance", "ring-hash", "\"ring-hash\" was removed; write \"maglev\", and keep hash_key"},
-    {"cluster", "discover",
-     "dns-srv:", "SRV discovery was removed; write \"dns:NAME:PORT\", or list endpoints"},
-};
-
-// Returns the advice for a removed key, or for a removed value of a key. `path` is like "route[2]" or
-// "route[2].idempotency", and its last part names the table.
-std::optional<std::string_view> removal_advice(std::string_view path, std::string_view key,
-                                               std::string_view value = {}) {
-    // The last part of a store's path is a name that the user chose.
-    if (path.starts_with("store.")) path = "store";
-    if (path.ends_with(']')) path = path.substr(0, path.rfind('['));
-    if (const std::size_t dot = path.rfind('.'); dot != std::string_view::npos) path.remove_prefix(dot + 1);
-
-    for (const Removed& removed : kRemoved) {
-        const bool same_value = removed.value.empty() ? value.empty() : value.starts_with(removed.value);
-        if (removed.table == path && removed.key == key && same_value) return removed.advice;
-    }
-    return std::nullopt;
-}
-
 }  // namespace
 
 TableReader::TableReader(ReadContext& context, const Value& table, std::string path)
@@ -145,14 +105,8 @@ bool TableReader::expand(const Value& value, const std::string& path, std::strin
 
 bool TableReader::text(std::string_view key, std::string& out) {
     const Member* member = find(key);
-    if (member == nullptr || !expect(*member, Value::Kind::kString, "a string") ||
-        !expand(member->value, path_of(key), out)) {
-        return false;
-    }
-
-    const std::optional<std::string_view> advice = removal_advice(path_, key, out);
-    if (advice) error(key, *advice);
-    return !advice;
+    return member != nullptr && expect(*member, Value::Kind::kString, "a string") &&
+           expand(member->value, path_of(key), out);
 }
 
 bool TableReader::boolean(std::string_view key, bool& out) {
@@ -411,11 +365,6 @@ void TableReader::finish() {
         if (unknown > kDiagnosticsMax + 1) return;
 
         const Member& member = table_->members[i];
-        if (const auto advice = removal_advice(path_, member.key)) {
-            context_.diagnostics.error(member.at, path_of(member.key), *advice);
-            continue;
-        }
-
         std::string hint = context_.diagnostics.full() ? "" : did_you_mean(member.key, known_);
         if (context_.all_keys != nullptr) hint += belongs_in(member.key, context_.all_keys());
         context_.diagnostics.unknown_key(member.at, path_of(member.key), hint);

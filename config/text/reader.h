@@ -159,7 +159,7 @@ class TableReader {
 
     void warning(std::string_view key, std::string_view reason);
 
-    // Reports as unknown every key that was not asked for. A key of an older version gets advice instead.
+    // Reports as unknown every key that was not asked for.
     void finish();
 
     const std::string& path() const { return path_; }

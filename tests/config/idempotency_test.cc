@@ -542,8 +542,6 @@ TEST(ConfigStore, Values) {
             {"kind = \"log\"\npath = \"/k\"\nsync = \"always\"", "'always' is not one of: group, none"},
             {"kind = \"log\"\npath = \"/k\"\nmax_disk = \"16MiB\"", ""},
             {"kind = \"log\"\npath = \"/k\"\nmax_disk = \"15MiB\"", "15MiB is out of range (16MiB to 1TiB)"},
-            {"kind = \"log\"\npath = \"/k\"\nsegment_bytes = \"1MiB\"",
-             "was removed; delete the key. To bound the folder, set max_disk"},
             {"kind = \"redis\"",
              "f.toml:14:1: store.s.url: missing; it is required (url = \"redis://redis:6379\")"},
             {"kind = \"redis\"\nurl = \"redis://h\"\noperation_timeout = \"0s\"",

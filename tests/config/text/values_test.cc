@@ -15,28 +15,6 @@ std::string before_smallest(std::string_view lines) {
     return std::string(lines) + "\n" + smallest_file();
 }
 
-TEST(ConfigRemoved, ARemovedKeyOrValueGetsAdvice) {
-    check(before_smallest, {{"runtime.spin = '50us'", "runtime.spin: was removed; delete the key"},
-                            {"node.spin = '50us'", "node.spin: unknown key"}});
-    const auto in_cluster = [](std::string_view lines) {
-        return smallest_file() + "\n[[cluster]]\nname = 'other'\n" + std::string(lines) + "\n";
-    };
-    check(in_cluster, {{"endpoints = ['a:80']\nbalance = 'ring-hash'\nhash_key = 'path'",
-                        ".balance: \"ring-hash\" was removed; write \"maglev\""},
-                       {"discover = 'dns-srv:_http._tcp.a'", ".discover: SRV discovery was removed; write"}});
-}
-
-TEST(ConfigRemoved, KeysOfARouteGetAdvice) {
-    const auto in_route = [](std::string_view lines) {
-        return smallest_file() + "\n[[route]]\nname = 'other'\nmatch = { path = '/x' }\ncluster = 'app'\n" +
-               std::string(lines) + "\n";
-    };
-    for (const std::string key : {"hedge", "mirror", "collapse", "idempotency.syntax"}) {
-        EXPECT_THAT(lines_of(parse_text(in_route(key + " = {}"))),
-                    testing::Contains(HasSubstr("." + key + ": was removed; delete the key")));
-    }
-}
-
 TEST(ConfigValues, OfTheProcess) {
     check(before_smallest,
           {{"node.name = \"ledger-0.ledger\"", ""},
