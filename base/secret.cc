@@ -26,21 +26,18 @@ std::string bare_url(std::string_view written) {
     return out;
 }
 
-std::vector<std::string> spellings_to_offer(std::span<const std::string> written) {
+std::vector<std::string> bare_secrets(std::span<const std::string> written) {
     std::vector<std::string> out;
     for (const std::string& secret : written)
         add_spelling(out, bare_secret(secret));
-    for (const std::string& secret : written)
-        add_spelling(out, secret);
     return out;
 }
 
 std::vector<std::string> spellings_to_accept(std::span<const std::string> written) {
-    std::vector<std::string> out;
-    for (const std::string& secret : written)
-        add_spelling(out, secret);
+    std::vector<std::string> out = bare_secrets(written);
     for (const std::string& secret : written) {
-        for (const char* const ending : {"", "\n", "\r\n"})
+        add_spelling(out, secret);
+        for (const char* const ending : {"\n", "\r\n"})
             add_spelling(out, std::string(bare_secret(secret)) + ending);
     }
     return out;

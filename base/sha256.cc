@@ -59,11 +59,8 @@ Sha256::Digest hmac_sha256(std::string_view key, std::string_view text) {
 }
 
 std::string proofs_of(std::span<const std::string> secrets, std::string_view text) {
-    std::vector<std::string> spellings = spellings_to_offer(secrets);
-    // A receiver reads only kProofsMax proofs, so additional spellings beyond that number are dropped.
-    spellings.resize(std::min(spellings.size(), std::max(secrets.size(), kProofsMax)));
     std::string out;
-    for (const std::string& secret : spellings) {
+    for (const std::string& secret : bare_secrets(secrets)) {
         if (!out.empty()) out += ',';
         for (const unsigned char byte : hmac_sha256(secret, text))
             out += {kHexLower[byte >> 4], kHexLower[byte & 15]};

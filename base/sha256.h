@@ -37,7 +37,6 @@ Sha256::Digest hmac_sha256(std::string_view key, std::string_view text);
 inline constexpr std::size_t kProofsMax = 4;
 
 // Returns the proofs of `text` in hexadecimal, separated by commas. There is one proof for each bare secret.
-// Proofs for the written spellings (secret.h) follow, as far as kProofsMax allows.
 std::string proofs_of(std::span<const std::string> secrets, std::string_view text);
 
 // Returns whether a peer's list `presented` and our own list `expected` have a proof in common. Both have the

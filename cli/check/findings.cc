@@ -117,7 +117,7 @@ const Json& store_of(const Json& overview, const Json& route) {
 }
 
 // A restored dump has the identity of its origin, but another name or another server. Addresses cannot tell,
-// because a pooler has its own. A pod is left out if its database is down, or if its sidecar is of 0.5.
+// because a pooler has its own. A pod is left out if its database is down.
 PodsByValue pods_by_databases(const std::vector<const AskedPod*>& pods) {
     PodsByValue out;
     for (const AskedPod* pod : pods) {

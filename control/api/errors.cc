@@ -97,7 +97,10 @@ HttpResponse refuse_no_space(Bytes store_max, bool to_service) {
 HttpResponse refuse_token(bool missing) {
     const Problem& problem = missing ? kTokenMissing : kTokenWrong;
     std::string message = missing ? "the quorum's secret is missing. " : "the quorum's secret is wrong. ";
-    return refusal(problem.code, problem.text, message.append(kSecretAdvice));
+    message +=
+        "A sidecar takes the secret from control.secret, ctl from $OUTRIDER_CONTROL_SECRET or --secret-file, "
+        "and etcd's clients as the password of any user";
+    return refusal(problem.code, problem.text, message);
 }
 
 HttpResponse refuse(store::Status status) {

@@ -70,11 +70,6 @@ inline constexpr Problem kAuthFailed{Code::kInvalidArgument,
 inline constexpr Problem kTokenMissing{Code::kInvalidArgument, "etcdserver: user name is empty"};
 inline constexpr Problem kTokenWrong{Code::kUnauthenticated, "etcdserver: invalid auth token"};
 
-// Sidecars of version 0.3 recognize a refused secret by this end of the message, so do not reword it.
-inline constexpr std::string_view kSecretAdvice =
-    "A sidecar takes the secret from control.secret, ctl from $OUTRIDER_CONTROL_SECRET or --secret-file, "
-    "and etcd's clients as the password of any user";
-
 // These two concern a client's election (election.h), not the quorum's own leader.
 inline constexpr Problem kNotLeader{Code::kUnknown, "election: not leader"};
 inline constexpr Problem kElectionNoLeader{Code::kUnknown, "election: no leader"};

@@ -62,7 +62,7 @@ Mesh::Mesh(uv::Loop& loop, Settings settings, OnPayload on_payload)
       port_(settings.members.at(settings.name).port),
       own_ip_(own_ip_of(settings)),
       on_payload_(std::move(on_payload)),
-      sessions_(settings.name, spellings_to_offer(settings.secrets), new_id()) {
+      sessions_(settings.name, bare_secrets(settings.secrets), new_id()) {
     for (const auto& [name, address] : settings.members) {
         if (name == settings.name) continue;
         members_[name].address = address;

@@ -7,7 +7,7 @@
 //   * Ack{counter, name} acknowledges the receiver's datagram with that counter. The Ack tells the receiver
 //     which process id belongs to the member `name`.
 //   * Payload names its receiver. It is accepted only from the process that sent the last Ack.
-//   * Addresses lists the sender's own IP addresses, and is accepted like a Payload. Outrider 0.5 drops it.
+//   * Addresses lists the sender's own IP addresses, and is accepted like a Payload.
 //   * Notice{counter, text} responds to a Ping, or to the Ack of a non-member. It needs no session, so it
 //     passes between processes that do not know each other's names. Nothing responds to a Notice.
 //

@@ -20,7 +20,7 @@ bool leads_group(const Report& report, const std::string& group) {
 
 }  // namespace
 
-// A group counts if any vote names it: own files may differ, and a sidecar of outrider 0.3 names no group.
+// A group counts if any vote names it, because own files may differ.
 std::set<std::string> Coordinator::changed_groups() const {
     std::set<std::string> out;
     for (const std::string& name : accepting_) {

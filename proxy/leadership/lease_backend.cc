@@ -50,7 +50,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
           group_(context.group.name),
           name_(context.node.name),
           address_{published_host(context.listener.host, context.node.address), context.listener.port},
-          secrets_(spellings_to_offer(context.group.secrets)),
+          secrets_(bare_secrets(context.group.secrets)),
           election_(lease_election_settings(context), uv::random_seed(), uv::read_boot_clock()),
           changed_(std::move(context.changed)) {}
     ~LeaseBackend() override { loop_.cancel(*this); }

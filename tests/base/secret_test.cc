@@ -2,7 +2,6 @@
 
 #include <gmock/gmock.h>
 
-#include "base/hex.h"
 #include "base/sha256.h"
 
 namespace outrider::secret_test {
@@ -28,17 +27,8 @@ TEST(Secret, HasAProofInCommonWithEachOfItsSpellings) {
     }
 }
 
-TEST(Secret, StillHasTheProofOfAProcessThatKeepsTheNewline) {
-    std::string older;
-    for (const unsigned char byte : hmac_sha256("a\n", "text"))
-        older += {kHexLower[byte >> 4], kHexLower[byte & 15]};
-    const std::string newer = proofs_of(Secrets{"a\n"}, "text");
-    EXPECT_TRUE(share_a_proof(older, newer));
-    EXPECT_TRUE(share_a_proof(newer, older));
-}
-
-TEST(Secret, StaysFirstAsWrittenAmongTheAcceptedSpellings) {
-    EXPECT_THAT(spellings_to_accept(Secrets{"a\n"}), ElementsAre("a\n", "a", "a\r\n"));
+TEST(Secret, IsFirstBareAmongTheAcceptedSpellings) {
+    EXPECT_THAT(spellings_to_accept(Secrets{"a\n"}), ElementsAre("a", "a\n", "a\r\n"));
 }
 
 }  // namespace

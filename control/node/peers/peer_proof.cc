@@ -15,8 +15,6 @@ namespace outrider::node {
 namespace {
 
 constexpr int kNonceBytes = 16;
-// Without this prefix, a node of outrider 0.6 would expect an older proof.
-constexpr std::string_view kNoncePrefix = "or/2";
 
 std::string digest_bytes(const Sha256::Digest& digest) {
     return {digest.begin(), digest.end()};
@@ -28,7 +26,6 @@ PeerProof::PeerProof(const std::vector<std::string>& secrets, bool allow_anonymo
     : secrets_(secrets), allow_anonymous_(allow_anonymous), dials_(dials), own_nonce_(kNonceBytes, '\0') {
     require(RAND_bytes(reinterpret_cast<unsigned char*>(own_nonce_.data()), kNonceBytes) == 1,
             "the system gives random bytes");
-    std::ranges::copy(kNoncePrefix, own_nonce_.begin());
 }
 
 std::string PeerProof::proven_text(proto::Frame frame, bool of_dialler) const {

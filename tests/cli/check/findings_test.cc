@@ -82,7 +82,7 @@ TEST_F(Findings, ACopyOfADatabaseIsAnotherStore) {
         EXPECT_TRUE(check_workload(survey_).at(1).may_be_brief) << "the server may have just restarted";
     }
     second().overview["stores"][0] = {{"store", "keys"}, {"kind", "postgres"}, {"identity", "1"}};
-    EXPECT_EQ(found(), "") << "a sidecar of 0.5 names no database";
+    EXPECT_EQ(found(), "") << "a sidecar names no database that is down";
 }
 
 TEST_F(Findings, OnlyKeysMustNotDifferInARollout) {

@@ -97,10 +97,6 @@ TEST_F(PeerProofs, EachConnectionAgreesOnItsOwnKeyWhateverTheOrderOfTheSecrets) 
     EXPECT_FALSE(acceptor_.unseal(ping));
 }
 
-TEST_F(PeerProofs, ANonceHasThePrefixThatThePreviousVersionExpects) {
-    EXPECT_TRUE(hello_from(dialler_).nonce().starts_with("or/2"));
-}
-
 TEST_F(PeerProofs, TheOldProofWithoutMacsIsRefused) {
     PeerProof acceptor(older_, false, false);
     proto::Frame old;
