@@ -1,8 +1,8 @@
-"""This version opens what each release since 0.4 has stored. It refuses the keys of 0.3.
+"""This version opens what the previous release has written, or has kept from the releases before it.
 
 Each release has an archive beside this file, which never changes afterwards. This command writes a new one:
 
-  PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 0.4
+  PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 0.8
 
 An archive has these parts:
 
@@ -22,7 +22,6 @@ import sys
 import tarfile
 import tempfile
 
-import psycopg2
 import pytest
 
 from harness import clock, free_port, postgres
@@ -33,7 +32,7 @@ from harness.keyed import (StoreKind, keyed_body, keyed_route, keys_command, lis
 from harness.quorum import ControlNode, Quorum, ctl_at, text
 from harness.resilience import closes, endpoints, heads, status
 from harness.service import Service, SigningKey, says
-from harness.sidecar import Sidecar, run, wait_until
+from harness.sidecar import wait_until
 
 HERE = pathlib.Path(__file__).parent
 RELEASES = ["0.4", "0.5", "0.6", "0.7"]
@@ -95,40 +94,6 @@ def load(store, dump):
 
 def assert_is_receipt(response):
     assert (response.status, response.one("location"), response.body) == (201, b"/payments/1", RECEIPT)
-
-
-@pytest.mark.parametrize("stored", ["0.3"], indirect=True)
-def test_a_redis_with_live_keys_of_0_3_is_refused_until_they_are_given_up(stored):
-    with StoreKind("redis") as store, endpoints(status(200)) as (app,):
-        load(store, stored / "redis")
-        entries = store.redis.ask("DBSIZE")
-        with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
-            sidecar.wait_for_log("`DEL outrider:v2:generation`")
-            for key in "done", "cut", "new":
-                problem_of(pay(sidecar, key), 503, "store")
-            assert (heads(app), store.redis.ask("DBSIZE")) == (0, entries)
-            store.redis.ask("DEL", "outrider:v2:generation")
-            assert pay(sidecar, "new").status == 200
-        assert store.redis.ask("GET", "outrider:generation").startswith(b"-WRONGTYPE"), "0.3 claims no more"
-
-
-@pytest.mark.parametrize("stored", ["0.3"], indirect=True)
-def test_a_log_of_0_3_is_refused_and_untouched(stored):
-    def files():
-        return {path: path.read_bytes() for path in (stored / "log").iterdir() if "lock" not in path.name}
-
-    before = files()
-    done = run("run", "--to", "1", "--listen", str(free_port()), "--keys", stored / "log")
-    assert done.returncode == 1 and "has format version 1" in done.stderr
-    assert files() == before
-
-
-@pytest.mark.parametrize("stored", ["0.3"], indirect=True)
-def test_a_table_of_0_3_is_refused_and_untouched(stored):
-    with StoreKind("postgres") as store:
-        with pytest.raises(psycopg2.Error, match="has version 2"):
-            load(store, stored / "postgres")
-        assert store.postgres.sql("SELECT outrider.version(), count(*) FROM outrider.keys") == [(2, 2)]
 
 
 @pytest.mark.parametrize("stored, alert", [("0.4", "store keys"), ("0.5", "schema keys")],

@@ -29,28 +29,34 @@ def dump_of(redis, name):
     return redis.ask("EVAL", script, "1", name)
 
 
-def test_a_log_of_another_format_is_refused_and_not_truncated(tmp_path):
+@pytest.mark.parametrize("content, words", [
+    (SEGMENT, "start the version of outrider that wrote the record"),
+    (SEGMENT[:48], "has format version 1")], ids=["records", "header"])
+def test_a_log_of_another_format_is_refused_and_not_truncated(tmp_path, content, words):
     with StoreKind("log") as store:
         segment = store.directory / "00000000000000000001.wal"
-        segment.write_bytes(SEGMENT)
+        segment.write_bytes(content)
         config = tmp_path / "outrider.toml"
         config.write_text('[admin]\nlisten = "127.0.0.1:0"\n' + listener(0) + keyed_body(1) + store.table())
         done = run("run", "-c", config)
         assert done.returncode != 0
-        assert "start the version of outrider that wrote the record" in done.stdout + done.stderr
-        assert list(store.directory.glob("*.wal*")) == [segment] and segment.read_bytes() == SEGMENT
+        assert words in done.stdout + done.stderr
+        assert list(store.directory.glob("*.wal*")) == [segment] and segment.read_bytes() == content
 
 
-@pytest.mark.parametrize("marker", [("SET", "21"), ("HSET", "format", "4")], ids=["earlier", "later"])
-def test_a_redis_key_of_another_format_is_refused_and_unchanged(marker):
+@pytest.mark.parametrize("command", [
+    "SET outrider:generation 21", "SET outrider:v2:generation 22", "HSET outrider:generation format 4"],
+    ids=["format 1", "format 2", "format 4"])
+def test_a_redis_key_of_another_format_is_refused_and_unchanged(command):
+    marker = command.split()[1]
     with StoreKind("redis") as store, endpoints(status(201)) as (app,):
-        store.redis.ask(marker[0], "outrider:generation", *marker[1:])
-        before = dump_of(store.redis, "outrider:generation")
+        store.redis.ask(*command.split())
+        before = dump_of(store.redis, marker)
         with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
             sidecar.wait_for_log("a format that this version does not read")
             problem_of(pay(sidecar, "new"), 503, "store")
-            assert "`DEL outrider:generation`" in store_page(sidecar)["problem"]
+            assert f"`DEL {marker}`" in store_page(sidecar)["problem"]
             assert heads(app) == 0 and store.redis.ask("DBSIZE") == b":1"
-            assert before.startswith(b"+") and dump_of(store.redis, "outrider:generation") == before
-            store.redis.ask("DEL", "outrider:generation")
+            assert before.startswith(b"+") and dump_of(store.redis, marker) == before
+            store.redis.ask("DEL", marker)
             wait_until(lambda: pay(sidecar, "new").status == 201)

@@ -499,11 +499,13 @@ def test_the_text_applies_twice_without_a_superuser_and_refuses_other_versions(s
         key.complete(key.claim())
         query(connection, SCHEMA.read_text())
         assert key.claim().result == "replay"
-        for version, words in (4, "has version 4, which is newer"), (1, "DROP SCHEMA outrider CASCADE"):
+        for version, words in (4, "has version 4, which is newer"), (2, "DROP SCHEMA outrider CASCADE"):
             query(connection, "CREATE OR REPLACE FUNCTION outrider.version() RETURNS int "
                               f"LANGUAGE sql AS 'SELECT {version}'")
             assert words in refusal(connection, SCHEMA.read_text())
             query(connection, "ROLLBACK")
+            left = query(connection, "SELECT outrider.version(), count(*) FROM outrider.keys")
+            assert left == [(version, 1)]
 
 
 @pytest.mark.parametrize("before", ["", DUMP_OF_0_4, SCHEMA.read_text()], ids=["nothing", "old", "same"])
