@@ -75,7 +75,7 @@ def report(record_property):
 def http2_was_spoken():
     yield
     if wire.OVER_HTTP2:
-        from harness.over_http2 import Http2Socket
+        from harness.protocols.over_http2 import Http2Socket
         assert Http2Socket.requests, "OUTRIDER_CLIENT=http2 had no effect on these tests"
 
 

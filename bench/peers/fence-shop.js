@@ -1,7 +1,7 @@
 // The application of bench/fence for Node: the shop of the audit, in Express.
 // MIDDLEWARE=memory or postgres adds express-idempotency.
 const express = require('express')
-const { pool, pay, listen } = require('../../integration/harness/audited_shop.js')
+const { pool, pay, listen } = require('../../integration/harness/payments/audited_shop.js')
 
 // The middleware's documentation asks for such an adapter in production.
 const inPostgres = {

@@ -4,8 +4,8 @@ import json
 import pytest
 
 from harness import Process, accepts, free_port, node_environment
-from harness.ledger_group import Group
-from harness.pki import ADMIN, WEB, TlsSidecar, get_as
+from harness.leadership.ledger_group import Group
+from harness.protocols.pki import ADMIN, WEB, TlsSidecar, get_as
 from harness.sidecar import ask, cluster, route
 from harness.wire import RawClient
 

@@ -11,8 +11,8 @@ from apps.real_servers import DOCS
 from apps.recipes import configuration
 from harness import Process, accepts, clock, free_port
 from harness.built import PROGRAM
-from harness.keyed import assert_replay, listed, post
-from harness.postgres import MISSING, Postgres
+from harness.idempotency.keyed import assert_replay, listed, post
+from harness.idempotency.postgres import MISSING, Postgres
 from harness.sidecar import Sidecar, app, apps, request_bytes, run, wait_until
 from harness.wire import RawClient
 

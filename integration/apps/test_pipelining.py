@@ -8,8 +8,8 @@ import pytest
 from apps.real_servers import COMMANDS, PATH, Server, replace_in_files
 from harness import clock
 from harness.recipe_text import Section
-from harness.resilience import endpoint_of
 from harness.sidecar import Sidecar, ask, route
+from harness.traffic.resilience import endpoint_of
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 

@@ -13,7 +13,7 @@ import pytest
 
 from apps.recipes import configuration
 from harness import Process, clock
-from harness.pki import ROOT
+from harness.protocols.pki import ROOT
 from harness.sidecar import Sidecar, namespace_or_skip, wait_until
 
 VAULT = shutil.which("vault", path=os.environ["PATH"] + ":/usr/local/lib/outrider-tests/vault/bin")

@@ -10,7 +10,7 @@ import pytest
 
 from apps.recipes import configuration
 from harness import Process, accepts, clock, free_port, node_environment
-from harness.quorum import Quorum
+from harness.control.quorum import Quorum
 from harness.sidecar import Sidecar, wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]

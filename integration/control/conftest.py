@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from harness.coordination import KINDS
-from harness.service import Service
+from harness.control.coordination import KINDS
+from harness.control.service import Service
 
 # These files of the second tier import packages that only `scripts/setup ci` installs.
 if not importlib.util.find_spec("etcd3") and not os.environ.get("CI"):

@@ -16,7 +16,7 @@ import pytest
 from harness import clock, free_port, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.quorum import ControlNode, Quorum, Refused, copied_data, raw, refused, text
+from harness.control.quorum import ControlNode, Quorum, Refused, copied_data, raw, refused, text
 from harness.sidecar import run, run_unprivileged, wait_until
 
 pytestmark = pytest.mark.unsanitized

@@ -9,8 +9,8 @@ import tempfile
 import pytest
 
 from harness.clock import DEADLINE
-from harness.quorum import Quorum, ctl_at, proposed_revision, refused, text
-from harness.quorum_torture import RelayedQuorum
+from harness.control.quorum import Quorum, ctl_at, proposed_revision, refused, text
+from harness.control.quorum_torture import RelayedQuorum
 from harness.sidecar import run, run_unprivileged, wait_until
 
 

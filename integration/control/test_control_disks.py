@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from harness import free_port
-from harness.quorum import ControlNode, Quorum
+from harness.control.quorum import ControlNode, Quorum
 from harness.sidecar import run, wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]

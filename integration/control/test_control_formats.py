@@ -1,7 +1,7 @@
 """A quorum's files in a format that this version does not read are refused, and left untouched."""
 import pytest
 
-from harness.quorum import Quorum
+from harness.control.quorum import Quorum
 from harness.sidecar import run, wait_until
 
 FORMAT_OFFSET = 8  # in a segment, a snapshot and a backup

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from harness.clock import DEADLINE
-from harness.quorum import Quorum, raw, text
+from harness.control.quorum import Quorum, raw, text
 from harness.sidecar import run, wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]

@@ -13,7 +13,7 @@ import pytest
 from etcd3 import etcdrpc
 
 from harness.clock import DEADLINE
-from harness.quorum import Quorum, Refused, raw, text
+from harness.control.quorum import Quorum, Refused, raw, text
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]

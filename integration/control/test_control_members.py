@@ -12,7 +12,7 @@ import pytest
 from harness import accepts, clock, free_port
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.quorum import ControlNode, Quorum, Refused, raw, text
+from harness.control.quorum import ControlNode, Quorum, Refused, raw, text
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]

@@ -5,8 +5,8 @@ import socket
 
 import pytest
 
-from harness.on_call import NodeWithAdmin
-from harness.quorum import Quorum, text
+from harness.control.quorum import Quorum, text
+from harness.monitoring.on_call import NodeWithAdmin
 from harness.sidecar import ask, request_bytes
 from harness.wire import RawClient
 

@@ -5,8 +5,8 @@ import pytest
 
 from harness import free_port
 from harness.clock import DEADLINE
-from harness.quorum import ControlNode, text
-from harness.quorum_torture import RelayedQuorum
+from harness.control.quorum import ControlNode, text
+from harness.control.quorum_torture import RelayedQuorum
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.slow

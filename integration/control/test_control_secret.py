@@ -12,9 +12,9 @@ import pytest
 
 from harness import free_port, toml_table
 from harness.clock import DEADLINE
-from harness.far_link import FarLink
-from harness.pki import LEDGER, tls_section
-from harness.quorum import QUORUM_SECRET, ControlNode, Quorum, text, token_field
+from harness.control.quorum import QUORUM_SECRET, ControlNode, Quorum, text, token_field
+from harness.faults.far_link import FarLink
+from harness.protocols.pki import LEDGER, tls_section
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 
 OTHER = "another secret of at least 32 characters"

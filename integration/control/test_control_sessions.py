@@ -9,8 +9,8 @@ import threading
 import pytest
 
 from harness.clock import DEADLINE
-from harness.quorum import Quorum, Refused, raw, refused, text
-from harness.session_writers import versions, writing
+from harness.control.quorum import Quorum, Refused, raw, refused, text
+from harness.control.session_writers import versions, writing
 from harness.sidecar import run, wait_until
 
 UNKNOWN = (404, "the session is not open, or was idle for too long: the command took no effect now", 5)

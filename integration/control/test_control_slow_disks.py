@@ -2,9 +2,9 @@
 import pytest
 
 from harness.clock import DEADLINE
-from harness.faulty_disk import FaultyDisk
-from harness.ledger_group import Group, post, settle
-from harness.quorum import ControlNode, Quorum
+from harness.control.quorum import ControlNode, Quorum
+from harness.faults.faulty_disk import FaultyDisk
+from harness.leadership.ledger_group import Group, post, settle
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]

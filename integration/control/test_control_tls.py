@@ -8,9 +8,9 @@ import pytest
 
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.pki import (ADMIN, DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, client_context,
-                         tls_section)
-from harness.quorum import QUORUM_SECRET, ControlNode, Quorum, Refused, refused, text
+from harness.control.quorum import QUORUM_SECRET, ControlNode, Quorum, Refused, refused, text
+from harness.protocols.pki import (ADMIN, DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar,
+                                   client_context, tls_section)
 from harness.sidecar import Sidecar, app, ask, cluster, route, run, wait_until
 from harness.wire import RawClient
 

@@ -12,8 +12,8 @@ import uuid
 import pytest
 
 from harness.clock import DEADLINE
-from harness.coordination import ALL, KINDS, Stream, b64, compare, key, plain, put, under
-from harness.quorum import Stream as DuplexStream
+from harness.control.coordination import ALL, KINDS, Stream, b64, compare, key, plain, put, under
+from harness.control.quorum import Stream as DuplexStream
 from harness.sidecar import wait_until
 from harness.tiers import QUORUMS
 

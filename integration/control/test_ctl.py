@@ -14,7 +14,7 @@ import pytest
 from harness import clock, free_port, not_applicable
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.coordination import KINDS, b64, ctl, plain
+from harness.control.coordination import KINDS, b64, ctl, plain
 from harness.sidecar import run, wait_until
 from harness.tiers import QUORUMS
 from harness.upstream import ScriptedUpstream

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from harness.coordination import EtcdCluster, OutriderCluster
+from harness.control.coordination import EtcdCluster, OutriderCluster
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 

@@ -19,8 +19,8 @@ from etcd3 import etcdrpc
 
 from harness import free_port, node_environment
 from harness.clock import DEADLINE
-from harness.coordination import EtcdCluster, OutriderCluster, key
-from harness.quorum import QUORUM_SECRET, Quorum
+from harness.control.coordination import EtcdCluster, OutriderCluster, key
+from harness.control.quorum import QUORUM_SECRET, Quorum
 from harness.sidecar import run, wait_until
 
 pytestmark = pytest.mark.needs("etcd", "etcdctl")

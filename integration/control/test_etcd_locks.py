@@ -7,7 +7,7 @@ import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from harness.clock import DEADLINE
-from harness.coordination import EtcdCluster, OutriderCluster, key, plain, under
+from harness.control.coordination import EtcdCluster, OutriderCluster, key, plain, under
 from harness.sidecar import wait_until
 from harness.tiers import QUORUMS
 

@@ -15,10 +15,10 @@ import pytest
 from harness import accepts, clock, free_port
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.resilience import (GENEROUS_RETRY, cluster_of, endpoint_of, endpoints, heads, ports, status,
-                                wait_for_state, wait_until_idle)
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Load, Sidecar, cluster, route, wait_until
+from harness.traffic.resilience import (GENEROUS_RETRY, cluster_of, endpoint_of, endpoints, heads, ports,
+                                        status, wait_for_state, wait_until_idle)
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 

@@ -7,9 +7,9 @@ import subprocess
 import pytest
 
 from harness import free_port
-from harness.faulty_disk import RECORD, VirtualDisk
-from harness.quorum import Refused
-from harness.quorum_torture import Node
+from harness.control.quorum import Refused
+from harness.control.quorum_torture import Node
+from harness.faults.faulty_disk import RECORD, VirtualDisk
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.realtime

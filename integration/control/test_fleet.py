@@ -7,8 +7,8 @@ import pytest
 
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.coordination import KINDS, b64, ctl, key
-from harness.service import POLL_INTERVAL, says
+from harness.control.coordination import KINDS, b64, ctl, key
+from harness.control.service import POLL_INTERVAL, says
 from harness.sidecar import app, cluster, request_bytes, route, wait_until
 from harness.tiers import QUORUMS
 

@@ -5,10 +5,10 @@ import signal
 import pytest
 
 from harness import clock
-from harness.browser import MISSING, Browser
 from harness.clock import DEADLINE
-from harness.on_call import EVIL, register
-from harness.quorum import Quorum, text
+from harness.control.quorum import Quorum, text
+from harness.monitoring.browser import MISSING, Browser
+from harness.monitoring.on_call import EVIL, register
 from harness.sidecar import wait_until
 
 pytestmark = [

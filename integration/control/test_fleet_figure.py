@@ -5,8 +5,8 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.coordination import KINDS, ctl, put
-from harness.service import POLL_INTERVAL, Service
+from harness.control.coordination import KINDS, ctl, put
+from harness.control.service import POLL_INTERVAL, Service
 from harness.sidecar import wait_until
 from harness.tiers import QUORUMS
 

@@ -10,9 +10,9 @@ import subprocess
 import pytest
 
 from harness.clock import DEADLINE
-from harness.on_call import EVIL, NodeWithAdmin, register
-from harness.pki import DOMAIN, ROOT, WEB, client_context, tls_section
-from harness.quorum import Quorum
+from harness.control.quorum import Quorum
+from harness.monitoring.on_call import EVIL, NodeWithAdmin, register
+from harness.protocols.pki import DOMAIN, ROOT, WEB, client_context, tls_section
 from harness.sidecar import Sidecar, cluster, namespace_or_skip, route, run, wait_until
 
 PATHS = ["/", "/fleet", "/fleet.json"]

@@ -11,9 +11,9 @@ import pytest
 
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.coordination import KINDS
-from harness.exposition import scrape
-from harness.gossip_group import KEY, Member, agree, running
+from harness.control.coordination import KINDS
+from harness.control.gossip_group import KEY, Member, agree, running
+from harness.monitoring.exposition import scrape
 from harness.sidecar import app, cluster, route, run, wait_until
 from soak import mesh_scenes
 

@@ -3,7 +3,7 @@ import pytest
 
 from harness import free_port
 from harness.clock import DEADLINE
-from harness.service import POLL_INTERVAL, says
+from harness.control.service import POLL_INTERVAL, says
 from harness.sidecar import cluster, route, wait_until
 
 pytestmark = pytest.mark.slow

@@ -14,7 +14,7 @@ import pytest
 from harness import Process, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.pki import ROOT
+from harness.protocols.pki import ROOT
 from harness.recipe_text import Section
 from harness.sidecar import namespace_or_skip, wait_until
 

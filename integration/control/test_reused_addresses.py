@@ -10,10 +10,12 @@ import re
 
 import pytest
 
-from harness import clock, gossip_group, grpc_peers, toml_table
-from harness.coordination import OutriderCluster
-from harness.exposition import scrape
-from harness.pki import LEDGER, WEB, tls_section
+from harness import clock, toml_table
+from harness.control import gossip_group
+from harness.control.coordination import OutriderCluster
+from harness.monitoring.exposition import scrape
+from harness.protocols import grpc_peers
+from harness.protocols.pki import LEDGER, WEB, tls_section
 from harness.sidecar import Sidecar, app, ask, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient, chunked
 

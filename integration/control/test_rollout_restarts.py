@@ -8,8 +8,8 @@ import pytest
 
 from harness import clock, toml_table
 from harness.clock import DEADLINE
+from harness.control.service import POLL_INTERVAL, says
 from harness.recipe_text import Section
-from harness.service import POLL_INTERVAL, says
 from harness.sidecar import cluster, route, run, wait_until
 
 READS_A_VARIABLE = says("${NAME}")

@@ -21,13 +21,14 @@ import sys
 
 import pytest
 
-from harness import SEED, clock, free_port, links, not_applicable
+from harness import SEED, clock, free_port, not_applicable
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.coordination import KINDS
-from harness.crowd import Crowd
-from harness.dns_server import DnsServer
-from harness.service import POLL_INTERVAL, Service, says
+from harness.control.coordination import KINDS
+from harness.control.crowd import Crowd
+from harness.control.service import POLL_INTERVAL, Service, says
+from harness.faults import links
+from harness.protocols.dns_server import DnsServer
 from harness.sidecar import cluster, namespace_or_skip, route, run, wait_until
 from harness.tiers import QUORUMS
 

@@ -9,8 +9,8 @@ import pytest
 
 from harness import clock, not_applicable, toml_table
 from harness.clock import DEADLINE
-from harness.coordination import KINDS, plain, under
-from harness.service import POLL_INTERVAL, Service, says
+from harness.control.coordination import KINDS, plain, under
+from harness.control.service import POLL_INTERVAL, Service, says
 from harness.sidecar import cluster, is_sanitized, route, wait_until
 
 STORE = toml_table("[store.keys]", {"kind": "memory"})

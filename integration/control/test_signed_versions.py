@@ -9,12 +9,13 @@ import sys
 
 import pytest
 
-from harness import clock, free_port, links, toml_table
+from harness import clock, free_port, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.coordination import KINDS
-from harness.gossip_group import KEY
-from harness.service import POLL_INTERVAL, Service, SigningKey, says
+from harness.control.coordination import KINDS
+from harness.control.gossip_group import KEY
+from harness.control.service import POLL_INTERVAL, Service, SigningKey, says
+from harness.faults import links
 from harness.sidecar import listener, run, wait_until
 from harness.tiers import QUORUMS
 

@@ -2,9 +2,9 @@
 import pytest
 
 from harness import clock
-from harness.busy_group import BusyLedger
-from harness.gossip_group import Member, agree, running
-from harness.ledger_group import DEFAULT_CHECK
+from harness.control.gossip_group import Member, agree, running
+from harness.leadership.busy_group import BusyLedger
+from harness.leadership.ledger_group import DEFAULT_CHECK
 from harness.sidecar import cluster, route, wait_until
 
 pytestmark = pytest.mark.slow

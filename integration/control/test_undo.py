@@ -11,7 +11,7 @@ import pytest
 
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.service import POLL_INTERVAL, says
+from harness.control.service import POLL_INTERVAL, says
 from harness.sidecar import cluster, route, wait_until
 from harness.tiers import QUORUMS
 

@@ -6,8 +6,8 @@ import threading
 import pytest
 
 from harness.built import PROGRAM
-from harness.quorum_torture import RelayedQuorum
-from harness.service import Command, Relay
+from harness.control.quorum_torture import RelayedQuorum
+from harness.control.service import Command, Relay
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.slow

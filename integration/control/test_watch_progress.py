@@ -3,7 +3,7 @@ import json
 
 import pytest
 
-from harness.quorum import Quorum, text
+from harness.control.quorum import Quorum, text
 
 VALUE = "x" * 500_000
 

@@ -24,15 +24,16 @@ import tempfile
 
 import pytest
 
-from harness import clock, free_port, postgres
+from harness import clock, free_port
 from harness.clock import DEADLINE
-from harness.coordination import OutriderCluster, plain, under
-from harness.keyed import (StoreKind, keyed_body, keyed_route, keys_command, listed, post, problem_of,
-                           sidecar_with, state_of, store_page)
-from harness.quorum import ControlNode, Quorum, ctl_at, text
-from harness.resilience import closes, endpoints, heads, status
-from harness.service import Service, SigningKey, says
+from harness.control.coordination import OutriderCluster, plain, under
+from harness.control.quorum import ControlNode, Quorum, ctl_at, text
+from harness.control.service import Service, SigningKey, says
+from harness.idempotency import postgres
+from harness.idempotency.keyed import (StoreKind, keyed_body, keyed_route, keys_command, listed, post,
+                                       problem_of, sidecar_with, state_of, store_page)
 from harness.sidecar import wait_until
+from harness.traffic.resilience import closes, endpoints, heads, status
 
 HERE = pathlib.Path(__file__).parent
 RELEASES = ["0.4", "0.5", "0.6", "0.7"]

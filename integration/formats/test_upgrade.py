@@ -14,14 +14,14 @@ import threading
 import pytest
 
 from harness import not_applicable
-from harness.backends import MEMBERS, OUTRIDER_NODE
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.coordination import OutriderCluster
-from harness.keyed import SHARED, StoreKind, assert_replay, keyed_body, listed, post, store_page
-from harness.ledger_group import Group, ctl, settle
-from harness.quorum import QUORUM_SECRET, Quorum
-from harness.service import Service, says
+from harness.control.coordination import OutriderCluster
+from harness.control.quorum import QUORUM_SECRET, Quorum
+from harness.control.service import Service, says
+from harness.idempotency.keyed import SHARED, StoreKind, assert_replay, keyed_body, listed, post, store_page
+from harness.leadership.backends import MEMBERS, OUTRIDER_NODE
+from harness.leadership.ledger_group import Group, ctl, settle
 from harness.sidecar import Sidecar, app, wait_until
 
 PREVIOUS = os.environ.get("OUTRIDER_PREVIOUS_BIN")

@@ -307,7 +307,7 @@ class RawClient:
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if http2 or (OVER_HTTP2 and port in LISTENER_PORTS):
             # The benchmarks use this file without python3-h2.
-            from harness.over_http2 import Http2Socket
+            from harness.protocols.over_http2 import Http2Socket
             self.sock = Http2Socket(self.sock)
         self.wire = Wire(self.sock, timeout)
         self.rng = rng

@@ -1,7 +1,7 @@
 """Fixtures that several files share."""
 import pytest
 
-from harness.redis_servers import installed
+from harness.idempotency.redis_servers import installed
 
 VALKEY = pytest.param("valkey-server", marks=[pytest.mark.nightly, pytest.mark.realtime])
 

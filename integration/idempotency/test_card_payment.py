@@ -8,11 +8,11 @@ import uuid
 
 import pytest
 
-from harness.audit import audit
 from harness.clock import DEADLINE
-from harness.frameworks import JSON, FencedSidecar, Shop, create_tables, pay_under_kills
-from harness.keyed import post_bytes
-from harness.postgres import MISSING, Postgres, standby_of
+from harness.idempotency.keyed import post_bytes
+from harness.idempotency.postgres import MISSING, Postgres, standby_of
+from harness.payments.audit import audit
+from harness.payments.frameworks import JSON, FencedSidecar, Shop, create_tables, pay_under_kills
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("gunicorn"),

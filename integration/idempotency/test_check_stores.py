@@ -7,9 +7,9 @@ import pytest
 
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.keyed import post, store_page
-from harness.postgres import BIN, MISSING, PgBouncer, Postgres, standby_of
-from harness.postgres_store import assert_works, sidecar_on
+from harness.idempotency.keyed import post, store_page
+from harness.idempotency.postgres import BIN, MISSING, PgBouncer, Postgres, standby_of
+from harness.idempotency.postgres_store import assert_works, sidecar_on
 from harness.sidecar import run, wait_until
 
 pytestmark = [pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]

@@ -6,12 +6,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness import clock
-from harness.exposition import scrape
-from harness.keyed import (ALL_KINDS, SHARED, KeyedSubject, StoreKind, assert_replay, fresh_key, keyed_body,
-                           post, posted, problem_of, sidecar_with, store_page, wait_for_store, waiting)
-from harness.ledger_group import Group
-from harness.resilience import GENEROUS_RETRY, Gate, Turns, closes, echo, endpoints, heads, status
+from harness.idempotency.keyed import (ALL_KINDS, SHARED, KeyedSubject, StoreKind, assert_replay, fresh_key,
+                                       keyed_body, post, posted, problem_of, sidecar_with, store_page,
+                                       wait_for_store, waiting)
+from harness.leadership.ledger_group import Group
+from harness.monitoring.exposition import scrape
 from harness.sidecar import route, wait_until
+from harness.traffic.resilience import GENEROUS_RETRY, Gate, Turns, closes, echo, endpoints, heads, status
 from harness.wire import RawClient
 
 WINDOW = 100

@@ -5,9 +5,9 @@ import subprocess
 import pytest
 
 from harness import accepts, free_port
-from harness.browser import MISSING, Browser
 from harness.clock import DEADLINE
-from harness.keyed import StoreKind, keyed_route, sidecar_with, waiting
+from harness.idempotency.keyed import StoreKind, keyed_route, sidecar_with, waiting
+from harness.monitoring.browser import MISSING, Browser
 from harness.sidecar import cluster, route, wait_until
 
 pytestmark = [

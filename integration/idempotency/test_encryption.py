@@ -4,10 +4,10 @@ import pathlib
 import pytest
 
 from harness.clock import DEADLINE
-from harness.keyed import (ALL_KINDS, StoreKind, assert_replay, keyed_body, look, post, problem_of,
-                           sidecar_with)
-from harness.resilience import echo, endpoints, heads, status
+from harness.idempotency.keyed import (ALL_KINDS, StoreKind, assert_replay, keyed_body, look, post,
+                                       problem_of, sidecar_with)
 from harness.sidecar import wait_until
+from harness.traffic.resilience import echo, endpoints, heads, status
 
 OLD, NEW = "old-" * 8, "new-" * 8
 sets_a_cookie = status(201, b"TOKEN-EXAMPLE", [(b"Set-Cookie", b"session=COOKIE-EXAMPLE")])

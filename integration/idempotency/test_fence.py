@@ -13,14 +13,14 @@ import pytest
 from harness import Process, accepts, clock, free_port, node_environment, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.grpc_peers import GrpcServer, call, fails
-from harness.key_schema import Key
-from harness.keyed import assert_replay, fresh_key, post, posted, problem_of
-from harness.postgres import MISSING, SCHEMA, Postgres, query
-from harness.postgres_store import sidecar_on
-from harness.resilience import Turns, closes, status
+from harness.idempotency.key_schema import Key
+from harness.idempotency.keyed import assert_replay, fresh_key, post, posted, problem_of
+from harness.idempotency.postgres import MISSING, SCHEMA, Postgres, query
+from harness.idempotency.postgres_store import sidecar_on
+from harness.monitoring.exposition import scrape
+from harness.protocols.grpc_peers import GrpcServer, call, fails
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import Turns, closes, status
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)

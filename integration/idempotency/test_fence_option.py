@@ -6,12 +6,12 @@ import tomllib
 import pytest
 
 from harness import toml_table
-from harness.frameworks import FencedSidecar
-from harness.keyed import assert_replay, fresh_key, post, problem_of
-from harness.postgres import MISSING, Postgres
+from harness.idempotency.keyed import assert_replay, fresh_key, post, problem_of
+from harness.idempotency.postgres import MISSING, Postgres
+from harness.payments.frameworks import FencedSidecar
 from harness.recipe_text import Section
-from harness.resilience import closes
 from harness.sidecar import Sidecar, cluster, run
+from harness.traffic.resilience import closes
 from harness.upstream import ScriptedUpstream, respond_ok
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)

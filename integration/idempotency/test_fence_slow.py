@@ -7,10 +7,10 @@ import pytest
 
 from harness import clock, toml_table
 from harness.built import PROGRAM
-from harness.key_schema import assert_one_booking_each
-from harness.keyed import fresh_key, post
-from harness.ledger_group import Group, Ledger
-from harness.postgres import MISSING, PgBouncer, Postgres
+from harness.idempotency.key_schema import assert_one_booking_each
+from harness.idempotency.keyed import fresh_key, post
+from harness.idempotency.postgres import MISSING, PgBouncer, Postgres
+from harness.leadership.ledger_group import Group, Ledger
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]

@@ -12,13 +12,13 @@ from importlib.util import find_spec
 import pytest
 
 from harness import node_environment
-from harness.audit import audit
 from harness.built import SOURCE
-from harness.frameworks import (EXAMPLES, GO, JSON, FencedSidecar, Shop, at_commit, create_tables, order,
-                                pay_under_kills, receipts_of)
-from harness.key_schema import Key
-from harness.keyed import post, post_bytes, problem_of
-from harness.postgres import MISSING, SCHEMA, Postgres
+from harness.idempotency.key_schema import Key
+from harness.idempotency.keyed import post, post_bytes, problem_of
+from harness.idempotency.postgres import MISSING, SCHEMA, Postgres
+from harness.payments.audit import audit
+from harness.payments.frameworks import (EXAMPLES, GO, JSON, FencedSidecar, Shop, at_commit, create_tables,
+                                         order, pay_under_kills, receipts_of)
 from harness.recipe_text import Section
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]

@@ -9,12 +9,12 @@ import json
 import pytest
 
 from harness import free_port
-from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, digest_of, forget, fresh_key,
-                           key_path, look, post, post_bytes, posted, problem_of, state_of, store_page,
-                           waiting)
-from harness.resilience import (GENEROUS_RETRY, Gate, Turns, closes, echo, endpoints, flags_of, heads,
-                                line_of, resets, status, wait_until_idle)
+from harness.idempotency.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, digest_of, forget,
+                                       fresh_key, key_path, look, post, post_bytes, posted, problem_of,
+                                       state_of, store_page, waiting)
 from harness.sidecar import wait_until
+from harness.traffic.resilience import (GENEROUS_RETRY, Gate, Turns, closes, echo, endpoints, flags_of, heads,
+                                        line_of, resets, status, wait_until_idle)
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 

@@ -11,12 +11,12 @@ import pytest
 
 from harness import accepts, toml_table
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.keyed import (StoreKind, assert_replay, forget, fresh_key, key_path, keyed_body,
-                           keyed_route, listed, post, post_bytes, posted, problem_of, sidecar_with, state_of,
-                           store_page, wait_for_store, waiting)
-from harness.resilience import Gate, endpoints, heads
+from harness.idempotency.keyed import (StoreKind, assert_replay, forget, fresh_key, key_path, keyed_body,
+                                       keyed_route, listed, post, post_bytes, posted, problem_of,
+                                       sidecar_with, state_of, store_page, wait_for_store, waiting)
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, cluster, route, wait_until
+from harness.traffic.resilience import Gate, endpoints, heads
 from harness.wire import RawClient
 
 pytestmark = pytest.mark.threads

@@ -2,10 +2,10 @@
 leave."""
 import pytest
 
-from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, look, post, post_bytes,
-                           posted, problem_of, state_of, waiting)
-from harness.resilience import Gate, echo, endpoints, heads, wait_until_idle
+from harness.idempotency.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, look, post,
+                                       post_bytes, posted, problem_of, state_of, waiting)
 from harness.sidecar import wait_until
+from harness.traffic.resilience import Gate, echo, endpoints, heads, wait_until_idle
 from harness.wire import OVER_HTTP2, RawClient, Truncated, chunked, wire_name
 
 pytestmark = pytest.mark.over_http2

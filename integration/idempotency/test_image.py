@@ -7,12 +7,13 @@ import tarfile
 
 import pytest
 
-from harness import Process, accepts, free_port, pki
+from harness import Process, accepts, free_port
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.keyed import assert_replay, fresh_key, post_bytes
-from harness.postgres import Postgres
-from harness.resilience import echo, endpoints
+from harness.idempotency.keyed import assert_replay, fresh_key, post_bytes
+from harness.idempotency.postgres import Postgres
+from harness.protocols import pki
+from harness.traffic.resilience import echo, endpoints
 
 pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime]
 

@@ -16,9 +16,9 @@ import pytest
 
 from harness import accepts, clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.resilience import closes, echo
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import closes, echo
 from harness.wire import RawClient, chunked, unsent_bytes, wire_name
 
 pytestmark = pytest.mark.over_http2

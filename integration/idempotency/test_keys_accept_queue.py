@@ -7,9 +7,9 @@ import pytest
 
 from harness import clock, free_port, not_applicable
 from harness.clock import DEADLINE
-from harness.keyed import KeyedSubject, StoreKind, fresh_key, posted, state_of
-from harness.resilience import cluster_of, wait_until_idle
+from harness.idempotency.keyed import KeyedSubject, StoreKind, fresh_key, posted, state_of
 from harness.sidecar import wait_until
+from harness.traffic.resilience import cluster_of, wait_until_idle
 
 PATIENT = {"limits": {"hold": "50s"}}
 

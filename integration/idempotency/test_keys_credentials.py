@@ -3,10 +3,10 @@ import contextlib
 
 import pytest
 
-from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, key_fields, post,
-                           posted, problem_of, waiting)
-from harness.resilience import Gate, Turns, closes, endpoints, heads, status
+from harness.idempotency.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, key_fields,
+                                       post, posted, problem_of, waiting)
 from harness.sidecar import wait_until
+from harness.traffic.resilience import Gate, Turns, closes, endpoints, heads, status
 
 OLD, NEW = [("Authorization", "Bearer old")], [("Authorization", "Bearer new")]
 BOOKS = status(201, b"secret", [(b"X-Secret", b"1")])

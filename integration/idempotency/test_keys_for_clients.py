@@ -1,9 +1,10 @@
 """What browsers and SDKs need from a refusal or a replay: CORS fields, `cookies`, and X-Should-Retry."""
 import pytest
 
-from harness.keyed import KeyedSubject, StoreKind, assert_replay, fresh_key, post, posted, problem_of
-from harness.resilience import Gate, closes, endpoints, status
+from harness.idempotency.keyed import (KeyedSubject, StoreKind, assert_replay, fresh_key, post, posted,
+                                       problem_of)
 from harness.sidecar import wait_until
+from harness.traffic.resilience import Gate, closes, endpoints, status
 
 PAGE = b"https://shop.example"
 ORIGIN = [("Origin", PAGE.decode())]

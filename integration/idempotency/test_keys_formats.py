@@ -6,9 +6,9 @@ import base64
 
 import pytest
 
-from harness.keyed import StoreKind, keyed_body, post, problem_of, store_page
-from harness.resilience import endpoints, heads, status
+from harness.idempotency.keyed import StoreKind, keyed_body, post, problem_of, store_page
 from harness.sidecar import Sidecar, listener, run, wait_until
+from harness.traffic.resilience import endpoints, heads, status
 
 # The segment has two records and a torn third one, which a log of this format would lose.
 SEGMENT = base64.b64decode(

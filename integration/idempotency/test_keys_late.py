@@ -10,14 +10,14 @@ import pytest
 
 from harness import accepts, free_port
 from harness.clock import DEADLINE
-from harness.collector import Collector
-from harness.http2_upstream import REFUSED_STREAM, Http2Upstream
-from harness.keyed import (StoreKind, fresh_key, keyed_body, post, post_bytes, posted, problem_of,
-                           sidecar_with, state_of, waiting)
-from harness.pause import Pause, wait_until_held
-from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, echo, endpoint_of, endpoints, heads,
-                                line_of, ports, resets, silent, status, wait_until_idle)
+from harness.idempotency.keyed import (StoreKind, fresh_key, keyed_body, post, post_bytes, posted, problem_of,
+                                       sidecar_with, state_of, waiting)
+from harness.monitoring.collector import Collector
+from harness.protocols.http2_upstream import REFUSED_STREAM, Http2Upstream
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.traffic.pause import Pause, wait_until_held
+from harness.traffic.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, echo, endpoint_of, endpoints,
+                                        heads, line_of, ports, resets, silent, status, wait_until_idle)
 from harness.wire import RawClient, Truncated
 
 STORE = '[store.keys]\nkind = "memory"\n'

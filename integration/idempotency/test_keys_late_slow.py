@@ -4,10 +4,11 @@ import signal
 import pytest
 
 from harness import clock
-from harness.keyed import StoreKind, fresh_key, keyed_body, post, problem_of, sidecar_with, state_of
-from harness.ledger_group import Group, Ledger
-from harness.resilience import Gate, endpoints, heads, status, wait_until_idle
+from harness.idempotency.keyed import (StoreKind, fresh_key, keyed_body, post, problem_of, sidecar_with,
+                                       state_of)
+from harness.leadership.ledger_group import Group, Ledger
 from harness.sidecar import wait_until
+from harness.traffic.resilience import Gate, endpoints, heads, status, wait_until_idle
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 

@@ -5,10 +5,10 @@ import signal
 import pytest
 
 from harness import toml_table
-from harness.keyed import (ALL_KINDS, SHARED, StoreKind, assert_replay, fresh_key, key_fields, keyed_route,
-                           post, problem_of, store_page)
-from harness.resilience import echo, endpoints, heads
+from harness.idempotency.keyed import (ALL_KINDS, SHARED, StoreKind, assert_replay, fresh_key, key_fields,
+                                       keyed_route, post, problem_of, store_page)
 from harness.sidecar import Sidecar, cluster, route, run, wait_until
+from harness.traffic.resilience import echo, endpoints, heads
 
 
 def keyed(name="all", match=None, **keys):

@@ -5,10 +5,10 @@ import contextlib
 import pytest
 
 from harness.clock import DEADLINE
-from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, post, posted, problem_of,
-                           state_of, waiting)
-from harness.resilience import GENEROUS_RETRY, Gate, Turns, endpoints, heads, resets, status
+from harness.idempotency.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, post, posted,
+                                       problem_of, state_of, waiting)
 from harness.sidecar import route, wait_until
+from harness.traffic.resilience import GENEROUS_RETRY, Gate, Turns, endpoints, heads, resets, status
 
 LATER = [(b"Retry-After", b"0")]
 BOOKS = status(201, b"booked")

@@ -2,9 +2,9 @@
 import pytest
 
 from harness import toml_table
-from harness.coordination import KINDS
-from harness.keyed import StoreKind, assert_replay, post, problem_of, wait_for_store, warm_up_body
-from harness.ledger_group import SECRET
+from harness.control.coordination import KINDS
+from harness.idempotency.keyed import StoreKind, assert_replay, post, problem_of, wait_for_store, warm_up_body
+from harness.leadership.ledger_group import SECRET
 from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.upstream import ScriptedUpstream
 

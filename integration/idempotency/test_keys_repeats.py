@@ -5,11 +5,12 @@ import socket
 
 import pytest
 
-from harness.keyed import fresh_key, post, post_bytes, posted, problem_of, waiting
-from harness.ledger_group import Group, Ledger
-from harness.resilience import GENEROUS_RETRY, Gate, Subject, Turns, endpoints, heads, ports, resets, status
+from harness.idempotency.keyed import fresh_key, post, post_bytes, posted, problem_of, waiting
+from harness.leadership.ledger_group import Group, Ledger
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
-from harness.uploads import MIB
+from harness.traffic.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, endpoints, heads, ports, resets,
+                                        status)
+from harness.traffic.uploads import MIB
 from harness.wire import RawClient
 
 STORE = '[store.keys]\nkind = "memory"\n'

@@ -6,10 +6,10 @@ import json
 import pytest
 
 from harness import clock
-from harness.keyed import (ALL_KINDS, StoreKind, forget, fresh_key, keyed_body, keys_command, listed, post,
-                           post_bytes, sidecar_with)
-from harness.resilience import Turns, closes, endpoints, status
+from harness.idempotency.keyed import (ALL_KINDS, StoreKind, forget, fresh_key, keyed_body, keys_command,
+                                       listed, post, post_bytes, sidecar_with)
 from harness.sidecar import wait_until
+from harness.traffic.resilience import Turns, closes, endpoints, status
 from harness.wire import RawClient
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]

@@ -8,13 +8,13 @@ import pytest
 
 from harness import clock, free_port
 from harness.clock import DEADLINE
-from harness.grpc_calls import Hangs
-from harness.grpc_peers import GrpcServer, begin, channel, result
-from harness.keyed import (ALL_KINDS, KeyedSubject, StoreKind, fresh_key, keyed_body, post, post_bytes,
-                           posted, problem_of, sidecar_with, state_of, waiting)
-from harness.resilience import Turns, endpoints, heads, status, wait_until_idle
+from harness.idempotency.keyed import (ALL_KINDS, KeyedSubject, StoreKind, fresh_key, keyed_body, post,
+                                       post_bytes, posted, problem_of, sidecar_with, state_of, waiting)
+from harness.protocols.grpc_calls import Hangs
+from harness.protocols.grpc_peers import GrpcServer, begin, channel, result
 from harness.sidecar import wait_until
-from harness.uploads import MIB, head_of
+from harness.traffic.resilience import Turns, endpoints, heads, status, wait_until_idle
+from harness.traffic.uploads import MIB, head_of
 from harness.wire import RawClient, Truncated, chunked
 
 LIMIT = 4096

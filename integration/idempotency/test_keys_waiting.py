@@ -6,11 +6,11 @@ import socket
 import pytest
 
 from harness import clock, free_port
-from harness.exposition import scrape
-from harness.keyed import (SHARED, StoreKind, assert_replay, fresh_key, keyed_route, post, post_bytes, posted,
-                           problem_of, sidecar_with, state_of, waiting)
-from harness.resilience import Gate, Turns, echo, endpoints, status
+from harness.idempotency.keyed import (SHARED, StoreKind, assert_replay, fresh_key, keyed_route, post,
+                                       post_bytes, posted, problem_of, sidecar_with, state_of, waiting)
+from harness.monitoring.exposition import scrape
 from harness.sidecar import cluster, wait_until
+from harness.traffic.resilience import Gate, Turns, echo, endpoints, status
 
 JSON = [("Content-Type", "application/json")]
 ONE_CONNECTION = {"max_connections": 1}

@@ -6,15 +6,16 @@ import subprocess
 
 import pytest
 
-from harness import clock, faulty_disk
-from harness.exposition import severities
-from harness.keyed import (ALL_KINDS, SHARED, StoreKind, assert_replay, key_path, keyed_body, post, posted,
-                           problem_of, sidecar_with, store_page)
-from harness.postgres import Postgres
-from harness.postgres_store import SESSIONS, rows_of, sidecar_on
-from harness.redis_servers import Server, sidecar_for
-from harness.resilience import Gate, echo, endpoints, heads
+from harness import clock
+from harness.faults import faulty_disk
+from harness.idempotency.keyed import (ALL_KINDS, SHARED, StoreKind, assert_replay, key_path, keyed_body,
+                                       post, posted, problem_of, sidecar_with, store_page)
+from harness.idempotency.postgres import Postgres
+from harness.idempotency.postgres_store import SESSIONS, rows_of, sidecar_on
+from harness.idempotency.redis_servers import Server, sidecar_for
+from harness.monitoring.exposition import severities
 from harness.sidecar import wait_until
+from harness.traffic.resilience import Gate, echo, endpoints, heads
 
 RECIPE = pathlib.Path(__file__).parents[2] / "docs/recipes/idempotency-keys.md"
 

@@ -6,9 +6,10 @@ import tomllib
 
 import pytest
 
-from harness import clock, ledger_group
-from harness.exposition import scrape
-from harness.keyed import post, post_bytes
+from harness import clock
+from harness.idempotency.keyed import post, post_bytes
+from harness.leadership import ledger_group
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 from harness.wire import RawClient, chunked
 

@@ -5,11 +5,11 @@ import subprocess
 import pytest
 
 from harness.clock import DEADLINE
-from harness.key_schema import Key
-from harness.postgres import BIN, MISSING, SCHEMA, Postgres, query
-from harness.postgres_store import assert_refuses, assert_works, sidecar_on
+from harness.idempotency.key_schema import Key
+from harness.idempotency.postgres import BIN, MISSING, SCHEMA, Postgres, query
+from harness.idempotency.postgres_store import assert_refuses, assert_works, sidecar_on
+from harness.leadership.replicas import alert
 from harness.recipe_text import Section
-from harness.replicas import alert
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)

@@ -9,9 +9,9 @@ import psycopg2
 import pytest
 
 from harness.clock import DEADLINE
-from harness.key_schema import (ATTEMPT, ISOLATIONS, LEASE, SECOND, WINDOW, Key, assert_one_booking_each,
-                                count_unknown, listed)
-from harness.postgres import MISSING, SCHEMA, Postgres, query
+from harness.idempotency.key_schema import (ATTEMPT, ISOLATIONS, LEASE, SECOND, WINDOW, Key,
+                                            assert_one_booking_each, count_unknown, listed)
+from harness.idempotency.postgres import MISSING, SCHEMA, Postgres, query
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]

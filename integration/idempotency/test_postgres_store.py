@@ -11,11 +11,12 @@ import threading
 import pytest
 
 from harness.clock import DEADLINE
-from harness.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
-from harness.postgres import MISSING, PASSWORD, SCHEMA, PgBouncer, Postgres, query
-from harness.postgres_store import SESSIONS, assert_refuses, assert_works, post_all, rows_of, sidecar_on
-from harness.resilience import Gate, echo, resets
+from harness.idempotency.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
+from harness.idempotency.postgres import MISSING, PASSWORD, SCHEMA, PgBouncer, Postgres, query
+from harness.idempotency.postgres_store import (SESSIONS, assert_refuses, assert_works, post_all, rows_of,
+                                                sidecar_on)
 from harness.sidecar import wait_until
+from harness.traffic.resilience import Gate, echo, resets
 
 SET_VERSION = "CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE sql AS 'SELECT %s'"
 NOTE_COMMIT_LEVEL = "INSERT INTO outrider.seen VALUES (TG_OP, current_setting('synchronous_commit'))"

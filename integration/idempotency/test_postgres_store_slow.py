@@ -9,13 +9,13 @@ import subprocess
 
 import pytest
 
-from harness import pki
 from harness.clock import DEADLINE
-from harness.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
-from harness.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query, standby_of
-from harness.postgres_store import SESSIONS, assert_refuses, assert_works, rows_of, sidecar_on
-from harness.resilience import Gate
+from harness.idempotency.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
+from harness.idempotency.postgres import MISSING, PASSWORD, PgBouncer, Postgres, query, standby_of
+from harness.idempotency.postgres_store import SESSIONS, assert_refuses, assert_works, rows_of, sidecar_on
+from harness.protocols import pki
 from harness.sidecar import namespace_or_skip, wait_until
+from harness.traffic.resilience import Gate
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
 

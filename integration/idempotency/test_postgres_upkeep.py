@@ -5,10 +5,10 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.key_schema import LEASE, WINDOW, Key, count_unknown, keep_up, listed
-from harness.keyed import listed as listed_by_command
-from harness.postgres import MISSING, Postgres, query
-from harness.postgres_store import sidecar_on
+from harness.idempotency.key_schema import LEASE, WINDOW, Key, count_unknown, keep_up, listed
+from harness.idempotency.keyed import listed as listed_by_command
+from harness.idempotency.postgres import MISSING, Postgres, query
+from harness.idempotency.postgres_store import sidecar_on
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]

@@ -10,8 +10,8 @@ import pytest
 
 from harness import Haproxy, node_environment
 from harness.clock import DEADLINE
-from harness.keyed import StoreKind, keyed_body, sidecar_with
-from harness.postgres import MISSING, Postgres
+from harness.idempotency.keyed import StoreKind, keyed_body, sidecar_with
+from harness.idempotency.postgres import MISSING, Postgres
 from harness.sidecar import wait_until
 from harness.upstream import ScriptedUpstream
 

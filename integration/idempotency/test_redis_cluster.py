@@ -9,11 +9,12 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.keyed import assert_replay, keyed_body, keys_command, listed, look, post, problem_of, store_page
-from harness.pki import ROOT
-from harness.redis_servers import Cluster, Payers, bookings, pay, sidecar_for, slot_of, tag_of
-from harness.resilience import closes, endpoints, heads, status
+from harness.idempotency.keyed import (assert_replay, keyed_body, keys_command, listed, look, post,
+                                       problem_of, store_page)
+from harness.idempotency.redis_servers import Cluster, Payers, bookings, pay, sidecar_for, slot_of, tag_of
+from harness.protocols.pki import ROOT
 from harness.sidecar import Sidecar, app, route, wait_until
+from harness.traffic.resilience import closes, endpoints, heads, status
 
 RECIPE = pathlib.Path(__file__).parents[2] / "docs/recipes/idempotency-redis.md"
 KEYS = [f"order-{number}" for number in range(30)]

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from harness.redis_servers import Cluster, Payers, cluster_failovers, sentinel_failovers
+from harness.idempotency.redis_servers import Cluster, Payers, cluster_failovers, sentinel_failovers
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 RECIPE = pathlib.Path(__file__).parents[2] / "docs/recipes/idempotency-redis.md"

@@ -6,12 +6,12 @@ import signal
 
 import pytest
 
-from harness import faulty_clock
-from harness.keyed import AGE_ENTRIES, assert_replay, keys_command, listed, problem_of, store_page
-from harness.pki import ROOT, STRANGER, TlsUpstream
-from harness.redis_servers import Server, bookings, pay, sidecar_for
-from harness.resilience import closes, endpoints, heads
+from harness.faults import faulty_clock
+from harness.idempotency.keyed import AGE_ENTRIES, assert_replay, keys_command, listed, problem_of, store_page
+from harness.idempotency.redis_servers import Server, bookings, pay, sidecar_for
+from harness.protocols.pki import ROOT, STRANGER, TlsUpstream
 from harness.sidecar import app, wait_until
+from harness.traffic.resilience import closes, endpoints, heads
 
 BY_NAME = ROOT.issue("localhost")
 BY_ADDRESS = ROOT.issue("127.0.0.1")

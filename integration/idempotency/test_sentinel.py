@@ -1,7 +1,7 @@
 """Every worker of a sidecar follows a planned fail-over of Redis Sentinel."""
 import pytest
 
-from harness.redis_servers import Server, accepted, installed, pay, sidecar_for
+from harness.idempotency.redis_servers import Server, accepted, installed, pay, sidecar_for
 from harness.sidecar import app, wait_until
 
 pytestmark = pytest.mark.skipif(not installed("redis-server"), reason="redis-server is not installed")

@@ -8,11 +8,11 @@ import threading
 import pytest
 
 from harness.clock import DEADLINE
-from harness.grpc_peers import GrpcServer, call
-from harness.keyed import Redis, fresh_key, post, problem_of, store_page
-from harness.resilience import resets
+from harness.idempotency.keyed import Redis, fresh_key, post, problem_of, store_page
+from harness.idempotency.two_services import CALLED, CALLER, Link, called_sidecar, calling_sidecar
+from harness.protocols.grpc_peers import GrpcServer, call
 from harness.sidecar import PROGRAM, wait_until
-from harness.two_services import CALLED, CALLER, Link, called_sidecar, calling_sidecar
+from harness.traffic.resilience import resets
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.slow

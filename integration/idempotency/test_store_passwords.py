@@ -4,10 +4,10 @@ import os
 import pytest
 
 from harness.clock import DEADLINE
-from harness.keyed import fresh_key, post
-from harness.postgres import MISSING, PASSWORD, Postgres
-from harness.postgres_store import SESSIONS, assert_works, sidecar_on
-from harness.redis_servers import Server
+from harness.idempotency.keyed import fresh_key, post
+from harness.idempotency.postgres import MISSING, PASSWORD, Postgres
+from harness.idempotency.postgres_store import SESSIONS, assert_works, sidecar_on
+from harness.idempotency.redis_servers import Server
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)

@@ -2,9 +2,9 @@
 import pytest
 
 from harness import clock, free_port, toml_table
-from harness.keyed import keyed_body, post
-from harness.postgres import MISSING, PASSWORD, Postgres
-from harness.redis_servers import Server
+from harness.idempotency.keyed import keyed_body, post
+from harness.idempotency.postgres import MISSING, PASSWORD, Postgres
+from harness.idempotency.redis_servers import Server
 from harness.sidecar import Sidecar, app, wait_until
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)

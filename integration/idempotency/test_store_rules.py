@@ -12,12 +12,12 @@ import urllib.parse
 import pytest
 
 from harness import free_port
-from harness.exposition import scrape
-from harness.keyed import (ALL_KINDS, SHARED, KeyedSubject, StoreKind, assert_replay, digest_of, forget,
-                           fresh_key, keyed_body, keyed_route, keys_command, listed, look, post, posted,
-                           problem_of, sidecar_with, state_of, store_page, waiting)
-from harness.resilience import Gate, Turns, closes, endpoints, heads, status
+from harness.idempotency.keyed import (ALL_KINDS, SHARED, KeyedSubject, StoreKind, assert_replay, digest_of,
+                                       forget, fresh_key, keyed_body, keyed_route, keys_command, listed, look,
+                                       post, posted, problem_of, sidecar_with, state_of, store_page, waiting)
+from harness.monitoring.exposition import scrape
 from harness.sidecar import run, wait_until
+from harness.traffic.resilience import Gate, Turns, closes, endpoints, heads, status
 
 TIMEOUT = 30
 ATTEMPT = TIMEOUT + 60

@@ -13,7 +13,7 @@ import urllib.parse
 import pytest
 
 from harness import node_environment, toml_table
-from harness.keyed import URN, Redis, keyed_body, wait_for_store, warm_up_body
+from harness.idempotency.keyed import URN, Redis, keyed_body, wait_for_store, warm_up_body
 from harness.sidecar import Sidecar
 from harness.upstream import ScriptedUpstream
 

@@ -8,9 +8,9 @@ import sys
 import pytest
 
 from harness import Process, accepts, clock, free_port
-from harness.audit import SERVED_WITHIN, Outage, audit
-from harness.keyed import post, post_bytes
-from harness.payers import Payers
+from harness.idempotency.keyed import post, post_bytes
+from harness.payments.audit import SERVED_WITHIN, Outage, audit
+from harness.payments.payers import Payers
 from harness.recipe_text import Section
 from harness.sidecar import Sidecar, wait_until
 from harness.upstream import ScriptedUpstream

@@ -5,12 +5,12 @@ import json
 
 import pytest
 
-from harness.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, keyed_body, post,
-                           post_bytes, posted, problem_of, sidecar_with, waiting)
-from harness.ledger_group import Group
-from harness.resilience import GENEROUS_RETRY, Gate, Turns, echo, endpoints, heads, resets, status
-from harness.resources import memory_limit
+from harness.idempotency.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, keyed_body,
+                                       post, post_bytes, posted, problem_of, sidecar_with, waiting)
+from harness.leadership.ledger_group import Group
 from harness.sidecar import wait_until
+from harness.traffic.resilience import GENEROUS_RETRY, Gate, Turns, echo, endpoints, heads, resets, status
+from harness.traffic.resources import memory_limit
 from harness.wire import RawClient
 
 IN_BODY = {"key": ["json:/id"]}

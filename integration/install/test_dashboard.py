@@ -14,10 +14,11 @@ import uuid
 
 import pytest
 
-from harness import Process, clock, free_port, pki, toml_table
+from harness import Process, clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.coordination import OutriderCluster
-from harness.service import Service
+from harness.control.coordination import OutriderCluster
+from harness.control.service import Service
+from harness.protocols import pki
 from harness.sidecar import app, cluster, listener, route, wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]

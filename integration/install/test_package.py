@@ -9,10 +9,10 @@ import urllib.request
 import pytest
 
 from harness import Process, accepts, free_port
-from harness.keyed import assert_replay, fresh_key, post_bytes
-from harness.postgres import Postgres
-from harness.resilience import echo, endpoints
+from harness.idempotency.keyed import assert_replay, fresh_key, post_bytes
+from harness.idempotency.postgres import Postgres
 from harness.sidecar import run, wait_until
+from harness.traffic.resilience import echo, endpoints
 
 pytestmark = [pytest.mark.image, pytest.mark.nightly, pytest.mark.realtime]
 

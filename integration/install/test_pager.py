@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from harness.alert_rules import check_scrapes, series_name
 from harness.built import SOURCE
+from harness.monitoring.alert_rules import check_scrapes, series_name
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("promtool")]
 

@@ -2,10 +2,10 @@
 import pytest
 
 from harness import clock, free_port, toml_table
-from harness.alert_rules import check_scrapes, series_name
-from harness.exposition import scrape, severities
-from harness.keyed import keyed_body, post
-from harness.postgres import Postgres
+from harness.idempotency.keyed import keyed_body, post
+from harness.idempotency.postgres import Postgres
+from harness.monitoring.alert_rules import check_scrapes, series_name
+from harness.monitoring.exposition import scrape, severities
 from harness.sidecar import Sidecar, app, cluster, listener, route, wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("promtool")]

@@ -4,8 +4,8 @@ import re
 import pytest
 import yaml
 
-from harness.alert_rules import RULES, check_rules
 from harness.built import SOURCE
+from harness.monitoring.alert_rules import RULES, check_rules
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("promtool")]
 

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT
-from harness.kubernetes_load import Load
+from harness.kubernetes.load import Load
 from harness.sidecar import cluster, listener, route, wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]

@@ -12,10 +12,10 @@ import uuid
 import pytest
 import yaml
 
+from harness.idempotency.postgres import Postgres
 from harness.kubernetes import POLL_INTERVAL, TIMEOUT, Cluster
-from harness.kubernetes_recipe import (BLOCK, DEPLOYMENT, IMAGE, NOT_RUN, PAGE, SCRIPTS, SECTIONS, Reader,
+from harness.kubernetes.recipe import (BLOCK, DEPLOYMENT, IMAGE, NOT_RUN, PAGE, SCRIPTS, SECTIONS, Reader,
                                        blocks, commands)
-from harness.postgres import Postgres
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]

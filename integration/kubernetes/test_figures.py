@@ -18,7 +18,7 @@ import yaml
 from harness import json_lines, node_environment
 from harness.built import PROGRAM
 from harness.kubernetes import POLL_INTERVAL, REPOSITORY, TIMEOUT, Cluster, with_choice_of_keys
-from harness.kubernetes_load import Load
+from harness.kubernetes.load import Load
 from harness.sidecar import run, wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]

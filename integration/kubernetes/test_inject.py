@@ -10,7 +10,7 @@ import yaml
 
 from harness import Nginx
 from harness.kubernetes import with_choice_of_keys
-from harness.kubernetes_load import Load
+from harness.kubernetes.load import Load
 from harness.sidecar import run
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]

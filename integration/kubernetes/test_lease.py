@@ -10,15 +10,15 @@ import types
 import pytest
 
 from harness import toml_table
-from harness.busy_group import BusyLedger
 from harness.clock import DEADLINE
-from harness.far_link import BreakableLink
-from harness.keyed import Redis
+from harness.faults.far_link import BreakableLink
+from harness.idempotency.keyed import Redis
 from harness.kubernetes import rule
-from harness.ledger_group import DEFAULT_CHECK, SECRET, Group, Ledger, Writers, post
-from harness.replicas import Replica
+from harness.leadership.busy_group import BusyLedger
+from harness.leadership.ledger_group import DEFAULT_CHECK, SECRET, Group, Ledger, Writers, post
+from harness.leadership.replicas import Replica
+from harness.leadership.wrapped import ColdGroup, Member, Wrapper
 from harness.sidecar import cluster, route, run, wait_until
-from harness.wrapped import ColdGroup, Member, Wrapper
 
 pytestmark = [pytest.mark.realtime, pytest.mark.needs("kube-apiserver")]
 

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
+from harness.control.quorum import Quorum
 from harness.kubernetes import TIMEOUT, ApiServer
-from harness.quorum import Quorum
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.needs("kube-apiserver")

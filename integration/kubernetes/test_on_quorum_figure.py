@@ -15,7 +15,7 @@ import time
 
 import pytest
 
-from harness.coordination import EtcdCluster, OutriderCluster
+from harness.control.coordination import EtcdCluster, OutriderCluster
 from harness.kubernetes import TIMEOUT, ApiServer
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]

@@ -2,7 +2,7 @@
 import pytest
 
 from harness.kubernetes import TIMEOUT
-from harness.kubernetes_recipe import IMAGE, SCRIPTS, Reader
+from harness.kubernetes.recipe import IMAGE, SCRIPTS, Reader
 from harness.recipe_text import Section
 from harness.sidecar import wait_until
 

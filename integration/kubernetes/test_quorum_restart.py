@@ -10,8 +10,8 @@ import yaml
 
 import pytest
 
-from harness.coordination import b64, put, under
-from harness.quorum import QUORUM_SECRET, token_field
+from harness.control.coordination import b64, put, under
+from harness.control.quorum import QUORUM_SECRET, token_field
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 

@@ -13,8 +13,8 @@ import yaml
 
 from harness.built import PROGRAM
 from harness.kubernetes import REPOSITORY, TIMEOUT, Cluster, Namespace, helm_directory
-from harness.kubernetes_load import Load
-from harness.pki import ROOT
+from harness.kubernetes.load import Load
+from harness.protocols.pki import ROOT
 from harness.recipe_text import Section
 from harness.sidecar import wait_until
 

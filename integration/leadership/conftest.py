@@ -3,8 +3,8 @@ import contextlib
 
 import pytest
 
-from harness.backends import MEMBERS
-from harness.reach import rule
+from harness.leadership.backends import MEMBERS
+from harness.leadership.reach import rule
 from harness.sidecar import namespace_or_skip
 
 

@@ -6,13 +6,13 @@ import sys
 import pytest
 
 from harness import clock, toml_table
-from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
-from harness.busy_group import BusyGroup, begin, digest
 from harness.clock import DEADLINE
-from harness.keyed import Redis, fresh_key, problem_of
-from harness.ledger_group import DEFAULT_CHECK, may_lead, post, settle
+from harness.idempotency.keyed import Redis, fresh_key, problem_of
+from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
+from harness.leadership.busy_group import BusyGroup, begin, digest
+from harness.leadership.ledger_group import DEFAULT_CHECK, may_lead, post, settle
+from harness.leadership.wrapped import ColdGroup
 from harness.sidecar import route, wait_until
-from harness.wrapped import ColdGroup
 
 pytestmark = pytest.mark.slow
 

@@ -3,9 +3,9 @@ import signal
 
 import pytest
 
-from harness.backends import ETCD, MEMBERS, OUTRIDER, on_backends
-from harness.faulty_clock import FaultyClock
-from harness.ledger_group import Group, Writers
+from harness.faults.faulty_clock import FaultyClock
+from harness.leadership.backends import ETCD, MEMBERS, OUTRIDER, on_backends
+from harness.leadership.ledger_group import Group, Writers
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.realtime

@@ -7,12 +7,12 @@ import sys
 import pytest
 
 from harness import clock, free_port
-from harness.faulty_clock import FaultyClock
-from harness.keyed import StoreKind, assert_replay, fresh_key, keyed_body, post, sidecar_with
-from harness.quorum import Quorum, text
-from harness.quorum_torture import Node
-from harness.resilience import Turns, echo, endpoints, resets
+from harness.control.quorum import Quorum, text
+from harness.control.quorum_torture import Node
+from harness.faults.faulty_clock import FaultyClock
+from harness.idempotency.keyed import StoreKind, assert_replay, fresh_key, keyed_body, post, sidecar_with
 from harness.sidecar import wait_until
+from harness.traffic.resilience import Turns, echo, endpoints, resets
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
 

@@ -17,9 +17,9 @@ import pytest
 from harness import clock, free_port
 from harness.built import PROGRAM, program_for_any_user
 from harness.clock import DEADLINE
+from harness.leadership.wrapped import Wrapper, is_alive
 from harness.sidecar import run, wait_until
 from harness.upstream import ScriptedUpstream
-from harness.wrapped import Wrapper, is_alive
 
 # A shell, its child, and a daemon whose name looks like the rest of a line in /proc/PID/stat.
 FAMILY = f"""

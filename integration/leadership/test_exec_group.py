@@ -7,10 +7,10 @@ import sys
 import pytest
 
 from harness import accepts_unix
-from harness.backends import MEMBERS, OUTRIDER, on_backends
-from harness.notes import notes
+from harness.leadership.backends import MEMBERS, OUTRIDER, on_backends
+from harness.leadership.notes import notes
+from harness.leadership.wrapped import ColdGroup, Wrapper
 from harness.sidecar import run, wait_until
-from harness.wrapped import ColdGroup, Wrapper
 
 pytestmark = pytest.mark.slow
 

@@ -15,9 +15,9 @@ import threading
 import pytest
 
 from harness import clock, node_environment
+from harness.leadership.wrapped import ColdGroup
 from harness.sidecar import ask, wait_until
 from harness.wire import ProtocolError, Truncated
-from harness.wrapped import ColdGroup
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 

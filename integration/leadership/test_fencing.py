@@ -9,10 +9,10 @@ import signal
 
 import pytest
 
-from harness import postgres
-from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
 from harness.clock import DEADLINE
-from harness.ledger_group import SECRET, Group, Writers, post
+from harness.idempotency import postgres
+from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
+from harness.leadership.ledger_group import SECRET, Group, Writers, post
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.slow

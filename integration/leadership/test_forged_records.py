@@ -3,9 +3,9 @@ import json
 
 import pytest
 
-from harness.backends import ETCD, OUTRIDER, on_backends
-from harness.coordination import key, plain
-from harness.ledger_group import Group, may_lead, post, settle, shares
+from harness.control.coordination import key, plain
+from harness.leadership.backends import ETCD, OUTRIDER, on_backends
+from harness.leadership.ledger_group import Group, may_lead, post, settle, shares
 from harness.sidecar import app, wait_until
 
 pytestmark = [pytest.mark.slow, on_backends(ETCD, OUTRIDER)]

@@ -6,11 +6,11 @@ import signal
 import pytest
 
 from harness import clock
-from harness.busy_group import BusyGroup, begin, digest
 from harness.clock import DEADLINE
-from harness.keyed import Redis, fresh_key
-from harness.ledger_group import post
-from harness.pki import LEDGER, TlsClient, tls_section
+from harness.idempotency.keyed import Redis, fresh_key
+from harness.leadership.busy_group import BusyGroup, begin, digest
+from harness.leadership.ledger_group import post
+from harness.protocols.pki import LEDGER, TlsClient, tls_section
 from harness.sidecar import ask, request_bytes, route, wait_until
 from harness.wire import RawClient, Truncated
 

@@ -12,10 +12,10 @@ import threading
 import pytest
 
 from harness import clock
-from harness.backends import MEMBERS, OUTRIDER, on_backends
-from harness.busy_group import BusyGroup, begin, digest
 from harness.clock import DEADLINE
-from harness.keyed import Redis, fresh_key
+from harness.idempotency.keyed import Redis, fresh_key
+from harness.leadership.backends import MEMBERS, OUTRIDER, on_backends
+from harness.leadership.busy_group import BusyGroup, begin, digest
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]

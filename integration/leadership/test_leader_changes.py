@@ -4,9 +4,9 @@ import signal
 import pytest
 
 from harness import clock
-from harness.backends import ETCD, MEMBERS, OUTRIDER, on_backends
 from harness.clock import DEADLINE
-from harness.ledger_group import LEASE, Group, Writers, post
+from harness.leadership.backends import ETCD, MEMBERS, OUTRIDER, on_backends
+from harness.leadership.ledger_group import LEASE, Group, Writers, post
 from harness.sidecar import wait_until
 from harness.wire import RawClient
 

@@ -5,14 +5,14 @@ import sys
 import pytest
 
 from harness import clock, toml_table
-from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
 from harness.clock import DEADLINE
-from harness.far_link import BreakableLink
-from harness.keyed import Redis, fresh_key
-from harness.ledger_group import Group, led_by, post, settle, shares, token_of
-from harness.postgres import Postgres
+from harness.faults.far_link import BreakableLink
+from harness.idempotency.keyed import Redis, fresh_key
+from harness.idempotency.postgres import Postgres
+from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
+from harness.leadership.ledger_group import Group, led_by, post, settle, shares, token_of
+from harness.leadership.wrapped import ColdGroup
 from harness.sidecar import route, wait_until
-from harness.wrapped import ColdGroup
 
 pytestmark = pytest.mark.slow
 

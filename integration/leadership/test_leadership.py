@@ -8,7 +8,7 @@ import pytest
 
 from harness import accepts, clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.ledger_group import SECRET, Group, Writers, post
+from harness.leadership.ledger_group import SECRET, Group, Writers, post
 from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, request_bytes, route, wait_until
 from harness.wire import RawClient
 

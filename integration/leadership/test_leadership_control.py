@@ -5,9 +5,9 @@ import signal
 import pytest
 
 from harness import clock
-from harness.backends import ETCD, OUTRIDER, on_backends
-from harness.coordination import key
-from harness.ledger_group import Group, post
+from harness.control.coordination import key
+from harness.leadership.backends import ETCD, OUTRIDER, on_backends
+from harness.leadership.ledger_group import Group, post
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.slow, on_backends(ETCD, OUTRIDER)]

@@ -7,8 +7,8 @@ import threading
 
 import pytest
 
-from harness.backends import ETCD, OUTRIDER, on_backends
-from harness.ledger_group import Group, Writers
+from harness.leadership.backends import ETCD, OUTRIDER, on_backends
+from harness.leadership.ledger_group import Group, Writers
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, on_backends(ETCD, OUTRIDER)]

@@ -6,9 +6,9 @@ import signal
 import pytest
 
 from harness import clock, free_port, toml_table
-from harness.backends import ETCD, OUTRIDER, on_backends
-from harness.busy_group import BusyGroup, begin, digest
-from harness.ledger_group import SECRET, Group, Writers, led_by, post, shares
+from harness.leadership.backends import ETCD, OUTRIDER, on_backends
+from harness.leadership.busy_group import BusyGroup, begin, digest
+from harness.leadership.ledger_group import SECRET, Group, Writers, led_by, post, shares
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient
 

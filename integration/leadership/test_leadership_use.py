@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from harness import accepts, free_port
-from harness.ledger_group import Group, ctl, post, settle
+from harness.leadership.ledger_group import Group, ctl, post, settle
 from harness.sidecar import wait_until
 
 PAGE = pathlib.Path(__file__).parents[2] / "docs/recipes/fencing.md"

@@ -6,8 +6,8 @@ import signal
 import pytest
 
 from harness import SEED, clock
-from harness.backends import ETCD, MEMBERS, OUTRIDER, on_backends
-from harness.ledger_group import LEASE, Group, Writers
+from harness.leadership.backends import ETCD, MEMBERS, OUTRIDER, on_backends
+from harness.leadership.ledger_group import LEASE, Group, Writers
 from harness.sidecar import wait_until
 
 # `scripts/soak leader` takes more steps.

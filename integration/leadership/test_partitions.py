@@ -3,8 +3,8 @@ python3 -m soak.quorum_view --faults partition."""
 import pytest
 
 from harness import clock
-from harness.quorum import Refused
-from harness.quorum_torture import RelayedQuorum
+from harness.control.quorum import Refused
+from harness.control.quorum_torture import RelayedQuorum
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.realtime

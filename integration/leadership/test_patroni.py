@@ -14,7 +14,7 @@ import pytest
 
 from harness import Process, free_port
 from harness.clock import DEADLINE
-from harness.quorum import QUORUM_SECRET, Quorum
+from harness.control.quorum import QUORUM_SECRET, Quorum
 from harness.sidecar import wait_until
 
 FAILOVER = 60.0  # Patroni's lease lasts for 20 s: less is not allowed

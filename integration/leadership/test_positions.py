@@ -7,9 +7,9 @@ import signal
 import pytest
 
 from harness import clock
-from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
-from harness.ledger_group import Writers, ctl, post, settle
-from harness.replicas import alert, fall_back, replicated, write_without
+from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
+from harness.leadership.ledger_group import Writers, ctl, post, settle
+from harness.leadership.replicas import alert, fall_back, replicated, write_without
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.slow, on_backends(MEMBERS, OUTRIDER_NODE)]

@@ -4,11 +4,11 @@ import concurrent.futures
 import pytest
 
 from harness import clock
-from harness.backends import OUTRIDER_NODE, on_backends
 from harness.clock import DEADLINE
-from harness.coordination import key
-from harness.ledger_group import Writers, ctl, post, settle
-from harness.replicas import alert, fall_back, replicated, write_without
+from harness.control.coordination import key
+from harness.leadership.backends import OUTRIDER_NODE, on_backends
+from harness.leadership.ledger_group import Writers, ctl, post, settle
+from harness.leadership.replicas import alert, fall_back, replicated, write_without
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.slow

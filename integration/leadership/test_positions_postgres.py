@@ -9,9 +9,9 @@ import os
 import psycopg2
 import pytest
 
-from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
-from harness.ledger_group import Group, Ledger, Writers, ctl, post, settle
-from harness.postgres import MISSING, Postgres, standby_of
+from harness.idempotency.postgres import MISSING, Postgres, standby_of
+from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
+from harness.leadership.ledger_group import Group, Ledger, Writers, ctl, post, settle
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]

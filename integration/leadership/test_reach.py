@@ -5,10 +5,10 @@ import http.client
 import pytest
 
 from harness import clock, free_port
-from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
 from harness.clock import DEADLINE
-from harness.ledger_group import Group, post
-from harness.reach import LEASE, blocked, listener_of
+from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
+from harness.leadership.ledger_group import Group, post
+from harness.leadership.reach import LEASE, blocked, listener_of
 from harness.sidecar import Sidecar, wait_until
 
 pytestmark = pytest.mark.slow

@@ -1,13 +1,13 @@
 """An unreachable leader in a group with positions, with cold standbys, and with TLS."""
 import pytest
 
-from harness.ledger_group import Group, post, settle
-from harness.notes import notes
-from harness.pki import LEDGER, WEB, get_as, tls_section
-from harness.reach import LEASE, blocked, listener_of
-from harness.replicas import replicated, write_without
+from harness.leadership.ledger_group import Group, post, settle
+from harness.leadership.notes import notes
+from harness.leadership.reach import LEASE, blocked, listener_of
+from harness.leadership.replicas import replicated, write_without
+from harness.leadership.wrapped import ColdGroup
+from harness.protocols.pki import LEDGER, WEB, get_as, tls_section
 from harness.sidecar import wait_until
-from harness.wrapped import ColdGroup
 
 pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.usefixtures("network")]
 

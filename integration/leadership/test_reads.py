@@ -11,9 +11,9 @@ import threading
 import pytest
 
 from harness import SEED, clock
-from harness.backends import ETCD, MEMBERS, OUTRIDER, on_backends
-from harness.ledger_group import LEASE, Group
-from harness.shared_ledger import SharedLedger, by_itself, followers
+from harness.leadership.backends import ETCD, MEMBERS, OUTRIDER, on_backends
+from harness.leadership.ledger_group import LEASE, Group
+from harness.leadership.shared_ledger import SharedLedger, by_itself, followers
 from harness.sidecar import wait_until
 from harness.wire import ProtocolError, Truncated
 

@@ -5,8 +5,8 @@ import types
 import pytest
 
 from harness import clock
-from harness.backends import OUTRIDER_NODE, on_backends
-from harness.ledger_group import Group, Ledger, post
+from harness.leadership.backends import OUTRIDER_NODE, on_backends
+from harness.leadership.ledger_group import Group, Ledger, post
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
 pytestmark = [pytest.mark.slow, on_backends(OUTRIDER_NODE)]

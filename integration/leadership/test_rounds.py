@@ -1,9 +1,9 @@
 """Elections with the shortest lease, and with slow disks. tests/sim/progress.h checks the time bounds."""
 import pytest
 
-from harness import faulty_disk
-from harness.backends import ETCD_NODE, MEMBERS, OUTRIDER_NODE, on_backends
-from harness.ledger_group import Group, post, token_of
+from harness.faults import faulty_disk
+from harness.leadership.backends import ETCD_NODE, MEMBERS, OUTRIDER_NODE, on_backends
+from harness.leadership.ledger_group import Group, post, token_of
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]

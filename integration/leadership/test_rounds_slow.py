@@ -11,8 +11,8 @@ import statistics
 import pytest
 
 from harness import clock
-from harness.backends import ETCD_NODE, OUTRIDER_NODE, on_backends
-from harness.ledger_group import Group, post, token_of
+from harness.leadership.backends import ETCD_NODE, OUTRIDER_NODE, on_backends
+from harness.leadership.ledger_group import Group, post, token_of
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]

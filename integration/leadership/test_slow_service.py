@@ -4,12 +4,13 @@ import sys
 import pytest
 
 from harness import clock
-from harness.backends import MEMBERS, OUTRIDER_NODE, on_backends
-from harness.busy_group import BusyGroup
-from harness.ledger_group import DEFAULT_CHECK, Group, Writers, led_by, post, settle, shares, token_of
-from harness.replicas import Replica, alert, fall_back
+from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
+from harness.leadership.busy_group import BusyGroup
+from harness.leadership.ledger_group import (DEFAULT_CHECK, Group, Writers, led_by, post, settle, shares,
+                                             token_of)
+from harness.leadership.replicas import Replica, alert, fall_back
+from harness.leadership.wrapped import ColdGroup
 from harness.sidecar import wait_until
-from harness.wrapped import ColdGroup
 
 pytestmark = pytest.mark.slow
 

@@ -15,9 +15,9 @@ import threading
 import pytest
 
 from harness import clock, free_port, toml_table
-from harness.backends import MEMBERS, OUTRIDER, on_backends
-from harness.gossip_group import KEY
-from harness.ledger_group import LEASE, Group
+from harness.control.gossip_group import KEY
+from harness.leadership.backends import MEMBERS, OUTRIDER, on_backends
+from harness.leadership.ledger_group import LEASE, Group
 from harness.sidecar import ask, namespace_or_skip, run, wait_until
 from harness.wire import ProtocolError, RawClient, Truncated
 

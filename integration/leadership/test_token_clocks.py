@@ -5,9 +5,9 @@ import shutil
 import pytest
 
 from harness import clock
-from harness.coordination import OutriderCluster
-from harness.faulty_clock import FaultyClock
-from harness.ledger_group import Group, post
+from harness.control.coordination import OutriderCluster
+from harness.faults.faulty_clock import FaultyClock
+from harness.leadership.ledger_group import Group, post
 from harness.sidecar import Sidecar, wait_until
 
 pytestmark = pytest.mark.slow

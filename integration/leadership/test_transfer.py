@@ -5,9 +5,9 @@ import signal
 
 import pytest
 
-from harness.backends import ETCD, MEMBERS, OUTRIDER, on_backends
 from harness.clock import DEADLINE
-from harness.ledger_group import Group, SlowLedger, Writers, ctl, may_lead, post, settle
+from harness.leadership.backends import ETCD, MEMBERS, OUTRIDER, on_backends
+from harness.leadership.ledger_group import Group, SlowLedger, Writers, ctl, may_lead, post, settle
 from harness.sidecar import wait_until
 
 on_each_backend = on_backends(MEMBERS, ETCD.marked("slow"), OUTRIDER.marked("slow"))

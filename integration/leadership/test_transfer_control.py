@@ -2,9 +2,9 @@
 import pytest
 
 from harness import clock
-from harness.backends import ETCD, OUTRIDER, on_backends
-from harness.coordination import key
-from harness.ledger_group import Group, SlowLedger, Writers, led_by, settle, shares
+from harness.control.coordination import key
+from harness.leadership.backends import ETCD, OUTRIDER, on_backends
+from harness.leadership.ledger_group import Group, SlowLedger, Writers, led_by, settle, shares
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.slow, on_backends(ETCD, OUTRIDER)]

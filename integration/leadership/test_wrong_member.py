@@ -4,8 +4,8 @@ import hmac
 import pytest
 
 from harness import toml_table
-from harness.coordination import OutriderCluster
-from harness.ledger_group import Ledger
+from harness.control.coordination import OutriderCluster
+from harness.leadership.ledger_group import Ledger
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
 REFUSED = "with a wrong Outrider-Member"

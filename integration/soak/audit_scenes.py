@@ -1,4 +1,4 @@
-"""Runs the audit of payments (harness/audit.py) on combinations of features and faults.
+"""Runs the audit of payments (harness/payments/audit.py) on combinations of features and faults.
 
 Each feature meets each fault on threaded gunicorn, with the default `on_unknown`. Further scenes cover all
 other valid pairs of values. OUTRIDER_SEED chooses these scenes, and the clients' behaviour.
@@ -20,13 +20,14 @@ import signal
 import subprocess
 import sys
 
-from harness import SEED, audited_shop, clock, toml_table
-from harness.audit import SERVED_WITHIN, Cut, Fault, Outage, audit
-from harness.coordination import OutriderCluster
-from harness.keyed import Redis, keyed_route
-from harness.ledger_group import SECRET
-from harness.payers import Payers
-from harness.postgres import Postgres, query
+from harness import SEED, clock, toml_table
+from harness.control.coordination import OutriderCluster
+from harness.idempotency.keyed import Redis, keyed_route
+from harness.idempotency.postgres import Postgres, query
+from harness.leadership.ledger_group import SECRET
+from harness.payments import audited_shop
+from harness.payments.audit import SERVED_WITHIN, Cut, Fault, Outage, audit
+from harness.payments.payers import Payers
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
 OUTAGE_SECONDS = 45
@@ -169,7 +170,7 @@ class World(contextlib.ExitStack):
 
     @contextlib.contextmanager
     def all_shops(self, state):
-        """Creates one of the files that harness/audited_shop.py lists, for each shop."""
+        """Creates one of the files that harness/payments/audited_shop.py lists, for each shop."""
         markers = [replica.shop.directory / state for replica in self.replicas]
         for marker in markers:
             marker.touch()

@@ -5,7 +5,7 @@ to several sidecars, and resend completed requests. Meanwhile the sidecars, the 
 and SIGSTOP. The ledger does not deduplicate, and journals each transfer that takes effect.
 At the end, for each key:
 
-  * Rule 1 of harness/audit.py holds: the transfer took effect at most once, and a success is its own.
+  * Rule 1 of payments/audit.py holds: the transfer took effect at most once, and a success is its own.
   * All successful responses have the same status, application fields and body. At most one is not marked as a
     replay.
 
@@ -35,10 +35,11 @@ import tempfile
 import threading
 import time
 
-from harness import accepts, clock, free_port, keyed
-from harness.audit import Fault, Payment, Try, booking_violations, describe
+from harness import accepts, clock, free_port
 from harness.built import PROGRAM
-from harness.keyed import StoreKind, own_fields, post_bytes
+from harness.idempotency import keyed
+from harness.idempotency.keyed import StoreKind, own_fields, post_bytes
+from harness.payments.audit import Fault, Payment, Try, booking_violations, describe
 from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.wire import ProtocolError, RawClient
 

@@ -14,7 +14,7 @@ import threading
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.quorum import Quorum, Refused
+from harness.control.quorum import Quorum, Refused
 from harness.sidecar import wait_until
 
 

@@ -9,8 +9,9 @@ import subprocess
 import sys
 import threading
 
-from harness import RUNNING, clock, links, toml_table
-from harness.gossip_group import KEY, Member, OnMachine, agree, cut, running
+from harness import RUNNING, clock, toml_table
+from harness.control.gossip_group import KEY, Member, OnMachine, agree, cut, running
+from harness.faults import links
 from harness.sidecar import cluster, listener, route, wait_until
 
 

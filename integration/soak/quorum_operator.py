@@ -23,10 +23,10 @@ import threading
 
 from harness import clock, free_port
 from harness.clock import DEADLINE
-from harness.quorum import Refused, ctl_at, proposed_revision, text
-from harness.quorum_clients import History
-from harness.quorum_history import Call
-from harness.quorum_torture import Killer, World, names
+from harness.control.quorum import Refused, ctl_at, proposed_revision, text
+from harness.control.quorum_clients import History
+from harness.control.quorum_history import Call
+from harness.control.quorum_torture import Killer, World, names
 from harness.sidecar import wait_until
 
 STEPS = ("backup", "restore", "rescue", "move", "replace")

@@ -10,7 +10,8 @@ import collections
 import random
 import sys
 
-from harness import clock, links
+from harness import clock
+from harness.faults import links
 from soak import quorum_view
 
 TOTALS = ("nodes killed", "disks cut off", "calls", "acknowledged", "unknown", "streams")

@@ -46,13 +46,15 @@ import random
 import sys
 import threading
 
-from harness import clock, links
+from harness import clock
 from harness.clock import DEADLINE
-from harness.quorum import Refused
-from harness.quorum_clients import CALM, RANGE, Client, Compactor, History, Watcher, history_of, order_of
-from harness.quorum_history import FIRST_REVISION, Call, violations
-from harness.quorum_leases import PREFIX, Holder, check_leases
-from harness.quorum_torture import FAULTS, RATE_ERROR, Killer, World
+from harness.control.quorum import Refused
+from harness.control.quorum_clients import (CALM, RANGE, Client, Compactor, History, Watcher, history_of,
+                                            order_of)
+from harness.control.quorum_history import FIRST_REVISION, Call, violations
+from harness.control.quorum_leases import PREFIX, Holder, check_leases
+from harness.control.quorum_torture import FAULTS, RATE_ERROR, Killer, World
+from harness.faults import links
 from harness.sidecar import wait_until
 from soak import quorum_operator
 

@@ -28,7 +28,7 @@ import zlib
 
 from harness import clock, free_port, toml_table
 from harness.built import PROGRAM
-from harness.exposition import scrape
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, cluster, listener, request_bytes, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import ProtocolError, RawClient, TimedOut, Truncated

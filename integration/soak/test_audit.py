@@ -1,7 +1,7 @@
 """The audit finds each kind of violation, and a few of its scenes pass. `scripts/soak audit` runs all."""
 import pytest
 
-from harness.audit import Cut, Execution, Fault, Outage, Payment, Try, audit
+from harness.payments.audit import Cut, Execution, Fault, Outage, Payment, Try, audit
 from soak.audit_scenes import Scene, chosen_scenes, pairs_of, play, valid_scenes
 
 RECEIPT = {"id": 1}

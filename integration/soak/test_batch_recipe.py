@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-from harness import batch_recipe
-from harness.payers import Payers
-from harness.postgres import Postgres, query
+from harness.idempotency.postgres import Postgres, query
+from harness.payments import batch_recipe
+from harness.payments.payers import Payers
 from harness.sidecar import Sidecar, wait_until
 from soak.audit_scenes import RATE, Scene, World, play
 

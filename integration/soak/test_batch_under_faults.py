@@ -20,10 +20,10 @@ import pytest
 
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.http2_upstream import INTERNAL_ERROR, Http2Upstream
-from harness.pause import Pause
+from harness.monitoring.exposition import scrape
+from harness.protocols.http2_upstream import INTERNAL_ERROR, Http2Upstream
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.traffic.pause import Pause
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated, chunked
 

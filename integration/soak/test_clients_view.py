@@ -2,7 +2,7 @@
 soak.clients_view --help."""
 import pytest
 
-from harness import keyed
+from harness.idempotency import keyed
 from soak import clients_view
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]

@@ -22,20 +22,20 @@ import pytest
 from harness import clock, free_port, toml_table
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.coordination import KINDS
-from harness.exposition import scrape
-from harness.gossip_group import KEY
-from harness.grpc_peers import begin, channel, result
-from harness.http2_upstream import Http2Upstream
-from harness.keyed import StoreKind
-from harness.ledger_group import NAMES, SECRET
-from harness.over_http2 import Http2Socket
-from harness.pause import Pause
-from harness.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar
-from harness.quorum import QUORUM_SECRET
-from harness.resilience import GENEROUS_RETRY
-from harness.service import POLL_INTERVAL, Command, SigningKey
+from harness.control.coordination import KINDS
+from harness.control.gossip_group import KEY
+from harness.control.quorum import QUORUM_SECRET
+from harness.control.service import POLL_INTERVAL, Command, SigningKey
+from harness.idempotency.keyed import StoreKind
+from harness.leadership.ledger_group import NAMES, SECRET
+from harness.monitoring.exposition import scrape
+from harness.protocols.grpc_peers import begin, channel, result
+from harness.protocols.http2_upstream import Http2Upstream
+from harness.protocols.over_http2 import Http2Socket
+from harness.protocols.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar
 from harness.sidecar import cluster, listener, request_bytes, route, wait_until
+from harness.traffic.pause import Pause
+from harness.traffic.resilience import GENEROUS_RETRY
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated
 

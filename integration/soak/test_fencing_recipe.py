@@ -4,8 +4,9 @@ import signal
 
 import pytest
 
-from harness import audited_shop, clock
-from harness.audit import SERVED_WITHIN, Fault, audit
+from harness import clock
+from harness.payments import audited_shop
+from harness.payments.audit import SERVED_WITHIN, Fault, audit
 from soak.audit_scenes import Scene, World, lock
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("gunicorn")]

@@ -22,14 +22,14 @@ import pytest
 
 from harness import clock, toml_table
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.http2_upstream import INTERNAL_ERROR, Http2Upstream
-from harness.keyed import keys_command
-from harness.over_http2 import Http2Socket
-from harness.pki import ROOT
-from harness.postgres import MISSING, Postgres
-from harness.postgres_store import SESSIONS
-from harness.redis_servers import Server
+from harness.idempotency.keyed import keys_command
+from harness.idempotency.postgres import MISSING, Postgres
+from harness.idempotency.postgres_store import SESSIONS
+from harness.idempotency.redis_servers import Server
+from harness.monitoring.exposition import scrape
+from harness.protocols.http2_upstream import INTERNAL_ERROR, Http2Upstream
+from harness.protocols.over_http2 import Http2Socket
+from harness.protocols.pki import ROOT
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated

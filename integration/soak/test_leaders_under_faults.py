@@ -22,12 +22,12 @@ import pytest
 
 from harness import accepts, clock
 from harness.clock import DEADLINE
-from harness.coordination import KINDS
+from harness.control.coordination import KINDS
 from harness.kubernetes import ApiServer, rule
-from harness.over_http2 import Http2Socket
+from harness.leadership.wrapped import ColdGroup, Restartable
+from harness.protocols.over_http2 import Http2Socket
 from harness.sidecar import request_bytes, wait_until
 from harness.wire import RawClient, Truncated
-from harness.wrapped import ColdGroup, Restartable
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 

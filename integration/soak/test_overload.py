@@ -9,10 +9,11 @@ import shutil
 
 import pytest
 
-from harness import clock, overload
-from harness.exposition import scrape
-from harness.resources import MIB, raise_open_files
+from harness import clock
+from harness.monitoring.exposition import scrape
 from harness.sidecar import is_sanitized, wait_until
+from harness.traffic import overload
+from harness.traffic.resources import MIB, raise_open_files
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.needs("node", "namespaces")]
 

@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from harness.quorum_history import Call, violations
-from harness.quorum_leases import TTL, Lease, check_leases
+from harness.control.quorum_history import Call, violations
+from harness.control.quorum_leases import TTL, Lease, check_leases
 from soak import quorum_view
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]

@@ -1,5 +1,5 @@
 // A clock that is wrong, under a real process: LD_PRELOAD=libfaulty_clock.so.
-// integration/harness/faulty_clock.py drives it.
+// integration/harness/faults/faulty_clock.py drives it.
 //
 // It stands between the process and the reading of clocks, and nowhere else: what the kernel times
 // (epoll_wait, sleeps) takes as long as it does. (Debian's libfaketime also rewrites sleeps and timed waits,

@@ -1,4 +1,4 @@
-# Not a test: a library that integration/harness/faulty_disk.py preloads into nodes. Without sanitizers: it lives
+# Not a test: a library that integration/harness/faults/faulty_disk.py preloads into nodes. Without sanitizers: it lives
 # inside programs that have their own.
 add_library(faulty_disk MODULE faulty_disk.cc)
 target_link_libraries(faulty_disk PRIVATE ${CMAKE_DL_LIBS})

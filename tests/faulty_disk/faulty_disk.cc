@@ -1,5 +1,5 @@
 // A disk that fails when it is told to, under a real process: LD_PRELOAD=libfaulty_disk.so.
-// integration/harness/faulty_disk.py drives it and carries out power losses.
+// integration/harness/faults/faulty_disk.py drives it and carries out power losses.
 //
 // What the process does to files below FAULTY_DISK_ROOT goes to the real file system and, in order, into a
 // journal (FAULTY_DISK_JOURNAL). From it is known at any time what has been synced and what has not, so that

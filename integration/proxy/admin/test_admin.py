@@ -10,7 +10,7 @@ import pytest
 
 from harness import accepts, clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.exposition import scrape
+from harness.monitoring.exposition import scrape
 from harness.sidecar import (Load, Sidecar, app, ask, cluster, listener, namespace_or_skip, request_bytes,
                              route, run, wait_until)
 from harness.wire import RawClient

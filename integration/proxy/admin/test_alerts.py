@@ -9,12 +9,12 @@ import pytest
 
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.exposition import scrape, severities
-from harness.grpc_peers import GrpcServer, call, fails
-from harness.keyed import post
-from harness.ledger_group import Group
-from harness.pki import DOMAIN, ROOT, TlsSidecar
-from harness.quorum import Quorum
+from harness.control.quorum import Quorum
+from harness.idempotency.keyed import post
+from harness.leadership.ledger_group import Group
+from harness.monitoring.exposition import scrape, severities
+from harness.protocols.grpc_peers import GrpcServer, call, fails
+from harness.protocols.pki import DOMAIN, ROOT, TlsSidecar
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated

@@ -8,11 +8,11 @@ import pytest
 
 from harness import free_port, node_environment, toml_table
 from harness.clock import DEADLINE
-from harness.coordination import OutriderCluster
-from harness.keyed import keyed_body, post
-from harness.resilience import closes, echo, endpoints
-from harness.service import Service
+from harness.control.coordination import OutriderCluster
+from harness.control.service import Service
+from harness.idempotency.keyed import keyed_body, post
 from harness.sidecar import Sidecar, run, wait_until
+from harness.traffic.resilience import closes, echo, endpoints
 
 STORE = toml_table("[store.keys]", {"kind": "memory"})
 

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from harness import clock, free_port
-from harness.on_call import eject, equipped_sidecar, evil_sidecar, half_healthy
+from harness.monitoring.on_call import eject, equipped_sidecar, evil_sidecar, half_healthy
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient
 

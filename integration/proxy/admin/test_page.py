@@ -6,12 +6,12 @@ import signal
 import pytest
 
 from harness import clock, not_applicable
-from harness.browser import MISSING, Browser
 from harness.clock import DEADLINE
-from harness.keyed import keyed_body, post
-from harness.on_call import EVIL, eject, equipped_sidecar, evil_sidecar, half_healthy
-from harness.resilience import closes, echo
+from harness.idempotency.keyed import keyed_body, post
+from harness.monitoring.browser import MISSING, Browser
+from harness.monitoring.on_call import EVIL, eject, equipped_sidecar, evil_sidecar, half_healthy
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
+from harness.traffic.resilience import closes, echo
 
 pytestmark = [
     pytest.mark.nightly,

@@ -6,10 +6,10 @@ import pytest
 
 from harness import clock, free_port
 from harness.clock import DEADLINE
-from harness.exposition import scrape, severities
-from harness.keyed import post_bytes
-from harness.resilience import Gate
+from harness.idempotency.keyed import post_bytes
+from harness.monitoring.exposition import scrape, severities
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, run, wait_until
+from harness.traffic.resilience import Gate
 
 STORE = '[store.keys]\nkind = "memory"\n'
 KEYS = {"store": "keys"}

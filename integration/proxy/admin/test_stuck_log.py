@@ -9,7 +9,7 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.exposition import scrape
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, app, ask, cluster, route, wait_until
 
 PIPE_BYTES = 4096

@@ -4,11 +4,11 @@ import signal
 import pytest
 
 from harness import clock, free_port, toml_table
-from harness.collector import SERVER, Collector
-from harness.dns_server import DnsServer
-from harness.resilience import (GENEROUS_RETRY, Subject, Turns, closes, echo, endpoints, ports, silent,
-                                status, wait_for_state, wait_until_idle)
+from harness.monitoring.collector import SERVER, Collector
+from harness.protocols.dns_server import DnsServer
 from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, route, wait_until
+from harness.traffic.resilience import (GENEROUS_RETRY, Subject, Turns, closes, echo, endpoints, ports,
+                                        silent, status, wait_for_state, wait_until_idle)
 
 TRACE, CALLER = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 

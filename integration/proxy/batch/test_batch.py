@@ -7,11 +7,12 @@ import socket
 
 import pytest
 
-from harness import batches, free_port
-from harness.batches import STORE, in_flight, says, waiting
-from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, cluster_of, endpoints, resets, silent,
-                                wait_until_idle)
+from harness import free_port
 from harness.sidecar import request_bytes, wait_until
+from harness.traffic import batches
+from harness.traffic.batches import STORE, in_flight, says, waiting
+from harness.traffic.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, cluster_of, endpoints, resets,
+                                        silent, wait_until_idle)
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 

@@ -10,11 +10,12 @@ import zlib
 import pytest
 
 from harness import clock
-from harness.batches import STORE, behind, says, waiting
 from harness.clock import DEADLINE
-from harness.http2_upstream import Http2Upstream
-from harness.resilience import Gate, Subject, Turns, endpoint_of, endpoints, flags_of, resets, wait_until_idle
+from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.traffic.batches import STORE, behind, says, waiting
+from harness.traffic.resilience import (Gate, Subject, Turns, endpoint_of, endpoints, flags_of, resets,
+                                        wait_until_idle)
 from harness.wire import RawClient
 
 LINES = {"format": "lines"}

@@ -5,9 +5,9 @@ import json
 import pytest
 
 from harness import clock
-from harness.batches import behind, waiting
-from harness.resilience import Gate, Turns, echo, endpoints
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.traffic.batches import behind, waiting
+from harness.traffic.resilience import Gate, Turns, echo, endpoints
 
 
 def post(item):

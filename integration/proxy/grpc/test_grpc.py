@@ -7,14 +7,15 @@ import pytest
 
 from harness import clock, free_port
 from harness.clock import DEADLINE
-from harness.grpc_calls import STORE, Hangs, Talk
-from harness.grpc_peers import GrpcServer, begin, call, channel, echo, fails, grpc, result
-from harness.http2_upstream import INTERNAL_ERROR, Http2Upstream
-from harness.keyed import KINDS, StoreKind, fresh_key
-from harness.ledger_group import Group
-from harness.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar, TlsUpstream
-from harness.resilience import GENEROUS_RETRY, Subject, endpoint_of, line_of, wait_for_state, wait_until_idle
+from harness.idempotency.keyed import KINDS, StoreKind, fresh_key
+from harness.leadership.ledger_group import Group
+from harness.protocols.grpc_calls import STORE, Hangs, Talk
+from harness.protocols.grpc_peers import GrpcServer, begin, call, channel, echo, fails, grpc, result
+from harness.protocols.http2_upstream import INTERNAL_ERROR, Http2Upstream
+from harness.protocols.pki import ADMIN, LEDGER, ROOT, WEB, TlsSidecar, TlsUpstream
 from harness.sidecar import Sidecar, cluster, route, wait_until
+from harness.traffic.resilience import (GENEROUS_RETRY, Subject, endpoint_of, line_of, wait_for_state,
+                                        wait_until_idle)
 
 STRICT = {"outlier": {"consecutive_failures": 2, "max_ejected_percent": 100}}
 

@@ -3,12 +3,12 @@ import threading
 
 import pytest
 
-from harness import frames as f
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.frames import FrameClient
-from harness.grpc_peers import GrpcServer, begin, channel, echo, grpc, result
-from harness.http2_upstream import Http2Upstream
+from harness.monitoring.exposition import scrape
+from harness.protocols import frames as f
+from harness.protocols.frames import FrameClient
+from harness.protocols.grpc_peers import GrpcServer, begin, channel, echo, grpc, result
+from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
 GRPC = [("content-type", "application/grpc"), ("te", "trailers")]

@@ -10,11 +10,11 @@ import subprocess
 import pytest
 
 from harness import Process, accepts, clock, free_port
-from harness.far_link import FarLink
-from harness.grpc_calls import Talk
-from harness.grpc_peers import begin, channel, result
-from harness.resilience import cluster_of, wait_for_state
+from harness.faults.far_link import FarLink
+from harness.protocols.grpc_calls import Talk
+from harness.protocols.grpc_peers import begin, channel, result
 from harness.sidecar import Sidecar, cluster, route, wait_until
+from harness.traffic.resilience import cluster_of, wait_for_state
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 

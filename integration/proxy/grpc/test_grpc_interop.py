@@ -1,10 +1,10 @@
 """What gRPC's libraries send or expect beyond the letter of HTTP/2."""
 import pytest
 
-from harness import frames as f
-from harness.grpc_peers import GrpcServer, call, grpc
-from harness.http2_upstream import Http2Upstream
-from harness.resilience import Subject, wait_until_idle
+from harness.protocols import frames as f
+from harness.protocols.grpc_peers import GrpcServer, call, grpc
+from harness.protocols.http2_upstream import Http2Upstream
+from harness.traffic.resilience import Subject, wait_until_idle
 
 GRPC = [("content-type", "application/grpc"), ("te", "trailers")]
 STORE = '\n[store.keys]\nkind = "memory"\n'

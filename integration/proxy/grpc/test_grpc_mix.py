@@ -15,11 +15,12 @@ import threading
 import pytest
 
 from harness import SEED, clock
-from harness.grpc_peers import begin, channel, result
-from harness.http2_upstream import INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, REFUSED_STREAM, Http2Upstream
-from harness.keyed import StoreKind
-from harness.resilience import GENEROUS_RETRY, wait_until_idle
+from harness.idempotency.keyed import StoreKind
+from harness.protocols.grpc_peers import begin, channel, result
+from harness.protocols.http2_upstream import (INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, REFUSED_STREAM,
+                                              Http2Upstream)
 from harness.sidecar import Sidecar, cluster, route, wait_until
+from harness.traffic.resilience import GENEROUS_RETRY, wait_until_idle
 
 pytestmark = pytest.mark.slow
 

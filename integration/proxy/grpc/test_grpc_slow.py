@@ -5,8 +5,8 @@ import subprocess
 import pytest
 
 from harness import clock, free_port, node_environment
-from harness.grpc_calls import STORE, Talk
-from harness.grpc_peers import GrpcServer, channel
+from harness.protocols.grpc_calls import STORE, Talk
+from harness.protocols.grpc_peers import GrpcServer, channel
 from harness.sidecar import Sidecar, cluster, route
 
 

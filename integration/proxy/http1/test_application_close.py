@@ -1,7 +1,7 @@
 """An application's `Connection: close` reaches old client connections, so that a balancer can move them."""
 from harness import clock
-from harness.resilience import endpoints, status
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route
+from harness.traffic.resilience import endpoints, status
 from harness.wire import RawClient
 
 

@@ -6,12 +6,11 @@ import subprocess
 import pytest
 
 from harness import toml_table
-from harness.exposition import scrape
-from harness.frames import FrameClient
-from harness.http2_upstream import Http2Upstream
-from harness.resilience import echo
-from harness.sidecar import (Sidecar, app, apps, ask, cluster, namespace_or_skip, route,
-                             wait_until)
+from harness.monitoring.exposition import scrape
+from harness.protocols.frames import FrameClient
+from harness.protocols.http2_upstream import Http2Upstream
+from harness.sidecar import Sidecar, app, apps, ask, cluster, namespace_or_skip, route, wait_until
+from harness.traffic.resilience import echo
 from harness.wire import RawClient
 
 KEYS = toml_table("[store.keys]", {"kind": "memory"})

@@ -3,13 +3,15 @@ import json
 
 import pytest
 
-from harness import frames as f, free_port
-from harness.http2_upstream import CANCEL, Http2Upstream
-from harness.keyed import StoreKind
-from harness.ledger_group import Group
-from harness.pki import TlsClient, TlsSidecar
-from harness.resilience import Gate, Subject, cluster_of, echo, endpoints, flags_of, silent, wait_until_idle
+from harness import free_port
+from harness.idempotency.keyed import StoreKind
+from harness.leadership.ledger_group import Group
+from harness.protocols import frames as f
+from harness.protocols.http2_upstream import CANCEL, Http2Upstream
+from harness.protocols.pki import TlsClient, TlsSidecar
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import (Gate, Subject, cluster_of, echo, endpoints, flags_of, silent,
+                                        wait_until_idle)
 from harness.upstream import ScriptedUpstream
 
 STORE = '\n[store.keys]\nkind = "memory"\n'

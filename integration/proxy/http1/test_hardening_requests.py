@@ -9,7 +9,7 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.corpus import CASES, CHUNKED, GET, POST, SMUGGLED, case_id
+from harness.protocols.corpus import CASES, CHUNKED, GET, POST, SMUGGLED, case_id
 from harness.under_test import Bench
 from harness.upstream import respond_ok
 from harness.wire import ProtocolError, chunked

@@ -13,7 +13,7 @@ import concurrent.futures
 import pytest
 
 from harness import Haproxy, Nginx
-from harness.corpus import CASES, GET, SMUGGLED
+from harness.protocols.corpus import CASES, GET, SMUGGLED
 from harness.under_test import plain_sidecar
 from harness.upstream import ScriptedUpstream
 from harness.wire import ProtocolError, RawClient, TimedOut

@@ -5,8 +5,9 @@ import subprocess
 
 import pytest
 
-from harness import Process, accepts, frames as f, free_port
+from harness import Process, accepts, free_port
 from harness.clock import DEADLINE
+from harness.protocols import frames as f
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
 pytestmark = pytest.mark.needs("apache2", "php")

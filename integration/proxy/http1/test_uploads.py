@@ -8,15 +8,16 @@ import threading
 
 import pytest
 
-from harness import clock, frames as f
+from harness import clock
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.frames import FrameClient
-from harness.http2_upstream import NO_ERROR, Http2Upstream
-from harness.pki import TlsClient
-from harness.resilience import Subject, Turns, echo, endpoints, line_of, silent, status
+from harness.monitoring.exposition import scrape
+from harness.protocols import frames as f
+from harness.protocols.frames import FrameClient
+from harness.protocols.http2_upstream import NO_ERROR, Http2Upstream
+from harness.protocols.pki import TlsClient
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
-from harness.uploads import MIB, head_of, refusing_sidecar
+from harness.traffic.resilience import Subject, Turns, echo, endpoints, line_of, silent, status
+from harness.traffic.uploads import MIB, head_of, refusing_sidecar
 from harness.wire import RawClient, chunked, unsent_bytes
 
 

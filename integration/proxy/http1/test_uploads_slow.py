@@ -6,11 +6,12 @@ import sys
 
 import pytest
 
-from harness import Process, accepts, clock, frames as f, free_port
-from harness.ledger_group import Group
-from harness.pki import ROOT
+from harness import Process, accepts, clock, free_port
+from harness.leadership.ledger_group import Group
+from harness.protocols import frames as f
+from harness.protocols.pki import ROOT
 from harness.sidecar import Sidecar, cluster, route, run
-from harness.uploads import MIB, head_of, refusing_sidecar
+from harness.traffic.uploads import MIB, head_of, refusing_sidecar
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 

@@ -5,14 +5,15 @@ import threading
 
 import pytest
 
-from harness import clock, frames as f
+from harness import clock
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.grpc_peers import GrpcServer, begin, channel, result
-from harness.http2_upstream import Http2Upstream
-from harness.resilience import cluster_of
-from harness.resources import memory_limit
+from harness.monitoring.exposition import scrape
+from harness.protocols import frames as f
+from harness.protocols.grpc_peers import GrpcServer, begin, channel, result
+from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, cluster, route, wait_until
+from harness.traffic.resilience import cluster_of
+from harness.traffic.resources import memory_limit
 
 NARROW = 4096
 

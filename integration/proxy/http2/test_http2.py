@@ -14,12 +14,13 @@ import h2.connection
 import h2.events
 import pytest
 
-from harness import clock, frames as f, free_port, pki
+from harness import clock, free_port
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.frames import FrameClient
-from harness.resilience import Gate, echo, line_of, silent, wait_until_idle
+from harness.monitoring.exposition import scrape
+from harness.protocols import frames as f, pki
+from harness.protocols.frames import FrameClient
 from harness.sidecar import Sidecar, ask, cluster, listener, route, wait_until
+from harness.traffic.resilience import Gate, echo, line_of, silent, wait_until_idle
 from harness.upstream import ScriptedUpstream
 
 LARGE = random.Random(1).randbytes(3_000_000)

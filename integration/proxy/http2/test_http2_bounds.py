@@ -9,12 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import clock, frames as f, not_applicable
-from harness.exposition import scrape
-from harness.frames import ENHANCE_YOUR_CALM, FrameClient
-from harness.resilience import Gate, echo, wait_until_idle
-from harness.resources import memory_limit
+from harness import clock, not_applicable
+from harness.monitoring.exposition import scrape
+from harness.protocols import frames as f
+from harness.protocols.frames import ENHANCE_YOUR_CALM, FrameClient
 from harness.sidecar import Sidecar, cluster, is_sanitized, route, wait_until
+from harness.traffic.resilience import Gate, echo, wait_until_idle
+from harness.traffic.resources import memory_limit
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.slow

@@ -7,10 +7,11 @@ stand here.
 """
 import pytest
 
-from harness import frames as f
-from harness.frames import (COMPRESSION_ERROR, CONTINUATION, DATA, END_HEADERS, FLOW_CONTROL_ERROR,
-                            FRAME_SIZE_ERROR, HEADERS, PING, PRIORITY, PROTOCOL_ERROR, SETTINGS,
-                            STREAM_CLOSED, FrameClient, data, frame, head, headers, reset, setting, window)
+from harness.protocols import frames as f
+from harness.protocols.frames import (COMPRESSION_ERROR, CONTINUATION, DATA, END_HEADERS, FLOW_CONTROL_ERROR,
+                                      FRAME_SIZE_ERROR, HEADERS, PING, PRIORITY, PROTOCOL_ERROR, SETTINGS,
+                                      STREAM_CLOSED, FrameClient, data, frame, head, headers, reset, setting,
+                                      window)
 from harness.sidecar import Sidecar, route, wait_until
 
 BLOCK = f.block(head())

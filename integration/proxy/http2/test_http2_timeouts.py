@@ -1,9 +1,10 @@
 """What takes longer than the default of body_idle_timeout."""
 import pytest
 
-from harness import clock, frames as f
+from harness import clock
 from harness.clock import DEADLINE
-from harness.grpc_peers import GrpcServer, echo
+from harness.protocols import frames as f
+from harness.protocols.grpc_peers import GrpcServer, echo
 from harness.sidecar import Sidecar, cluster, route
 
 pytestmark = pytest.mark.nightly

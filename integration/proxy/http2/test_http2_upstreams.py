@@ -5,13 +5,13 @@ import shutil
 import pytest
 
 from harness import Process, accepts, clock, free_port
-from harness.frames import FrameClient, reset
-from harness.http2_upstream import (CANCEL, INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, NO_ERROR, REFUSED_STREAM,
-                                    Http2Upstream, Stream, frames)
-from harness.keyed import fresh_key
-from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, Waiting, cluster_of, endpoint_of,
-                                wait_for_state, wait_until_idle)
+from harness.idempotency.keyed import fresh_key
+from harness.protocols.frames import FrameClient, reset
+from harness.protocols.http2_upstream import (CANCEL, INTERNAL_ERROR, MAX_CONCURRENT_STREAMS, NO_ERROR,
+                                              REFUSED_STREAM, Http2Upstream, Stream, frames)
 from harness.sidecar import Load, Sidecar, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import (GENEROUS_RETRY, Gate, Subject, Turns, Waiting, cluster_of,
+                                        endpoint_of, wait_for_state, wait_until_idle)
 from harness.upstream import ScriptedUpstream
 from harness.wire import Truncated, chunked
 

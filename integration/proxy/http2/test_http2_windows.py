@@ -6,11 +6,12 @@ import socket
 
 import pytest
 
-from harness import clock, frames as f
-from harness.exposition import scrape
-from harness.http2_upstream import Http2Upstream
-from harness.resilience import Subject, wait_until_idle
+from harness import clock
+from harness.monitoring.exposition import scrape
+from harness.protocols import frames as f
+from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import request_bytes, wait_until
+from harness.traffic.resilience import Subject, wait_until_idle
 
 ROUND_TRIP = 1.0
 FIRST_STEP, LARGEST = 16 * f.WINDOW, 8 << 20

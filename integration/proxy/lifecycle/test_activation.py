@@ -11,7 +11,7 @@ import pytest
 
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.keyed import Redis
+from harness.idempotency.keyed import Redis
 from harness.sidecar import Load, Sidecar, app, cluster, listener, request_bytes, route, wait_until
 from harness.wire import RawClient, Wire
 

@@ -16,12 +16,12 @@ import pytest
 from harness import accepts, clock, free_port
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
-from harness.postgres import MISSING, Postgres
+from harness.idempotency.postgres import MISSING, Postgres
+from harness.idempotency.redis_servers import Server
+from harness.leadership.wrapped import is_alive
 from harness.recipe_text import Section
-from harness.redis_servers import Server
 from harness.sidecar import (Load, Sidecar, cluster, listener, namespace_or_skip, request_bytes, route, run,
                              wait_until)
-from harness.wrapped import is_alive
 
 # The test steers this server with files. It notes each signal, and /slow responds once `respond` exists.
 APPLICATION = """

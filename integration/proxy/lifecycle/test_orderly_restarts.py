@@ -7,11 +7,11 @@ import pytest
 
 from harness import Process, accepts, free_port
 from harness.clock import DEADLINE
-from harness.http2_upstream import Http2Upstream
-from harness.pki import WEB, TlsSidecar, TlsUpstream
-from harness.resilience import (Turns, Waiting, closes, cluster_of, echo, endpoint_of, status, wait_for_state,
-                                wait_until_idle)
+from harness.protocols.http2_upstream import Http2Upstream
+from harness.protocols.pki import WEB, TlsSidecar, TlsUpstream
 from harness.sidecar import ask, cluster, namespace_or_skip, request_bytes, route, wait_until
+from harness.traffic.resilience import (Turns, Waiting, closes, cluster_of, echo, endpoint_of, status,
+                                        wait_for_state, wait_until_idle)
 from harness.upstream import ScriptedUpstream
 
 PATIENT = {"hold": "60s"}

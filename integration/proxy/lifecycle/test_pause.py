@@ -8,13 +8,14 @@ import threading
 
 import pytest
 
-from harness import clock, free_port, grpc_peers, toml_table
+from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.grpc_calls import Hangs
-from harness.keyed import keyed_route, post, posted, state_of
-from harness.pause import Pause, wait_for_log, wait_until_held
-from harness.resilience import endpoint_of, wait_until_idle
+from harness.idempotency.keyed import keyed_route, post, posted, state_of
+from harness.protocols import grpc_peers
+from harness.protocols.grpc_calls import Hangs
 from harness.sidecar import Sidecar, cluster, request_bytes, route, run, wait_until
+from harness.traffic.pause import Pause, wait_for_log, wait_until_held
+from harness.traffic.resilience import endpoint_of, wait_until_idle
 from harness.upstream import ScriptedUpstream, respond_ok
 from harness.wire import RawClient, Truncated
 

@@ -6,11 +6,12 @@ import sys
 
 import pytest
 
-from harness import Process, accepts, clock, free_port, ledger_group, toml_table
+from harness import Process, accepts, clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.keyed import keyed_body, post, store_page
-from harness.pause import Pause, wait_for_log, wait_until_held
+from harness.idempotency.keyed import keyed_body, post, store_page
+from harness.leadership import ledger_group
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.traffic.pause import Pause, wait_for_log, wait_until_held
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 

@@ -7,9 +7,9 @@ import pytest
 
 from harness import clock, free_port, toml_table
 from harness.clock import DEADLINE
+from harness.leadership.wrapped import SECRET, Wrapper
 from harness.sidecar import Sidecar, app, cluster, route, run, wait_until
 from harness.upstream import ScriptedUpstream
-from harness.wrapped import SECRET, Wrapper
 
 
 def reason(sidecar):

@@ -5,10 +5,10 @@ import contextlib
 import pytest
 
 from harness import accepts, clock, toml_table
-from harness.exposition import scrape
-from harness.resilience import (GENEROUS_RETRY, Gate, Subject, Waiting, cluster_of, echo, endpoints, status,
-                                wait_for_state, wait_until_idle)
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, cluster, listener, request_bytes, route, wait_until
+from harness.traffic.resilience import (GENEROUS_RETRY, Gate, Subject, Waiting, cluster_of, echo, endpoints,
+                                        status, wait_for_state, wait_until_idle)
 from harness.wire import RawClient
 
 pytestmark = pytest.mark.over_http2

@@ -11,16 +11,17 @@ import threading
 
 import pytest
 
-from harness import Nginx, accepts, clock, frames, free_port
+from harness import Nginx, accepts, clock, free_port
 from harness.clock import DEADLINE
-from harness.frames import FrameClient
-from harness.grpc_calls import Talk
-from harness.grpc_peers import GrpcServer, begin, channel, result
-from harness.http2_upstream import INTERNAL_ERROR, NO_ERROR, Http2Upstream
-from harness.ledger_group import Group
-from harness.pause import Pause, wait_until_held
-from harness.resilience import endpoint_of
+from harness.leadership.ledger_group import Group
+from harness.protocols import frames
+from harness.protocols.frames import FrameClient
+from harness.protocols.grpc_calls import Talk
+from harness.protocols.grpc_peers import GrpcServer, begin, channel, result
+from harness.protocols.http2_upstream import INTERNAL_ERROR, NO_ERROR, Http2Upstream
 from harness.sidecar import Sidecar, app, ask, cluster, listener, request_bytes, route, wait_until
+from harness.traffic.pause import Pause, wait_until_held
+from harness.traffic.resilience import endpoint_of
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient, Truncated
 

@@ -10,9 +10,9 @@ import pytest
 
 from harness import clock, free_port, not_applicable
 from harness.clock import DEADLINE
-from harness.resilience import cluster_of, endpoint_of, wait_until_idle
-from harness.restarts import Application, Requests, kill_and_start, lost
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import cluster_of, endpoint_of, wait_until_idle
+from harness.traffic.restarts import Application, Requests, kill_and_start, lost
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.over_http2

@@ -8,8 +8,8 @@ import pytest
 
 from harness import accepts, clock, free_port
 from harness.built import PROGRAM
-from harness.pki import ROOT, TlsUpstream
-from harness.redis_servers import Server, installed
+from harness.idempotency.redis_servers import Server, installed
+from harness.protocols.pki import ROOT, TlsUpstream
 from harness.sidecar import Sidecar, app, cluster, namespace_or_skip, route, run, wait_until
 
 

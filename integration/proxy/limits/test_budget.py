@@ -8,15 +8,16 @@ import threading
 
 import pytest
 
-from harness import clock, frames as f, grpc_peers
+from harness import clock
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.frames import FrameClient
-from harness.http2_upstream import Http2Upstream
-from harness.keyed import assert_replay, listed, post, post_bytes, problem_of
-from harness.resilience import Gate, echo
-from harness.resources import MIB, memory_limit, open_files, peak_memory, raise_open_files
+from harness.idempotency.keyed import assert_replay, listed, post, post_bytes, problem_of
+from harness.monitoring.exposition import scrape
+from harness.protocols import frames as f, grpc_peers
+from harness.protocols.frames import FrameClient
+from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, app, cluster, is_closed, is_sanitized, request_bytes, route, wait_until
+from harness.traffic.resilience import Gate, echo
+from harness.traffic.resources import MIB, memory_limit, open_files, peak_memory, raise_open_files
 
 GRPC = [("content-type", "application/grpc")]
 

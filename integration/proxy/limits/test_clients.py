@@ -7,10 +7,10 @@ import pytest
 
 from harness import clock, not_applicable
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.resilience import Gate, cluster_of, line_of
+from harness.monitoring.exposition import scrape
 from harness.sidecar import (Sidecar, app, ask, cluster, is_closed, is_sanitized, request_bytes, route,
                              wait_until)
+from harness.traffic.resilience import Gate, cluster_of, line_of
 from harness.wire import ProtocolError, RawClient
 
 ENDLESS = {"timeout": "0s"}

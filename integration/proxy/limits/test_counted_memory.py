@@ -6,11 +6,12 @@ import socket
 
 import pytest
 
-from harness import clock, frames as f
+from harness import clock
 from harness.built import BUILD
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.keyed import post_bytes
+from harness.idempotency.keyed import post_bytes
+from harness.monitoring.exposition import scrape
+from harness.protocols import frames as f
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route
 
 # A sanitizer has its own allocator.

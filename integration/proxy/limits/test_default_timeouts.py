@@ -7,11 +7,12 @@ import concurrent.futures
 
 import pytest
 
-from harness import clock, faulty_clock
-from harness.frames import FrameClient
-from harness.http2_upstream import Http2Upstream
-from harness.resilience import echo, silent
+from harness import clock
+from harness.faults import faulty_clock
+from harness.protocols.frames import FrameClient
+from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import echo, silent
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]

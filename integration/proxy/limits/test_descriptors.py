@@ -8,9 +8,9 @@ import socket
 import pytest
 
 from harness import clock
-from harness.exposition import scrape
-from harness.resources import open_files
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.traffic.resources import open_files
 from harness.wire import ProtocolError, RawClient
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]

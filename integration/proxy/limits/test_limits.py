@@ -8,11 +8,11 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.pipelining import counted
-from harness.resilience import (Gate, Subject, Waiting, cluster_of, echo, endpoints, flags_of, heads, line_of,
-                                ports, silent, status, wait_for_state, wait_until_idle)
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
+from harness.traffic.pipelining import counted
+from harness.traffic.resilience import (Gate, Subject, Waiting, cluster_of, echo, endpoints, flags_of, heads,
+                                        line_of, ports, silent, status, wait_for_state, wait_until_idle)
 from harness.wire import RawClient
 
 pytestmark = pytest.mark.over_http2

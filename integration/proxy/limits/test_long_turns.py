@@ -6,14 +6,15 @@ import socket
 
 import pytest
 
-from harness import clock, frames as f
+from harness import clock
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.frames import FrameClient
-from harness.keyed import post_bytes
-from harness.resilience import echo
-from harness.resources import memory_limit, raise_open_files
+from harness.idempotency.keyed import post_bytes
+from harness.monitoring.exposition import scrape
+from harness.protocols import frames as f
+from harness.protocols.frames import FrameClient
 from harness.sidecar import Sidecar, app, cluster, is_closed, request_bytes, route
+from harness.traffic.resilience import echo
+from harness.traffic.resources import memory_limit, raise_open_files
 
 PAGE = b"HTTP/1.1 200 OK\r\nContent-Length: 60000\r\n\r\n" + bytes(60_000)
 

@@ -2,8 +2,8 @@
 import pytest
 
 from harness import not_applicable, toml_table
-from harness.resources import MIB, memory_limit, peak_memory
 from harness.sidecar import Sidecar, app, ask, cluster, is_sanitized, route
+from harness.traffic.resources import MIB, memory_limit, peak_memory
 
 pytestmark = pytest.mark.needs("namespaces")
 

@@ -5,10 +5,10 @@ import socket
 import pytest
 
 from harness import clock
-from harness.frames import FrameClient
-from harness.resilience import echo, endpoint_of
-from harness.resources import open_files
+from harness.protocols.frames import FrameClient
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import echo, endpoint_of
+from harness.traffic.resources import open_files
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 

@@ -9,13 +9,16 @@ import sys
 
 import pytest
 
-from harness import clock, links, overload, pki
+from harness import clock
 from harness.built import SOURCE
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.resilience import Gate, Waiting
-from harness.resources import MIB, memory_limit
+from harness.faults import links
+from harness.monitoring.exposition import scrape
+from harness.protocols import pki
 from harness.sidecar import Sidecar, cluster, listener, request_bytes, route, wait_until
+from harness.traffic import overload
+from harness.traffic.resilience import Gate, Waiting
+from harness.traffic.resources import MIB, memory_limit
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.needs("ss"), pytest.mark.realtime]

@@ -10,11 +10,11 @@ import pytest
 
 from harness import accepts, clock, free_port
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.resilience import Gate
-from harness.resources import open_files
+from harness.monitoring.exposition import scrape
 from harness.sidecar import (Load, Sidecar, app, apps, ask, cluster, is_closed, listener, request_bytes,
                              route, wait_until)
+from harness.traffic.resilience import Gate
+from harness.traffic.resources import open_files
 from harness.upstream import respond_ok
 from harness.wire import RawClient
 

@@ -20,11 +20,11 @@ import pytest
 
 from harness import Nginx, clock
 from harness.clock import DEADLINE
-from harness.coordination import OutriderCluster
-from harness.keyed import problem_of
+from harness.control.coordination import OutriderCluster
+from harness.idempotency.keyed import problem_of
 from harness.recipe_text import Section
-from harness.shop import ADDRESSES, BAD_ITEM, Order, Reply, Shop
 from harness.sidecar import request_bytes, wait_until
+from harness.traffic.shop import ADDRESSES, BAD_ITEM, Order, Reply, Shop
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 

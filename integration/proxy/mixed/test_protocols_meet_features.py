@@ -4,14 +4,14 @@ import signal
 
 import pytest
 
-from harness.grpc_calls import Hangs, Talk
-from harness.grpc_peers import GrpcServer, begin, call, channel, result
-from harness.http2_upstream import CANCEL, Http2Upstream
-from harness.keyed import StoreKind
-from harness.ledger_group import Group
-from harness.pki import LEDGER, WEB, TlsSidecar
-from harness.resilience import wait_until_idle
+from harness.idempotency.keyed import StoreKind
+from harness.leadership.ledger_group import Group
+from harness.protocols.grpc_calls import Hangs, Talk
+from harness.protocols.grpc_peers import GrpcServer, begin, call, channel, result
+from harness.protocols.http2_upstream import CANCEL, Http2Upstream
+from harness.protocols.pki import LEDGER, WEB, TlsSidecar
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import wait_until_idle
 
 
 def grpc_group(**keys):

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from harness.ledger_group import Group
-from harness.pki import ADMIN, WEB, TlsSidecar, get_as
+from harness.leadership.ledger_group import Group
+from harness.protocols.pki import ADMIN, WEB, TlsSidecar, get_as
 from harness.sidecar import Sidecar, app, apps, ask, cluster, request_bytes, route
 from harness.wire import RawClient, chunked
 

@@ -5,10 +5,10 @@ import threading
 
 import pytest
 
-from harness.exposition import scrape
-from harness.ledger_group import Group
-from harness.resilience import Gate
+from harness.leadership.ledger_group import Group
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, apps, ask, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import Gate
 from harness.wire import RawClient
 
 STORE = '\n[store.keys]\nkind = "memory"\n'

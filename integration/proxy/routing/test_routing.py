@@ -9,9 +9,9 @@ import pytest
 
 from harness import clock, free_port
 from harness.clock import DEADLINE
-from harness.dns_server import DnsServer
-from harness.http2_upstream import Http2Upstream
-from harness.exposition import scrape
+from harness.monitoring.exposition import scrape
+from harness.protocols.dns_server import DnsServer
+from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import (Load, Sidecar, app, apps, ask, cluster, namespace_or_skip, request_bytes, route,
                              wait_until)
 from harness.upstream import ScriptedUpstream

@@ -15,8 +15,8 @@ INTEGRATION = pathlib.Path(__file__).parents[2]
 PREAMBLE = """\
 import os, pathlib, signal, subprocess, pytest
 from harness import not_applicable
-from harness.ledger_group import Group
-from harness.quorum import Quorum
+from harness.control.quorum import Quorum
+from harness.leadership.ledger_group import Group
 from harness.sidecar import Sidecar, route, wait_until
 
 def kill_from_outside(process, number):

@@ -5,8 +5,8 @@ import subprocess
 import pytest
 
 from harness import clock
-from harness.resilience import Gate, endpoints
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import Gate, endpoints
 
 
 @pytest.fixture

@@ -12,14 +12,14 @@ import pytest
 
 from harness import toml_table
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.frames import FrameClient, data
-from harness.http2_upstream import CANCEL, Http2Upstream
-from harness.keyed import problem_of
-from harness.ledger_group import SECRET, Group
-from harness.pki import (ADMIN, DOMAIN, LEDGER, ROOT, WEB, TlsClient, TlsSidecar, client_context, get_as,
-                         tls_section)
-from harness.shared_ledger import SharedLedger, by_itself, followers
+from harness.idempotency.keyed import problem_of
+from harness.leadership.ledger_group import SECRET, Group
+from harness.leadership.shared_ledger import SharedLedger, by_itself, followers
+from harness.monitoring.exposition import scrape
+from harness.protocols.frames import FrameClient, data
+from harness.protocols.http2_upstream import CANCEL, Http2Upstream
+from harness.protocols.pki import (ADMIN, DOMAIN, LEDGER, ROOT, WEB, TlsClient, TlsSidecar, client_context,
+                                   get_as, tls_section)
 from harness.sidecar import app, apps, ask, cluster, request_bytes, route, wait_until
 from harness.wire import Truncated
 

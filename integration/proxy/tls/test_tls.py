@@ -12,9 +12,9 @@ from cryptography import x509
 
 from harness import clock, toml_table
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.pki import (DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, TlsUpstream,
-                         client_context, echo, get_as, tls_section)
+from harness.monitoring.exposition import scrape
+from harness.protocols.pki import (DOMAIN, LEDGER, ROOT, STRANGER, WEB, TlsClient, TlsSidecar, TlsUpstream,
+                                   client_context, echo, get_as, tls_section)
 from harness.sidecar import Load, Sidecar, app, ask, cluster, request_bytes, route, run, wait_until
 from harness.wire import RawClient, Truncated
 

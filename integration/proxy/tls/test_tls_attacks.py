@@ -13,7 +13,7 @@ import threading
 import pytest
 
 from harness import clock
-from harness.pki import WEB, TlsClient, TlsSidecar, client_context, get_as
+from harness.protocols.pki import WEB, TlsClient, TlsSidecar, client_context, get_as
 from harness.sidecar import ask, is_closed, request_bytes, route, wait_until
 from harness.wire import RawClient, Wire
 

@@ -6,10 +6,10 @@ import time
 import pytest
 
 from harness import clock, free_port
-from harness.exposition import scrape
-from harness.resilience import (Subject, cluster_of, echo, endpoint_of, endpoints, flags_of, heads, ports,
-                                resets, silent, status, wait_for_state, wait_until_idle)
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, ask, cluster, route, wait_until
+from harness.traffic.resilience import (Subject, cluster_of, echo, endpoint_of, endpoints, flags_of, heads,
+                                        ports, resets, silent, status, wait_for_state, wait_until_idle)
 from harness.upstream import ScriptedUpstream
 from harness.wire import Truncated
 

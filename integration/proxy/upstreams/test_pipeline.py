@@ -12,10 +12,10 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.pipelining import PipeliningUpstream, counted, pipelined, prove
-from harness.pki import LEDGER, WEB, TlsSidecar, server_context
-from harness.resilience import Waiting, endpoint_of
+from harness.protocols.pki import LEDGER, WEB, TlsSidecar, server_context
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
+from harness.traffic.pipelining import PipeliningUpstream, counted, pipelined, prove
+from harness.traffic.resilience import Waiting, endpoint_of
 from harness.wire import ProtocolError, RawClient
 
 CLIENTS = 16

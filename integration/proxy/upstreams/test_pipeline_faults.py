@@ -6,10 +6,10 @@ import threading
 import pytest
 
 from harness import clock
-from harness.pipelining import (DiscardingUpstream, PipeliningUpstream, ReorderingUpstream, counted,
-                                pipelined, prove, send_together)
-from harness.resilience import Waiting, endpoint_of
 from harness.sidecar import Sidecar, ask, request_bytes, wait_until
+from harness.traffic.pipelining import (DiscardingUpstream, PipeliningUpstream, ReorderingUpstream, counted,
+                                        pipelined, prove, send_together)
+from harness.traffic.resilience import Waiting, endpoint_of
 
 STALL_SECONDS = 3
 

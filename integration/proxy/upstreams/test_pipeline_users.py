@@ -6,9 +6,9 @@ import threading
 import pytest
 
 from harness import clock
-from harness.pipelining import PipeliningUpstream, counted, pipelined
-from harness.pki import ADMIN, WEB, TlsClient, TlsSidecar
+from harness.protocols.pki import ADMIN, WEB, TlsClient, TlsSidecar
 from harness.sidecar import Sidecar, ask, request_bytes, route, wait_until
+from harness.traffic.pipelining import PipeliningUpstream, counted, pipelined
 
 COOKIE = b"HTTP/1.1 200 OK\r\nSet-Cookie: session=new\r\nContent-Length: 0\r\n\r\n"
 

@@ -2,10 +2,10 @@
 import pytest
 
 from harness import free_port
-from harness.exposition import scrape
-from harness.pki import ROOT, STRANGER, WEB, TlsSidecar, TlsUpstream
-from harness.resilience import endpoint_of
+from harness.monitoring.exposition import scrape
+from harness.protocols.pki import ROOT, STRANGER, WEB, TlsSidecar, TlsUpstream
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
+from harness.traffic.resilience import endpoint_of
 from harness.upstream import ScriptedUpstream
 
 CHECK = {"interval": "10s", "timeout": "10s"}

@@ -5,10 +5,11 @@ import pytest
 
 from harness import clock, free_port
 from harness.clock import DEADLINE
-from harness.exposition import scrape
-from harness.resilience import (GENEROUS_RETRY, Gate, PerTarget, Subject, Turns, closes, echo, endpoints,
-                                flags_of, heads, line_of, ports, resets, silent, status, wait_until_idle)
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route, wait_until
+from harness.traffic.resilience import (GENEROUS_RETRY, Gate, PerTarget, Subject, Turns, closes, echo,
+                                        endpoints, flags_of, heads, line_of, ports, resets, silent, status,
+                                        wait_until_idle)
 from harness.wire import RawClient, Truncated, chunked, wire_name
 
 pytestmark = pytest.mark.over_http2

@@ -8,11 +8,11 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.frames import FrameClient
-from harness.http2_upstream import Http2Upstream
-from harness.ledger_group import Group, Ledger
-from harness.resilience import Gate, Subject, cluster_of, endpoints, ports, wait_until_idle
+from harness.leadership.ledger_group import Group, Ledger
+from harness.protocols.frames import FrameClient
+from harness.protocols.http2_upstream import Http2Upstream
 from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, request_bytes, route, wait_until
+from harness.traffic.resilience import Gate, Subject, cluster_of, endpoints, ports, wait_until_idle
 from harness.upstream import ScriptedUpstream
 
 STORE = '\n[store.keys]\nkind = "memory"\n'

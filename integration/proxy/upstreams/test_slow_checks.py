@@ -4,9 +4,9 @@ import contextlib
 import pytest
 
 from harness import clock
-from harness.exposition import scrape
-from harness.resilience import Gate, Turns, echo, endpoint_of, silent, status, wait_for_state
+from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, cluster, route, wait_until
+from harness.traffic.resilience import Gate, Turns, echo, endpoint_of, silent, status, wait_for_state
 from harness.upstream import ScriptedUpstream
 
 

@@ -9,8 +9,9 @@ import subprocess
 
 import pytest
 
-from harness import clock, frames as f
+from harness import clock
 from harness.clock import DEADLINE
+from harness.protocols import frames as f
 from harness.sidecar import Sidecar, cluster, is_closed, namespace_or_skip, request_bytes, route
 from harness.wire import Truncated
 

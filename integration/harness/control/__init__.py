@@ -1,0 +1,1 @@
+"""Helpers for the tests of the control plane: quorums, their clients, gossip and rollouts."""

@@ -1,0 +1,1 @@
+"""Clocks, disks and networks that fail when a test says so."""

@@ -1,0 +1,1 @@
+"""Requests with keys, and the servers that store the keys."""

@@ -1,0 +1,188 @@
+"""Calls the functions of the PostgreSQL schema as a sidecar does, and interleaves two attempts."""
+import collections
+import contextlib
+import hashlib
+import itertools
+import select
+
+import psycopg2
+import psycopg2.extensions
+
+from harness.idempotency.postgres import query
+
+SECOND = 1_000_000
+LEASE, ATTEMPT, WINDOW = 200, 900, 86400  # seconds
+Claim = collections.namedtuple("Claim", "result generation reexecution fence cause expires_in status headers "
+                                        "body token")
+View = collections.namedtuple("View", "id route client_key request_id state cause status replayable "
+                                      "generation claimed attempt_end expires lease_end response_bytes")
+ISOLATIONS = ("READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE")
+_numbers = itertools.count(1)
+
+
+def digest(*parts):
+    return hashlib.sha256(repr(parts).encode()).digest()
+
+
+class Key:
+    """One request with a key. `connection` has the role of a sidecar."""
+
+    def __init__(self, connection, on_unknown="reject", name=None, caller="ann", request="pay 1",
+                 from_response=False):
+        self.connection, self.on_unknown, self.from_response = connection, on_unknown, from_response
+        self.name = name or b"key-%d" % next(_numbers)
+        self.caller, self.request = caller, request
+        self.id = digest(self.name, caller)
+        self.identity = (digest(request), digest(self.name, request))
+        self.label = (b"payments", self.name, b"request-1")
+
+    def but(self, **changes):
+        """Returns the same client's key with another caller, request, policy or connection."""
+        names = ("connection", "on_unknown", "name", "caller", "request", "from_response")
+        return Key(**{**{name: getattr(self, name) for name in names}, **changes})
+
+    def call(self, function, *arguments):
+        places = ", ".join(["%s"] * len(arguments))
+        return query(self.connection, f"SELECT * FROM outrider.{function}({places})", *arguments)
+
+    def claim(self, lease=LEASE, window=WINDOW):
+        token = next(_numbers)
+        (row,) = self.call("claim", self.id, *self.identity, token, *self.label, self.on_unknown,
+                           lease * SECOND, ATTEMPT * SECOND, window * SECOND, self.from_response)
+        return Claim(*row, token)
+
+    def renew(self, claim, lease=LEASE):
+        return self.call("renew", self.id, claim.token, claim.generation, lease * SECOND)[0][0]
+
+    def settle(self, claim, report, status=0, headers=None, body=None, rejected=False):
+        return self.call("settle", self.id, claim.token, claim.generation, report, status, headers, body,
+                         rejected, *self.identity, *self.label, self.on_unknown, WINDOW * SECOND)[0][0]
+
+    def complete(self, claim, status=201, body=b"body"):
+        return self.settle(claim, "completed", status, b"head", body, status in (400, 402, 422))
+
+    def resolve(self, executed, force=False):
+        return self.call("resolve", self.id, executed, force)[0][0]
+
+    def view(self):
+        return next((View(*row) for row in self.call("inspect", self.id)), None)
+
+
+def count_unknown(sidecar):
+    return query(sidecar, "SELECT outrider.count_unknown()")[0][0]
+
+
+def keep_up(sidecar):
+    """Calls the schema's maintenance, as a sidecar does, until no work remains."""
+    while query(sidecar, "SELECT outrider.delete_expired(200)") == [(200,)]:
+        pass
+
+
+def listed(sidecar, state=None, client_key=None, page=2):
+    """Returns the sorted ids of all pages."""
+    found, after = [], None
+    while True:
+        rows = [View(*row) for row in query(sidecar, "SELECT * FROM outrider.list(%s, %s, %s, %s)",
+                                            state, client_key, after, page)]
+        after = rows.pop().id if rows and rows[-1].state == "more" else None
+        assert len(rows) <= page
+        found += [row.id for row in rows]
+        if after is None:
+            return sorted(found)
+
+
+class Handler:
+    """An application's connection. Its statements run asynchronously, because a mark may wait for a lock."""
+
+    def __init__(self, server, observer):
+        self.connection = psycopg2.connect(server.url("app"), async_=True)
+        self.observer = observer
+        self.wait()
+        self.cursor = self.connection.cursor()
+
+    def close(self):
+        self.connection.close()
+
+    def wait(self, patient=True):
+        """Waits for the statement's result. Unless `patient`, returns False if a lock holds it up."""
+        while (state := self.connection.poll()) != psycopg2.extensions.POLL_OK:
+            writing = [self.connection] if state == psycopg2.extensions.POLL_WRITE else []
+            if any(select.select([self.connection], writing, [], 0.005)) or patient:
+                continue
+            if query(self.observer, "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"):
+                return False
+        return True
+
+    def run(self, text, *arguments):
+        """Yields while the statement waits for a lock."""
+        self.cursor.execute(text, arguments or None)
+        while not self.wait(patient=False):
+            yield "blocked"
+
+
+def attempt(key, handler, isolation, mark_first, commit, report):
+    """Yields after each of the first three of four steps: claim, two statements, and the transaction's end.
+
+    The lease is over at once, so nothing but the mark keeps two attempts apart. A renewal, which is also over
+    at once, comes between the two statements.
+    """
+    claim = key.claim(lease=0)
+    if claim.result != "claimed":
+        assert claim.result in ("in_flight", "done", "replay", *["unknown"] * mark_first), claim
+        return
+    yield
+    statements = [("SELECT outrider.mark(%s)", claim.fence), ("INSERT INTO bookings VALUES (%s)", key.name)]
+    first, second = statements if mark_first else reversed(statements)
+    try:
+        yield from handler.run(f"BEGIN ISOLATION LEVEL {isolation}; {first[0]}", first[1])
+        yield
+        key.renew(claim, lease=0)
+        yield from handler.run(*second)
+        yield
+        yield from handler.run("COMMIT" if commit else "ROLLBACK")
+    except psycopg2.Error as error:
+        assert error.pgcode in ("OR001", "40001"), error
+        yield from handler.run("ROLLBACK")
+        commit = False
+    if report:
+        key.complete(claim, 201 if commit else 500)
+
+
+def interleavings(isolations):
+    orders = [[int(step in first) for step in range(8)] for first in itertools.combinations(range(8), 4)]
+    return itertools.product(isolations, (True, False), itertools.product((True, False), repeat=2), orders)
+
+
+def bookings_of_interleavings(server, report, isolations):
+    """Runs each interleaving of two attempts, and then one more retry. Returns each one's number of bookings.
+
+    Without `report`, the sidecars die before they record a response.
+    """
+    server.sql("DROP TABLE IF EXISTS bookings; CREATE TABLE bookings (key bytea);"
+               "GRANT ALL ON bookings TO app")
+    names = {}
+    with contextlib.ExitStack() as stack:
+        sidecar = stack.enter_context(contextlib.closing(server.connect("sidecar")))
+        handlers = [stack.enter_context(contextlib.closing(Handler(server, sidecar))) for _ in range(2)]
+        for case in interleavings(isolations):
+            isolation, mark_first, commits, order = case
+            key = Key(sidecar, "fence")
+            names[key.name] = repr(case)
+            attempts = [attempt(key, handler, isolation, mark_first, commit, report)
+                        for handler, commit in zip(handlers, commits)]
+            # A blocked attempt loses its turn, and catches up when the other one has ended.
+            for turn in order:
+                next(attempts[turn], None)
+            for _ in itertools.zip_longest(*attempts):
+                pass
+            for _ in attempt(key, handlers[0], isolation, mark_first, True, report):
+                pass
+    counts = dict(server.sql("SELECT key, count(*) FROM bookings GROUP BY key"))
+    return {case: counts.get(name, 0) for name, case in names.items()}
+
+
+def assert_one_booking_each(server, report, isolations=ISOLATIONS):
+    bookings = bookings_of_interleavings(server, report, isolations)
+    assert len(bookings) == 560 * len(isolations)
+    wrong = [(case, count) for case, count in bookings.items() if count != 1]
+    assert not wrong, f"{len(wrong)} interleavings, such as {wrong[0]}"

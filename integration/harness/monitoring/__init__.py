@@ -1,0 +1,1 @@
+"""Readers of what an operator sees: metrics, alerts, traces and pages."""

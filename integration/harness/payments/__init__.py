@@ -1,0 +1,1 @@
+"""The audit of payments, with its shops and its clients."""

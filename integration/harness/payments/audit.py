@@ -1,0 +1,198 @@
+"""The audit of payments: it joins what the clients were told, what the application did, and the faults.
+
+For each payment:
+
+  1. It took effect at most once, and each 2xx carries its own receipt.
+  2. Its retries end with its own 2xx or planned decline, within 30 s of some replica being able to serve it.
+  3. Or else it is listed for the operator, and has an excuse: a Cut met it when it was sent or next in line,
+     or its own handler failed with a 5xx.
+  4. Where at most one execution is promised, its handler ran at most once, even if nothing was booked.
+     A run does not count if its status freed the key, or halved a batch.
+  5. A repetition after its result gets that result again, and another caller's copy of it gets no 2xx.
+
+A lock, a reload, a hand-over or an absent store is no excuse. `audit` is pure. harness/payments/payers.py and
+harness/payments/audited_shop.py make its records. All times are those of harness.clock.
+"""
+import collections
+import dataclasses
+import json
+import math
+
+SERVED_WITHIN = 30
+DECLINED = 402
+# These statuses free a key. They are the default of not_executed.
+NOT_EXECUTED = {307, 308, 401, 403, 404, 405, 421, 425, 429}
+# A response needs some time from its handler to the store. This is the default of operation_timeout.
+REPORT_SECONDS = 1
+
+# One request of a client. Without a response, the status is 0, and the body names the error.
+Try = collections.namedtuple("Try", "began ended where status body")
+# One run of a handler. A handler that never finished has the status 0, and ended at infinity.
+# `items` counts the payments that shared the run.
+Execution = collections.namedtuple("Execution", "where began ended status items", defaults=(math.inf, 0, 1))
+
+
+@dataclasses.dataclass(eq=False)
+class Payment:
+    key: str
+    declined: bool = False  # as planned
+    tries: list = dataclasses.field(default_factory=list)
+    decline_status: int = DECLINED
+    caller: str = ""  # empty without credentials
+    # Callers choose their keys independently, so a payment may be sent with the key of another caller's.
+    colliding_key: str = ""
+    # These tries had the same bytes, but another caller's credentials.
+    copies: list = dataclasses.field(default_factory=list)
+
+    @property
+    def idempotency_key(self):
+        return self.colliding_key or self.key
+
+    def is_planned(self, status):
+        return status == self.decline_status if self.declined else status // 100 == 2
+
+    @property
+    def began(self):
+        return min(one.began for one in self.tries)
+
+    @property
+    def served(self):
+        """Returns when the client first got the planned result, or None."""
+        return min((one.ended for one in self.tries if self.is_planned(one.status)), default=None)
+
+
+@dataclasses.dataclass(frozen=True)
+class Fault:
+    """A fault that excuses nothing."""
+    name: str
+    began: float
+    ended: float
+
+
+class Outage(Fault):
+    """No replica could serve during this time."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Cut(Fault):
+    """A kill, a drain's timeout or the end of a leader's lease, at the replica `where`.
+
+    `unseen_max` bounds the payments that were written but not read, or were next in line. An application
+    that outlives the cut may go on reading such payments for `backlog_seconds`.
+    """
+    where: str
+    unseen_max: int = 0
+    backlog_seconds: float = 0
+
+    def interrupts(self, payment, execution):
+        return (execution.where == self.where and payment.began <= self.ended
+                and execution.began <= self.ended + self.backlog_seconds
+                and execution.ended >= self.began - REPORT_SECONDS)
+
+
+def booking_violations(payment, receipts):
+    """Checks rule 1. `receipts` has a dict for each booking, whose members a 2xx must have in its JSON."""
+    found = []
+    if len(receipts) > 1:
+        found.append(f"took effect {len(receipts)} times")
+    if payment.declined and receipts:
+        found.append("took effect although it had to be declined")
+    for body in sorted({one.body for one in payment.tries if one.status // 100 == 2}):
+        if not any(is_receipt(body, receipt) for receipt in receipts):
+            found.append(f"got a 2xx that is not its own receipt: {body[:200]!r}")
+    if not payment.declined and any(one.status == payment.decline_status for one in payment.tries):
+        found.append("got another payment's decline")
+    return found
+
+
+def is_receipt(body, receipt):
+    try:
+        return receipt.items() <= json.loads(body).items()
+    except (ValueError, AttributeError):
+        return False
+
+
+def execution_violations(executions):
+    """Checks rule 4."""
+    def halved_a_batch(execution):
+        return execution.items > 1 and execution.status // 100 == 4
+
+    count = sum(one.status not in NOT_EXECUTED and not halved_a_batch(one) for one in executions)
+    return [f"was executed {count} times"] if count > 1 else []
+
+
+def repetition_violations(payment):
+    """Checks rule 5."""
+    found = []
+    if payment.served is not None and not payment.is_planned(payment.tries[-1].status):
+        found.append("did not get its result again")
+    if any(one.status // 100 == 2 for one in payment.copies):
+        found.append("succeeded for another caller")
+    return found
+
+
+def deadline_of(payment, faults):
+    servable = payment.began
+    for fault in sorted(faults, key=lambda one: one.began):
+        if isinstance(fault, Outage) and fault.began <= servable + SERVED_WITHIN:
+            servable = max(servable, fault.ended)
+    return servable + SERVED_WITHIN
+
+
+def take_excuse(payment, executions, unseen_left):
+    """Checks rule 3. `unseen_left` maps each Cut to the unseen payments that it may still excuse."""
+    if any(one.status >= 500 for one in executions):
+        return True
+    if any(cut.interrupts(payment, one) for cut in unseen_left for one in executions):
+        return True
+    # Only a payment whose batch was refused returns from a handler to a queue.
+    if any(one.status // 100 != 4 for one in executions):
+        return False
+    for cut, left in unseen_left.items():
+        # A cut cannot be the cause if the key was unknown before.
+        was_unknown = any(b"idempotency:unknown" in one.body and one.ended < cut.began
+                          for one in payment.tries)
+        if left > 0 and payment.began <= cut.ended and not was_unknown:
+            unseen_left[cut] -= 1
+            return True
+    return False
+
+
+def audit(payments, receipts, executions, faults, listed=(), exactly_once=False):
+    """Returns a text for each payment that breaks a rule, with that payment's history.
+
+    `receipts` and `executions` map keys to lists. `listed` has the keys that `outrider keys list` shows as
+    unknown, or with a stored 5xx. With `exactly_once`, rule 3 excuses nothing, and rule 4 does not apply.
+    """
+    unseen_left = {fault: fault.unseen_max for fault in faults if isinstance(fault, Cut)}
+    listed_left = collections.Counter(listed)
+    violations = []
+    for payment in payments:
+        found = booking_violations(payment, receipts.get(payment.key, [])) + repetition_violations(payment)
+        own = executions.get(payment.key, [])
+        if not exactly_once:
+            found += execution_violations(own)
+        if payment.served is not None:
+            if (late := payment.served - deadline_of(payment, faults)) > 0:
+                found.append(f"was served {late:.1f} s too late")
+        elif exactly_once:
+            found.append("never got its result")
+        elif not listed_left[payment.idempotency_key]:
+            found.append("never got its result, and is not listed as unknown")
+        else:
+            listed_left[payment.idempotency_key] -= 1
+            if not take_excuse(payment, own, unseen_left):
+                found.append("is unknown without an excuse" if own else "is unknown, but was never received")
+        if found:
+            violations.append(describe(payment, found, faults, own))
+    return violations
+
+
+def describe(payment, sentences, faults, executions=()):
+    zero, last = payment.began, max(one.ended for one in payment.tries)
+    events = [(one.began, one.ended, f"{one.where}: {one.status} {one.body[:120]!r}")
+              for one in payment.tries]
+    events += [(one.began, one.ended, f"handler of {one.where}: {one.status}") for one in executions]
+    events += [(one.began, one.ended, one.name) for one in faults if one.ended >= zero and one.began <= last]
+    lines = [f"  {began - zero:8.3f} to {ended - zero:8.3f}  {what}" for began, ended, what in sorted(events)]
+    return f"key {payment.key} " + ", ".join(sentences) + "\n" + "\n".join(lines)

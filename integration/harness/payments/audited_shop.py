@@ -1,0 +1,82 @@
+"""Runs a shop on PostgreSQL, and reads its records for audit.py.
+
+audited_shop.js and audited_shop_wsgi.py are the same shop for Node and for gunicorn. A payment takes 20 ms
+before its commit, and 20 ms after it. The shop books each request that it gets, unless one of these helps:
+
+  * It marks its transaction if the request has a claim.
+  * With UNIQUE_INDEX, it responds to a repeated payment with the first booking.
+  * With the variable OWN_KEYS, it keeps a table of keys in its own transaction.
+
+POST /pay/bulk books a list of payments, or declines the whole list.
+While the file "hold" exists in its folder, a handler waits between its commit and its response.
+While the file "slow" exists, each request takes 0.7 s longer, and so does each health check.
+While the file "unhealthy" exists, each health check gets 503.
+"""
+import collections
+import pathlib
+
+from harness import Process, free_port, json_lines, node_environment
+from harness.idempotency.keyed import listed
+from harness.payments.audit import Execution
+from harness.sidecar import ask
+from harness.wire import ProtocolError, RawClient
+
+HERE = pathlib.Path(__file__).resolve().parent
+TABLES = """CREATE TABLE bookings (id serial, payment text);
+            CREATE TABLE own_keys (key text PRIMARY KEY, receipt text);
+            GRANT ALL ON bookings, bookings_id_seq, own_keys TO app"""
+UNIQUE_INDEX = "CREATE UNIQUE INDEX ON bookings (payment)"
+SERVERS = {"node": ["node", HERE / "audited_shop.js"],
+           "sync": ["gunicorn", "--workers", "3", "audited_shop_wsgi"],
+           "threads": ["gunicorn", "--workers", "2", "--threads", "4", "audited_shop_wsgi"]}
+
+
+class Shop(Process):
+    """`words` is a value of SERVERS, or the command of a shop that builds on one of them."""
+
+    name = "shop"
+
+    def __init__(self, words, postgres, **variables):
+        super().__init__()
+        self.words, self.port = words, free_port()
+        self.where = f"shop {self.port}"
+        self.variables = {"PORT": self.port, "GUNICORN_CMD_ARGS": f"--bind 127.0.0.1:{self.port}",
+                          "DATABASE_URL": postgres.url("app"), "PYTHONPATH": HERE,
+                          "PYTHONDONTWRITEBYTECODE": 1, **node_environment("pg"), **variables}
+
+    def command(self):
+        return ["env", *(f"{name}={value}" for name, value in self.variables.items()), *self.words]
+
+    def ready(self):
+        """gunicorn listens before it has a worker."""
+        try:
+            with RawClient(self.port) as client:
+                return self.words[0] == "node" or ask(client, last=True).status == 200
+        except (OSError, ProtocolError):
+            return False
+
+    def unread_connections(self):
+        """Counts the shop's connections that have unread bytes (proc_net(5))."""
+        rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]]
+        # A peer's FIN counts as one byte.
+        return sum(local.endswith(f":{self.port:04X}") and state != "0A" and int(queues[9:], 16) > 1
+                   for _, local, _, state, queues, *_ in rows)
+
+
+def executions_of(shops):
+    """Reads the journals. A handler writes one line when it begins, and a longer one when it ends."""
+    latest = {(key, shop.where, began): Execution(shop.where, began, *end, items=len(keys)) for shop in shops
+              for keys, began, *end in json_lines(shop.directory / "journal") for key in keys}
+    found = collections.defaultdict(list)
+    for (key, *_), execution in latest.items():
+        found[key].append(execution)
+    return found
+
+
+def receipts_of(postgres):
+    return dict(postgres.sql("SELECT payment, json_agg(bookings) FROM bookings GROUP BY payment"))
+
+
+def listed_for_operator(sidecar):
+    entries = listed(sidecar, "--state", "unknown") + listed(sidecar, "--status", "5xx")
+    return [entry["key"] for entry in entries]

@@ -1,0 +1,41 @@
+"""The service and the sidecar of docs/recipes/batch-own-service.md, from the recipe's own text."""
+import json
+
+from harness.idempotency.keyed import post_bytes
+from harness.payments.audited_shop import Shop
+from harness.recipe_text import Section
+
+RECIPE = Section("batch-own-service", "Express and PostgreSQL")
+SQL, SCRIPT, TOML = RECIPE.blocks
+TABLES = SQL + "GRANT ALL ON bookings TO app"
+# Node loads this before the recipe's script. It writes the journal of audited_shop.py.
+JOURNAL = """
+const { prototype } = require('pg').Pool, { query } = prototype
+const now = () => Number(process.hrtime.bigint()) / 1e9
+const note = (...entry) => require('node:fs').appendFileSync('journal', JSON.stringify(entry) + '\\n')
+prototype.query = function (text, values) {
+  const guests = JSON.parse(values[0]).map(row => row.guest), began = now()
+  note(guests, began)
+  const result = query.call(this, text, values)
+  result.then(() => 201, error => error.code == 23514 ? 400 : 500)
+    .then(status => note(guests, began, now(), status))
+  return result
+}
+"""
+
+
+def service(postgres, journal=False):
+    made = Shop(["node", "--require", "./journal.js", "service.js"], postgres)
+    (made.directory / "service.js").write_text(SCRIPT)
+    (made.directory / "journal.js").write_text(JOURNAL if journal else "")
+    return made
+
+
+def sidecar_body(port):
+    """The harness supplies the listener."""
+    return TOML[TOML.index("[[cluster]]"):].replace(":3000", f":{port}")
+
+
+def booking(guest, seats=1, key=None, last=False):
+    return post_bytes(key, "/bookings", json.dumps({"guest": guest, "seats": seats}).encode(),
+                      fields=[("Content-Type", "application/json")], last=last)

@@ -1,0 +1,141 @@
+"""Clients that retry each payment with its key until it ends, and record what they are told (audit.py)."""
+import asyncio
+import contextlib
+import dataclasses
+import http.client
+import io
+import itertools
+import json
+import math
+import random
+import threading
+import types
+
+from harness import SEED, clock
+from harness.idempotency.keyed import post_bytes
+from harness.payments.audit import DECLINED, Payment, Try
+
+TIMEOUT = 15
+BACKOFF_MIN, BACKOFF_MAX = 0.25, 4
+ANN, BOB = "Bearer ann", "Bearer bob"
+
+
+def shop_request(payment):
+    """Returns the request for audited_shop.py, which declines an amount of 0."""
+    body = json.dumps({"payment": payment.key, "amount": 0 if payment.declined else 100}).encode()
+    fields = [("Content-Type", "application/json")]
+    if payment.caller:
+        fields.append(("Authorization", payment.caller))
+    return post_bytes(payment.idempotency_key, "/pay", body, fields=fields, last=True)
+
+
+async def exchange(port, request):
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    with contextlib.closing(writer):
+        writer.write(request)
+        received = io.BytesIO(await reader.read())
+    response = http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda _: received))
+    response.begin()
+    return response
+
+
+class Payers:
+    """Starts `rate` payments a second, on a thread of its own. The tries of a payment take turns at `ports`.
+
+    `declined` is the share of planned declines. `impatient` is the share of clients that abandon their first
+    try within 100 ms. `request` returns a payment's bytes, which must ask to close the connection.
+
+    With `repeats`, each payment is sent again after its result: at once, or after all faults.
+    With `two_callers`, each fourth payment is Bob's, and has the key of one of Ann's. Each caller also sends
+    a copy of the other's successful payments. `request` must then use `caller` and `idempotency_key`.
+    """
+
+    def __init__(self, ports, rate, declined=0.1, impatient=0.2, request=shop_request,
+                 decline_status=DECLINED, repeats=False, two_callers=False):
+        self.ports, self.rate, self.request = ports, rate, request
+        self.declined, self.impatient, self.decline_status = declined, impatient, decline_status
+        self.repeats, self.two_callers = repeats, two_callers
+        self._finishing = asyncio.Event()
+        self.payments = []
+        self._tasks = []
+        self._give_up_at = math.inf
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=lambda: self._loop.run_until_complete(self._run()))
+
+    def __enter__(self):
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_):
+        self.finish(0)
+        self._loop.close()
+
+    def burst(self, count, seconds=0):
+        """Starts further payments, evenly spread over `seconds`."""
+        for number in range(count):
+            self._loop.call_soon_threadsafe(self._start, seconds * number / count)
+
+    def finish(self, patience):
+        """Starts no further payment, lets the others retry for `patience` seconds, and returns all."""
+        self._give_up_at = clock.now() + patience
+        self._thread.join()
+        return self.payments
+
+    def _start(self, delay=0):
+        self._tasks.append(self._loop.create_task(self._pay(len(self._tasks), delay)))
+
+    async def _run(self):
+        rng, due = random.Random(SEED), clock.now()
+        while self._give_up_at == math.inf:
+            while self.rate and due <= clock.now():
+                self._start()
+                due += rng.expovariate(self.rate)
+            await asyncio.sleep(0.02)
+        self._finishing.set()
+        await asyncio.gather(*self._tasks)
+
+    async def _pay(self, number, delay):
+        await asyncio.sleep(delay)
+        rng = random.Random(f"{SEED}:{number}")
+        payment = Payment(f"payment-{number}", declined=rng.random() < self.declined,
+                          decline_status=self.decline_status)
+        if self.two_callers and number % 4 == 3:
+            payment.caller, payment.colliding_key = BOB, f"payment-{number - 1}"
+        elif self.two_callers:
+            payment.caller = ANN
+        self.payments.append(payment)
+        timeout = rng.uniform(0.005, 0.1) if rng.random() < self.impatient else TIMEOUT
+        await self._retry_until_final(payment, rng, timeout)
+        if payment.served is None:
+            return
+
+        if self.two_callers and not payment.declined:
+            other = BOB if payment.caller == ANN else ANN
+            copy = dataclasses.replace(payment, caller=other, tries=payment.copies)
+            await self._try(copy, rng.choice(self.ports), TIMEOUT)
+        if self.repeats:
+            if rng.random() < 0.5:
+                await self._finishing.wait()
+                await asyncio.sleep(rng.random())
+            await self._retry_until_final(payment, rng, TIMEOUT)
+
+    async def _retry_until_final(self, payment, rng, timeout):
+        backoff = BACKOFF_MIN
+        for port in itertools.cycle(rng.sample(self.ports, len(self.ports))):
+            if await self._try(payment, port, timeout) or clock.now() >= self._give_up_at:
+                return
+            await asyncio.sleep(backoff * rng.uniform(0.5, 1))
+            timeout, backoff = TIMEOUT, min(2 * backoff, BACKOFF_MAX)
+
+    async def _try(self, payment, port, timeout):
+        """Returns whether the response is final."""
+        began = clock.now()
+        try:
+            response = await asyncio.wait_for(exchange(port, self.request(payment)), timeout)
+            status, body = response.status, response.read()
+            is_final = (status // 100 == 2 or status == self.decline_status
+                        or response.headers["X-Should-Retry"] == "false")
+        except (OSError, asyncio.TimeoutError, http.client.HTTPException) as error:
+            status, body, is_final = 0, repr(error).encode(), False
+        payment.tries.append(Try(began, clock.now(), f"port {port}", status, body))
+        return is_final
