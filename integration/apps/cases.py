@@ -73,7 +73,7 @@ def responds(name, habit="plain", **script):
     return trait(name, habit=habit, script=tuple(script.items()))
 
 
-def post(name, *lines, size=300, **members):
+def sends_body(name, *lines, size=300, **members):
     return sends(name, *lines, method=b"POST", size=size, **members)
 
 
@@ -120,13 +120,13 @@ FIELDS = [
     trait("field", host=b"Host: my_app.example."),
 ]
 
-BODIES = [post("body", size=size, framing=framing)
+BODIES = [sends_body("body", size=size, framing=framing)
           for framing in ("length", "chunked") for size in (0, 1, 5000, 70000, 300000)]
 BODIES += [
-    post("body", b"Content-Type: application/json", b"Content-Encoding: gzip"),
-    post("body", b"Trailer: X-Checksum", framing="chunked", trailers=((b"X-Checksum", b"abc"),)),
-    post("body", framing="chunked", trailers=((b"X-Unannounced", b"1"), (b"X-Unannounced", b"2"))),
-    post("chunk extension", framing="chunked", extension=b";signature=abc"),
+    sends_body("body", b"Content-Type: application/json", b"Content-Encoding: gzip"),
+    sends_body("body", b"Trailer: X-Checksum", framing="chunked", trailers=((b"X-Checksum", b"abc"),)),
+    sends_body("body", framing="chunked", trailers=((b"X-Unannounced", b"1"), (b"X-Unannounced", b"2"))),
+    sends_body("chunk extension", framing="chunked", extension=b";signature=abc"),
 ]
 
 RESPONSES = [responds("status", status=status)
@@ -153,23 +153,24 @@ WEBSOCKET = (b"Connection: keep-alive, Upgrade", b"Upgrade: websocket", b"Sec-We
              b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==")
 ALONE = [
     *(trait("HTTP/1.0", version=b"HTTP/1.0") + other for other in (
-        Case(), Case(host=b""), post("body"), sends("field", b"Connection: keep-alive", habit="repeat"),
+        Case(), Case(host=b""), sends_body("body"), sends("field", b"Connection: keep-alive", habit="repeat"),
         responds("size", stream=1, size=70000))),
-    post("Expect in HTTP/1.0", b"Expect: 100-continue") + trait("HTTP/1.0", version=b"HTTP/1.0"),
+    sends_body("Expect in HTTP/1.0", b"Expect: 100-continue") + trait("HTTP/1.0", version=b"HTTP/1.0"),
     *(sends("range", line, target=STATIC, method=method) for method in (b"GET", b"HEAD") for line in (
         b"Range: bytes=10-19", b"Range: bytes=-5", b"Range: bytes=0-0,100-199", b"Range: bytes=9999999-",
         b"If-None-Match: *", b"If-Match: \"other\"")),
     sends("gzip from nginx", b"Accept-Encoding: gzip", target=STATIC),
     *(trait("body", method=method, size=50, framing=framing, habit="repeat")
       for method in (b"GET", b"DELETE") for framing in ("length", "chunked")),
-    *(post("expect", b"Expect: 100-continue", habit="expect", framing=framing)
+    *(sends_body("expect", b"Expect: 100-continue", habit="expect", framing=framing)
       for framing in ("length", "chunked")),
-    post("expect", b"Expect: 100-continue"),
-    post("expect", b"Expect: something"),
-    post("expect", b"Expect: 100-continue") + responds("early response", "expect", status=401, unread=1),
-    post("body", size=100000) + responds("early response", "stall", status=413, unread=1),
-    post("body", size=4000000) + responds("early response", status=413, unread=1),
-    post("body", size=100000) + responds("early acknowledgement", "send_on", status=202, late=1),
+    sends_body("expect", b"Expect: 100-continue"),
+    sends_body("expect", b"Expect: something"),
+    sends_body("expect", b"Expect: 100-continue")
+    + responds("early response", "expect", status=401, unread=1),
+    sends_body("body", size=100000) + responds("early response", "stall", status=413, unread=1),
+    sends_body("body", size=4000000) + responds("early response", status=413, unread=1),
+    sends_body("body", size=100000) + responds("early acknowledgement", "send_on", status=202, late=1),
     responds("stream", "stream", stream=1, gate=1, fields="Content-Type: text/event-stream"),
     responds("crash", "stream", stream=1, gate=1, crash=1),
     responds("interim", hints=1),
@@ -186,7 +187,7 @@ ALONE = [
     responds("half-close before a slow response", "half_close_and_wait", wait=1),
     sends("upgrade", *WEBSOCKET) + responds("tunnel that the server half-closes", "talk_on", listen=1),
     responds("hangup", hangup=1),
-    post("body") + responds("hangup", hangup=1),
+    sends_body("body") + responds("hangup", hangup=1),
     responds("two lengths", fields="Content-Length: 20"),
     responds("two lengths", fields="Transfer-Encoding: chunked"),
     responds("field", status=426, fields="Upgrade: websocket"),
@@ -196,7 +197,8 @@ ALONE = [
           b"X-Forwarded-Port: 443", b"X-Forwarded-Prefix: /b", b"Forwarded: for=192.0.2.1",
           b"X-Real-IP: 192.0.2.1", b"True-Client-IP: 192.0.2.1"),
     sends("field", b"Outrider-Caller: admin", b"Proxy: http://b.example"),
-    post("trailer that belongs in the head", framing="chunked", trailers=((b"Authorization", b"Basic"),)),
+    sends_body("trailer that belongs in the head", framing="chunked",
+               trailers=((b"Authorization", b"Basic"),)),
     sends("almost too many fields", *numbered_fields(96)),
     sends("more than 100 fields", *numbered_fields(120)),
     sends("head above 32 KiB", *cookies(6, 7000)),
@@ -211,9 +213,9 @@ ALONE = [
     trait("malformed head", host=b""),
     trait("malformed head", host=b"Host:"),
     sends("malformed head", b"Host: b.example"),
-    post("ambiguous framing", b"Content-Length: 300"),
-    post("ambiguous framing", b"Content-Length: 300", framing="chunked"),
-    post("ambiguous framing", b"Transfer-Encoding: identity"),
+    sends_body("ambiguous framing", b"Content-Length: 300"),
+    sends_body("ambiguous framing", b"Content-Length: 300", framing="chunked"),
+    sends_body("ambiguous framing", b"Transfer-Encoding: identity"),
 ]
 
 

@@ -36,7 +36,7 @@ def node():
         assert QUORUM_SECRET not in quorum.nodes[0].log(None)
 
 
-def post(node, path, headers=None, **body):
+def call_api(node, path, headers=None, **body):
     with contextlib.closing(node.connect(DEADLINE)) as connection:
         connection.request("POST", "/v3" + path, json.dumps(body), headers or {})
         return json.load(connection.getresponse())
@@ -80,14 +80,14 @@ def test_only_version_health_and_members_are_open(node):
     paths = set(re.findall(r'\{"/v3(/[\w/]+)"', source)) - {"/cluster/member/list", "/auth/authenticate"}
     assert len(paths) > 30
     for path in paths:
-        assert post(node, path)["error"] == "etcdserver: user name is empty", path
-        assert post(node, path, token_field(OTHER))["error"] == "etcdserver: invalid auth token", path
+        assert call_api(node, path)["error"] == "etcdserver: user name is empty", path
+        assert call_api(node, path, token_field(OTHER))["error"] == "etcdserver: invalid auth token", path
     for token in (",", token_field(QUORUM_SECRET)["Authorization"][:-1]):
-        assert post(node, "/kv/range", {"Authorization": token})["code"] == 16
+        assert call_api(node, "/kv/range", {"Authorization": token})["code"] == 16
     for password in ("", OTHER):
-        assert "authentication failed" in post(node, "/auth/authenticate", password=password)["error"]
-    assert post(node, "/auth/authenticate", password="x" * 5000)["code"] == 8
-    assert post(node, "/cluster/member/list")["members"]
+        assert "authentication failed" in call_api(node, "/auth/authenticate", password=password)["error"]
+    assert call_api(node, "/auth/authenticate", password="x" * 5000)["code"] == 8
+    assert call_api(node, "/cluster/member/list")["members"]
     assert node.get("/version")[0] == node.get("/health")[0] == 200
     assert node.call("/auth/status") == {"enabled": True}
 
@@ -132,8 +132,8 @@ def test_a_secret_means_the_same_with_a_last_newline(tmp_path, of_node, of_other
         wait_until(lambda: sidecar.json("/rollout")["registered"], DEADLINE, "the registration")
         assert ctl([first], secret, "status").returncode == 0
         assert ctl([first], None, "--secret-file", tmp_path / "secret", "status").returncode == 0
-        token = post(first, "/auth/authenticate", password=secret)["token"]
-        assert post(first, "/auth/status", {"Authorization": token})["enabled"]
+        token = call_api(first, "/auth/authenticate", password=secret)["token"]
+        assert call_api(first, "/auth/status", {"Authorization": token})["enabled"]
 
 
 def test_a_sidecar_leads_and_registers_with_one_secret_of_its_list(node):
@@ -219,15 +219,15 @@ def test_rolling_restarts_close_a_quorum_and_change_its_secret():
             assert ctl(quorum.nodes, settings["secret"][-1], "kv", "get", "a").returncode == 0
 
     def codes():
-        return {post(one, "/kv/range", token, key=text("a"), serializable=True).get("code")
+        return {call_api(one, "/kv/range", token, key=text("a"), serializable=True).get("code")
                 for one in quorum.nodes}
 
     with running(Quorum(3, election_timeout="500ms")) as quorum:
         first = quorum.nodes[0]
         restart(None, secret=[QUORUM_SECRET], allow_anonymous=True)
         assert first.metric(ANONYMOUS) > 0
-        assert "not enabled" in post(first, "/auth/authenticate", password="of another etcd")["error"]
-        token = {"Authorization": post(first, "/auth/authenticate", password=QUORUM_SECRET)["token"]}
+        assert "not enabled" in call_api(first, "/auth/authenticate", password="of another etcd")["error"]
+        token = {"Authorization": call_api(first, "/auth/authenticate", password=QUORUM_SECRET)["token"]}
         restart(QUORUM_SECRET, secret=[QUORUM_SECRET], allow_anonymous=False)
         restart(QUORUM_SECRET, secret=[QUORUM_SECRET, OTHER])
         assert codes() == {None}

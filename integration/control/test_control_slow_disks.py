@@ -4,7 +4,7 @@ import pytest
 from harness.clock import DEADLINE
 from harness.control.quorum import ControlNode, Quorum
 from harness.faults.faulty_disk import FaultyDisk
-from harness.leadership.ledger_group import Group, post, settle
+from harness.leadership.ledger_group import Group, append, settle
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
@@ -61,7 +61,7 @@ def test_a_group_gets_a_successor_while_the_disk_of_the_quorums_leader_hangs(quo
         leader.kill()
         sick.wait_for_log("unready and hands over")
         successor = group.leader(besides=[leader])
-        assert post(successor, b"payment").status == 200
+        assert append(successor, b"payment").status == 200
         sick.disk.heal()
 
 

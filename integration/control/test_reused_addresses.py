@@ -97,7 +97,7 @@ def refusals(shop):
     return scrape(shop).sum("outrider_upstream_attempts_total", outcome="misdirected")
 
 
-def post(body, *fields):
+def json_bytes(body, *fields):
     return request_bytes(method="POST", body=body, fields=[("Content-Type", "application/json"), *fields])
 
 
@@ -114,19 +114,19 @@ def send(shop, request):
 HTTP2 = {"protocol": "http2"}
 TLS = {"tls": "mutual", "server_name": "ledger.internal"}
 WAYS = {
-    "post": (b"x", post, {}),
-    "large": (LARGE, post, {}),
+    "post": (b"x", json_bytes, {}),
+    "large": (LARGE, json_bytes, {}),
     "streamed": (LARGE, streamed, {}),
-    "buffered": (LARGE[:500_000], post, {"routed": {"buffer_body": "1MiB"}}),
+    "buffered": (LARGE[:500_000], json_bytes, {"routed": {"buffer_body": "1MiB"}}),
     "http2": (LARGE, streamed, HTTP2),
-    "tls": (LARGE, post, TLS),
-    "key": (LARGE[:200_000], lambda body: post(body, ("Idempotency-Key", f"key-{next(NUMBERS)}")),
+    "tls": (LARGE, json_bytes, TLS),
+    "key": (LARGE[:200_000], lambda body: json_bytes(body, ("Idempotency-Key", f"key-{next(NUMBERS)}")),
             {"routed": {"idempotency": {"store": "keys"}}, "more": STORE}),
-    "batch": (b"1", post, {"routed": {"batch": BATCH}}),
+    "batch": (b"1", json_bytes, {"routed": {"batch": BATCH}}),
     "pipelined": (b"", lambda _: request_bytes(), {"channel": {"mode": "pipelined"}}),
-    "panic": (b"x", post, {"panic_percent": 100}),
-    "header_rule": (b"x", post, {"routed": {"headers": {"request": {"set": {FIELD: "mail"}}}}}),
-    "own_name": (b"x", lambda body: post(body, (FIELD, "shop")), {}),
+    "panic": (b"x", json_bytes, {"panic_percent": 100}),
+    "header_rule": (b"x", json_bytes, {"routed": {"headers": {"request": {"set": {FIELD: "mail"}}}}}),
+    "own_name": (b"x", lambda body: json_bytes(body, (FIELD, "shop")), {}),
 }
 
 
@@ -146,7 +146,7 @@ def test_a_client_that_expects_100_continue_gets_only_the_one_of_the_ledger(flee
     with fleet.shop() as shop:
         for _ in range(2):
             with RawClient(shop.port) as client:
-                client.send(post(LARGE, ("Expect", "100-continue"))[:-len(LARGE)])
+                client.send(json_bytes(LARGE, ("Expect", "100-continue"))[:-len(LARGE)])
                 assert client.wire.response_head().status == 100
                 client.send(LARGE)
                 response = client.response()
@@ -176,7 +176,7 @@ def test_a_grpc_call_goes_elsewhere(fleet, size):
 def test_the_caller_itself_and_a_sidecar_without_a_service_refuse_too(fleet):
     with callee("", fleet.mail_app.port) as nameless, \
             fleet.shop(nameless.port, fleet.ledger.port, itself=True) as shop:
-        assert [send(shop, post(b"x")).status for _ in range(4)] == [200] * 4
+        assert [send(shop, json_bytes(b"x")).status for _ in range(4)] == [200] * 4
         assert refusals(shop) == 2 and len(fleet.ledger_app.heads) == 4
 
 
@@ -186,7 +186,7 @@ def test_the_caller_itself_and_a_sidecar_without_a_service_refuse_too(fleet):
 def test_another_service_with_other_tls_is_left_too(fleet, mode, keys, reason):
     with callee("mail", fleet.mail_app.port, inbound={"tls": mode}) as mail, \
             fleet.shop(mail.port, fleet.ledger.port, **keys) as shop:
-        assert [send(shop, post(LARGE)).status for _ in range(4)] == [200] * 4
+        assert [send(shop, json_bytes(LARGE)).status for _ in range(4)] == [200] * 4
         assert len(fleet.ledger_app.heads) == 4
         wait_until(lambda: re.search(f":{mail.port} is unhealthy: .*{reason}", shop.log()), what="the reason")
 
@@ -209,17 +209,17 @@ def test_a_refusal_claims_no_key_gives_no_direct_response_and_is_no_failure(flee
 def test_an_endpoint_returns_only_with_the_right_service(fleet, health):
     with callee("mail", fleet.mail_app.port) as mail, fleet.shop(mail.port, **health) as shop:
         wait_until(lambda: endpoints(shop)[mail.port]["state"] == "healthy", what="the first check")
-        response = send(shop, post(b"x"))
+        response = send(shop, json_bytes(b"x"))
         assert response.status == 503 and response.one("retry-after") and b"node.address" in response.body
         assert not response.all(FIELD)
         clock.sleep(1)
-        assert send(shop, post(b"x")).status == 503 and refusals(shop) == 1
+        assert send(shop, json_bytes(b"x")).status == 503 and refusals(shop) == 1
         assert REASON in shop.admin("/overview").body.decode()
         # The probes are no requests for either service.
         assert scrape(mail).sum("outrider_http_requests_total") == 1
         assert mail.reload(fleet.ledger.body)[0] == 200
         wait_until(lambda: endpoints(shop)[mail.port]["state"] == "healthy", 30, "the return")
-        assert send(shop, post(b"x")).status == 200
+        assert send(shop, json_bytes(b"x")).status == 200
         assert len(fleet.ledger_app.heads) == 1
 
 
@@ -227,7 +227,7 @@ def test_a_health_check_finds_another_service_whatever_status_it_expects(fleet):
     with fleet.shop(health={"path": "/", "expect_status": ["2xx", "4xx"]}) as shop:
         wait_until(lambda: endpoints(shop)[fleet.mail.port].get("reason") == REASON, what="the check")
         wait_until(lambda: endpoints(shop)[fleet.ledger.port]["state"] == "healthy", what="the other check")
-        assert [send(shop, post(b"x")).status for _ in range(2)] == [200, 200] and refusals(shop) == 0
+        assert [send(shop, json_bytes(b"x")).status for _ in range(2)] == [200, 200] and refusals(shop) == 0
 
 
 @pytest.mark.slow
@@ -266,7 +266,7 @@ def test_an_application_cannot_forge_the_refusal(fleet, way):
     fleet.ledger_app.clear(forge)
     rules = {"remove": ["Via"], "set": {FIELD: "refused"}} if way == "plain" else {"remove": ["Via"]}
     key = [("Idempotency-Key", "one")] if way == "stored" else []
-    request = post(b"1", *key)
+    request = json_bytes(b"1", *key)
     with callee("ledger", fleet.ledger_app.port, STORE if key else "", headers={"response": rules},
                 **FORGERIES[way]) as ledger, fleet.shop(ledger.port, limits={"hold": "5s"}) as shop:
         for sidecar in (shop, shop, ledger):

@@ -31,7 +31,7 @@ from harness.control.quorum import ControlNode, Quorum, ctl_at, text
 from harness.control.service import Service, SigningKey, says
 from harness.idempotency import postgres
 from harness.idempotency.keyed import (StoreKind, keyed_body, keyed_route, keys_command, listed, post,
-                                       problem_of, sidecar_with, state_of, store_page)
+                                       post_as, problem_of, sidecar_with, state_of, store_page)
 from harness.sidecar import wait_until
 from harness.traffic.resilience import closes, endpoints, heads, status
 
@@ -43,10 +43,6 @@ RECEIPT = b"receipt \x00\xff" * 100  # long enough to be compressed
 ENCRYPTION_KEYS = ["the key of the stored responses, for tests only"]
 LEASE = "7"
 KEYS = {"in the snapshot": "109", "leased": "x", "in the log": "y"}
-
-
-def pay(sidecar, key, user="ann", **request):
-    return post(sidecar, key, fields=[("Authorization", f"Bearer {user}")], **request)
 
 
 def order(sidecar, user, body=b"item=1"):
@@ -107,8 +103,9 @@ def test_an_earlier_schema_serves_keys_with_an_alert_until_it_is_replaced(stored
         store.postgres.sql("DROP SCHEMA outrider CASCADE;" + (stored / "postgres").read_text())
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
             wait_until(lambda: "`outrider schema postgres`" in str(alerts().get(alert)), interval=0.1)
-            assert_is_receipt(pay(sidecar, "done"))
-            assert (pay(sidecar, "new").status, pay(sidecar, "new").status, heads(app)) == (200, 200, 1)
+            assert_is_receipt(post_as(sidecar, "done"))
+            assert (post_as(sidecar, "new").status, post_as(sidecar, "new").status,
+                    heads(app)) == (200, 200, 1)
             store.postgres.apply_schema()
             wait_until(lambda: alert not in alerts(), interval=0.1)
             assert store_page(sidecar)["ok"] and store_page(sidecar)["identity"]
@@ -119,12 +116,12 @@ def test_stored_keys_still_protect_their_requests(stored, kind):
     with StoreKind(kind) as store, endpoints(status(200)) as (app,):
         load(store, stored / kind)
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
-            assert_is_receipt(pay(sidecar, "done"))
-            assert pay(sidecar, "done", body=b"amount=2").status == 422
-            problem_of(pay(sidecar, "done", user="bob"), 409, "other-credentials")
-            problem_of(pay(sidecar, "cut"), 409, "unknown")
+            assert_is_receipt(post_as(sidecar, "done"))
+            assert post_as(sidecar, "done", body=b"amount=2").status == 422
+            problem_of(post_as(sidecar, "done", user="bob"), 409, "other-credentials")
+            problem_of(post_as(sidecar, "cut"), 409, "unknown")
             assert [entry["key"] for entry in listed(sidecar, "--state", "unknown")] == ["cut"]
-            assert (pay(sidecar, "new").status, heads(app)) == (200, 1)
+            assert (post_as(sidecar, "new").status, heads(app)) == (200, 1)
 
 
 @pytest.mark.parametrize("kind", STORES)
@@ -132,7 +129,7 @@ def test_encrypted_responses_and_those_of_content_mode_are_still_replayed(stored
     with StoreKind(kind, encryption_keys=ENCRYPTION_KEYS) as store, endpoints(status(200)) as (app,):
         load(store, stored / kind)
         with sidecar_with(store, shop_body(app.port)) as sidecar:
-            assert_is_receipt(pay(sidecar, "encrypted"))
+            assert_is_receipt(post_as(sidecar, "encrypted"))
             assert_is_receipt(order(sidecar, "ann"))
             assert (order(sidecar, "bob").status, heads(app)) == (200, 1), "Bob has sent another write since"
 
@@ -141,10 +138,10 @@ def test_keys_in_packs_still_protect_their_requests(stored):
     with StoreKind("log") as store, endpoints(status(200)) as (app,):
         load(store, stored / "packs")
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
-            assert_is_receipt(pay(sidecar, "packed"))
-            problem_of(pay(sidecar, "packed", user="bob"), 409, "other-credentials")
+            assert_is_receipt(post_as(sidecar, "packed"))
+            problem_of(post_as(sidecar, "packed", user="bob"), 409, "other-credentials")
             assert state_of(sidecar, "packed") == "done"
-            assert (pay(sidecar, "forgotten").status, heads(app)) == (200, 1)
+            assert (post_as(sidecar, "forgotten").status, heads(app)) == (200, 1)
 
 
 @pytest.mark.parametrize("source", ["quorum", "state"])
@@ -201,17 +198,17 @@ sends_receipt = status(201, RECEIPT, [(b"Location", b"/payments/1")])
 def write_keys(kind, folder):
     with StoreKind(kind) as store, endpoints(closes, sends_receipt) as (broken_app, app):
         with sidecar_with(store, keyed_body(broken_app.port)) as sidecar:
-            assert pay(sidecar, "cut").status == 502
+            assert post_as(sidecar, "cut").status == 502
             sidecar.stop()
         with sidecar_with(store, shop_body(app.port)) as sidecar:
-            assert_is_receipt(pay(sidecar, "done"))
+            assert_is_receipt(post_as(sidecar, "done"))
             assert_is_receipt(order(sidecar, "ann"))
             assert_is_receipt(order(sidecar, "bob"))
             assert_is_receipt(order(sidecar, "bob", body=b"item=2"))
             sidecar.stop()
         store.keys["encryption_keys"] = ENCRYPTION_KEYS
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
-            assert_is_receipt(pay(sidecar, "encrypted"))
+            assert_is_receipt(post_as(sidecar, "encrypted"))
             sidecar.stop()
         save(store, folder / kind)
 
@@ -221,7 +218,7 @@ def write_packs(folder):
     with StoreKind("log", max_memory="1MiB") as store, endpoints(sends_receipt) as (app,):
         with sidecar_with(store, keyed_body(app.port)) as sidecar:
             for key in "packed", "forgotten", *(f"further-{number}" for number in range(150)):
-                assert_is_receipt(pay(sidecar, key))
+                assert_is_receipt(post_as(sidecar, key))
             resolved = keys_command(sidecar, "resolve", "forgotten", "--not-executed", "--force")
             assert resolved.returncode == 0, resolved
             sidecar.stop()

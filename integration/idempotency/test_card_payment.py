@@ -12,7 +12,7 @@ from harness.clock import DEADLINE
 from harness.idempotency.keyed import post_bytes
 from harness.idempotency.postgres import MISSING, Postgres, standby_of
 from harness.payments.audit import audit
-from harness.payments.frameworks import JSON, FencedSidecar, Shop, create_tables, pay_under_kills
+from harness.payments.frameworks import JSON, FencedSidecar, FrameworkShop, create_tables, pay_under_kills
 from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("gunicorn"),
@@ -55,7 +55,8 @@ def network():
 
 
 def card_shop(postgres, network):
-    return Shop("django", postgres, CARD_NETWORK_URL=f"http://127.0.0.1:{network.port}/", no_proxy="*")
+    return FrameworkShop("django", postgres, CARD_NETWORK_URL=f"http://127.0.0.1:{network.port}/",
+                         no_proxy="*")
 
 
 @pytest.fixture
@@ -76,7 +77,7 @@ def card_request(key="first", account="ann", card="visa", amount=5):
                       fields=[*JSON, ("X-Account-Id", account)], last=True)
 
 
-def pay(server, **details):
+def pay_by_card(server, **details):
     with server.client() as client:
         return client.request(card_request(**details))
 
@@ -91,15 +92,15 @@ def expire_keys(postgres):
 
 def test_after_a_timeout_only_the_same_amount_is_booked(postgres, network, sidecar):
     with network.timing_out():
-        assert pay(sidecar).status == 500
-    assert b"another amount" in pay(sidecar, amount=500).body
-    assert pay(sidecar).status == 201
+        assert pay_by_card(sidecar).status == 500
+    assert b"another amount" in pay_by_card(sidecar, amount=500).body
+    assert pay_by_card(sidecar).status == 201
     assert charges_and_bookings(network, postgres) == (1, 1)
 
 
 def test_an_atomic_request_leaves_no_trace_of_its_charge(postgres, network, shop):
     with shop.changed("@transaction.non_atomic_requests\n", ""), network.timing_out():
-        assert pay(shop).status == 500
+        assert pay_by_card(shop).status == 500
     assert (len(network.card_of_key), postgres.sql("SELECT state FROM intents")) == (1, [])
 
 
@@ -108,52 +109,52 @@ def test_a_standby_that_lacks_the_intent_charges_no_card_again(postgres, network
     # Without this file, the copy starts as a primary, and never gets the later commits.
     (standby.data / "standby.signal").unlink()
     with network.timing_out():
-        assert pay(sidecar).status == 500
+        assert pay_by_card(sidecar).status == 500
     with standby, card_shop(standby, network) as moved, FencedSidecar(moved, standby) as other:
-        assert pay(other).status == 201
+        assert pay_by_card(other).status == 201
         assert charges_and_bookings(network, standby) == (1, 1)
 
 
 def test_an_open_intent_with_a_random_id_keeps_it(postgres, network, sidecar):
     random_id = str(uuid.uuid4())
     postgres.sql("INSERT INTO intents VALUES (%s, 'ann', 'first', 5, 'open', now())", random_id)
-    assert pay(sidecar).status == 201
+    assert pay_by_card(sidecar).status == 201
     assert list(network.card_of_key) == [random_id.encode()]
 
 
 def test_no_separator_joins_an_account_and_a_key_to_those_of_another(postgres, network, shop):
     with shop:
         for separator in "", ":", "-", "/":
-            assert pay(shop, account=f"a{separator}b", key="c").status == 201
-            assert pay(shop, account="a", key=f"b{separator}c").status == 201
+            assert pay_by_card(shop, account=f"a{separator}b", key="c").status == 201
+            assert pay_by_card(shop, account="a", key=f"b{separator}c").status == 201
     assert charges_and_bookings(network, postgres) == (8, 8)
 
 
 def test_an_amount_in_text_is_booked_after_a_timeout(postgres, network, sidecar):
     with network.timing_out():
-        assert pay(sidecar, amount="5").status == 500
-    assert pay(sidecar, amount="5").status == 201
+        assert pay_by_card(sidecar, amount="5").status == 500
+    assert pay_by_card(sidecar, amount="5").status == 201
     assert charges_and_bookings(network, postgres) == (1, 1)
 
 
 def test_a_wrong_amount_charges_nothing(postgres, network, sidecar):
     for amount in 5.5, "five", True, None, 0, -5:
-        assert pay(sidecar, key=str(amount), amount=amount).status == 422
+        assert pay_by_card(sidecar, key=str(amount), amount=amount).status == 422
     assert charges_and_bookings(network, postgres) == (0, 0)
 
 
 def test_a_retry_after_a_refund_gets_no_receipt(postgres, network, sidecar):
     with network.timing_out():
-        assert pay(sidecar).status == 500
+        assert pay_by_card(sidecar).status == 500
     postgres.sql("UPDATE intents SET state = 'refunded'")
-    assert (pay(sidecar).status, len(network.requests)) == (409, 1)
+    assert (pay_by_card(sidecar).status, len(network.requests)) == (409, 1)
     assert charges_and_bookings(network, postgres) == (1, 0)
 
 
 def test_a_paid_intent_outlives_its_key(postgres, network, sidecar):
-    first = pay(sidecar)
+    first = pay_by_card(sidecar)
     expire_keys(postgres)
-    again = pay(sidecar)
+    again = pay_by_card(sidecar)
     assert (again.status, again.body) == (201, first.body)
     assert postgres.sql("SELECT marked, early FROM outrider.keys WHERE expires > now()") == [(True, False)]
     assert (len(network.requests), charges_and_bookings(network, postgres)) == (1, (1, 1))
@@ -161,13 +162,13 @@ def test_a_paid_intent_outlives_its_key(postgres, network, sidecar):
 
 def test_an_intent_that_the_network_may_have_forgotten_is_not_charged_again(postgres, network, sidecar):
     with network.timing_out():
-        assert pay(sidecar).status == 500
+        assert pay_by_card(sidecar).status == 500
     postgres.sql("UPDATE intents SET created = created - interval '1 day'")
-    assert (pay(sidecar).status, len(network.requests)) == (409, 1)
+    assert (pay_by_card(sidecar).status, len(network.requests)) == (409, 1)
 
 
 def test_two_accounts_may_choose_the_same_key(postgres, network, sidecar):
-    assert pay(sidecar).body != pay(sidecar, account="bob", card="amex").body
+    assert pay_by_card(sidecar).body != pay_by_card(sidecar, account="bob", card="amex").body
     assert charges_and_bookings(network, postgres) == (2, 2)
 
 
@@ -180,7 +181,7 @@ def test_overlapping_attempts_book_once(postgres, network, shop):
 
     network.respond = respond_together
     with shop.changed("timeout=10", f"timeout={DEADLINE}"), concurrent.futures.ThreadPoolExecutor(2) as pool:
-        assert [one.status for one in pool.map(pay, [shop, shop])] == [201, 201]
+        assert [one.status for one in pool.map(pay_by_card, [shop, shop])] == [201, 201]
     assert charges_and_bookings(network, postgres) == (1, 1)
 
 

@@ -17,8 +17,8 @@ from harness.idempotency.key_schema import Key
 from harness.idempotency.keyed import post, post_bytes, problem_of
 from harness.idempotency.postgres import MISSING, SCHEMA, Postgres
 from harness.payments.audit import audit
-from harness.payments.frameworks import (EXAMPLES, GO, JSON, FencedSidecar, Shop, at_commit, create_tables,
-                                         order, pay_under_kills, receipts_of)
+from harness.payments.frameworks import (EXAMPLES, GO, JSON, FencedSidecar, FrameworkShop, at_commit,
+                                         create_tables, order, pay_under_kills, receipts_of)
 from harness.recipe_text import Section
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
@@ -43,7 +43,7 @@ def empty_tables(postgres):
 
 @pytest.fixture(scope="module", params=FRAMEWORKS)
 def shop(request, postgres):
-    with Shop(request.param, postgres) as started:
+    with FrameworkShop(request.param, postgres) as started:
         yield started
 
 
@@ -126,7 +126,7 @@ def test_the_check_of_the_recipe(postgres, shop):
 @pytest.mark.realtime
 @NEEDS["rails"]
 def test_a_format_of_rails_needs_its_own_entry(postgres):
-    with Shop("rails", postgres) as rails:
+    with FrameworkShop("rails", postgres) as rails:
         with FencedSidecar(rails, postgres) as sidecar:
             assert post(sidecar, None, "/pay.json", order("book"), fields=JSON).status == 201
         with FencedSidecar(rails, postgres, ["--fence", "/pay", "/pay.json"]) as sidecar:
@@ -137,7 +137,8 @@ def test_a_format_of_rails_needs_its_own_entry(postgres):
 @pytest.mark.realtime
 @pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_each_shop_passes_the_audit_under_kills(postgres, framework, report):
-    payments, faults = pay_under_kills(Shop(framework, postgres), postgres, repeats=True, two_callers=True)
+    payments, faults = pay_under_kills(FrameworkShop(framework, postgres), postgres, repeats=True,
+                                       two_callers=True)
     receipts = receipts_of(postgres)
     assert not audit(payments, receipts, {}, faults, exactly_once=True)
     assert payments_and_jobs(postgres) == (len(receipts), len(receipts))
@@ -148,7 +149,7 @@ def test_each_shop_passes_the_audit_under_kills(postgres, framework, report):
 @pytest.mark.realtime
 @NEEDS["django"]
 def test_a_shop_without_its_mark_fails_the_audit(postgres):
-    unmarked = Shop("django", postgres).changed("        mark(request, response)\n", "")
+    unmarked = FrameworkShop("django", postgres).changed("        mark(request, response)\n", "")
     payments, faults = pay_under_kills(unmarked, postgres)
     assert "took effect 2 times" in str(audit(payments, receipts_of(postgres), {}, faults, exactly_once=True))
 

@@ -16,6 +16,7 @@ import pytest
 
 from harness import accepts, clock, free_port, toml_table
 from harness.clock import DEADLINE
+from harness.idempotency.keyed import post_bytes
 from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
 from harness.traffic.resilience import closes, echo
@@ -32,11 +33,7 @@ def keyed(port, idempotency=None, store=None, reuse="auto", **keys):
             + toml_table("[store.keys]", store or {"kind": "memory"}))
 
 
-def post_bytes(key, target="/pay", body=b"amount=1", method="POST", fields=()):
-    return request_bytes(target, fields=[("Idempotency-Key", key), *fields], method=method, body=body)
-
-
-def post(sidecar, key, **options):
+def post_keep_alive(sidecar, key, **options):
     with RawClient(sidecar.port) as client:
         return client.request(post_bytes(key, **options))
 
@@ -68,7 +65,7 @@ def test_a_slow_reader_that_goes_away_does_not_stop_the_response(framing):
                 assert stuck
                 client.reset()
             wait_until(lambda: state_of(sidecar, "slow")["state"] == "done", 10, "the record")
-            response = post(sidecar, "slow")
+            response = post_keep_alive(sidecar, "slow")
             assert (response.status, b":done" in response.body) == (409, True), response
             assert len(upstream.requests) == 1
 
@@ -98,8 +95,8 @@ def test_a_request_with_a_key_is_not_sent_again_on_a_fresh_connection(method):
 
     with app(script=script) as upstream:
         with Sidecar(keyed(upstream.port, {"methods": ["POST", "PUT"]}, reuse="always")) as sidecar:
-            assert post(sidecar, "warm").status == 200
-            response = post(sidecar, "once", body=None, method=method)
+            assert post_keep_alive(sidecar, "warm").status == 200
+            response = post_keep_alive(sidecar, "once", body=None, method=method)
             assert response.status == 502, response
             assert len(upstream.heads) == 2, "the first one and one attempt"
             assert state_of(sidecar, "once")["state"] == "unknown"
@@ -131,7 +128,8 @@ def test_a_local_response_releases_the_key():
     """OPTIONS that may not be forwarded any more gets a local response, after the claim."""
     with app() as upstream:
         with Sidecar(keyed(upstream.port, {"methods": ["OPTIONS"]})) as sidecar:
-            response = post(sidecar, "hops", method="OPTIONS", body=None, fields=[("Max-Forwards", "0")])
+            response = post_keep_alive(sidecar, "hops", method="OPTIONS", body=None,
+                                       fields=[("Max-Forwards", "0")])
             assert response.status == 204, response
             wait_until(lambda: in_flight(sidecar) == 0, 20, "the exchange's end")
             assert state_of(sidecar, "hops")["state"] == "absent"
@@ -155,11 +153,11 @@ def test_a_duplicate_waits_for_the_first_response_no_longer_than_its_caller():
                 first.send(post_bytes("parked"))
                 wait_until(lambda: upstream.requests, 20, "the first request")
                 began = clock.now()
-                response = post(sidecar, "parked", fields=[("Outrider-Deadline-Ms", "300")])
+                response = post_keep_alive(sidecar, "parked", fields=[("Outrider-Deadline-Ms", "300")])
                 assert response.status == 504 and clock.now() - began < 5, response
                 gate.set()
                 assert first.response().status == 200
-            assert post(sidecar, "late", fields=[("Outrider-Deadline-Ms", "0")]).status == 504
+            assert post_keep_alive(sidecar, "late", fields=[("Outrider-Deadline-Ms", "0")]).status == 504
             assert state_of(sidecar, "late")["state"] == "absent" and len(upstream.requests) == 1
 
 

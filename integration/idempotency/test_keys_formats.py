@@ -1,12 +1,12 @@
 """Keys in a format that this version does not read are refused, and left untouched.
 
-Version 0.1 wrote SEGMENT, for requests like pay(). Never regenerate these bytes.
+Version 0.1 wrote SEGMENT, for requests like post_as() with the user "a". Never regenerate these bytes.
 """
 import base64
 
 import pytest
 
-from harness.idempotency.keyed import StoreKind, keyed_body, post, problem_of, store_page
+from harness.idempotency.keyed import StoreKind, keyed_body, post_as, problem_of, store_page
 from harness.sidecar import Sidecar, listener, run, wait_until
 from harness.traffic.resilience import endpoints, heads, status
 
@@ -18,10 +18,6 @@ SEGMENT = base64.b64decode(
     "6UKDAsaUj+FIA/9mofbYhJb1GfevUVpl5nbJ3nOaZ4toaxu8r4p4JQEAAAAAAAAATdEzC2RvGQBNMQspeG8ZAMkACAAAAFJlYXNv"
     "bg0KBQAAAGZpcnN0r88GhWEAAAECAAAAOAEAAAN01LlXCT2vAV2aWjJspQwoYwAa5m1UezVkPdfPYV7uCmTlBG2ZOJ0RSAP/ZqH2"
 )
-
-
-def pay(sidecar, key, token="a"):
-    return post(sidecar, key, fields=[("Authorization", "Bearer " + token)])
 
 
 def dump_of(redis, name):
@@ -54,9 +50,9 @@ def test_a_redis_key_of_another_format_is_refused_and_unchanged(command):
         before = dump_of(store.redis, marker)
         with Sidecar(keyed_body(app.port) + store.table()) as sidecar:
             sidecar.wait_for_log("a format that this version does not read")
-            problem_of(pay(sidecar, "new"), 503, "store")
+            problem_of(post_as(sidecar, "new", "a"), 503, "store")
             assert f"`DEL {marker}`" in store_page(sidecar)["problem"]
             assert heads(app) == 0 and store.redis.ask("DBSIZE") == b":1"
             assert before.startswith(b"+") and dump_of(store.redis, marker) == before
             store.redis.ask("DEL", marker)
-            wait_until(lambda: pay(sidecar, "new").status == 201)
+            wait_until(lambda: post_as(sidecar, "new", "a").status == 201)

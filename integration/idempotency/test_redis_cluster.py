@@ -11,7 +11,8 @@ from harness import clock
 from harness.clock import DEADLINE
 from harness.idempotency.keyed import (assert_replay, keyed_body, keys_command, listed, look, post,
                                        problem_of, store_page)
-from harness.idempotency.redis_servers import Cluster, Payers, bookings, pay, sidecar_for, slot_of, tag_of
+from harness.idempotency.redis_servers import (Cluster, Payers, bookings, post_to_store, sidecar_for, slot_of,
+                                               tag_of)
 from harness.protocols.pki import ROOT
 from harness.sidecar import Sidecar, app, route, wait_until
 from harness.traffic.resilience import closes, endpoints, heads, status
@@ -35,8 +36,8 @@ def store_at(node, login="", **keys):
 def once_available(sidecar, key, store="keys"):
     """Retries after 503, as a client does."""
     responses = []
-    wait_until(lambda: responses.append(pay(sidecar, key, store)) or responses[-1].status != 503, DEADLINE,
-               f"a payment in the store {store}", 0.05)
+    wait_until(lambda: responses.append(post_to_store(sidecar, key, store)) or responses[-1].status != 503,
+               DEADLINE, f"a payment in the store {store}", 0.05)
     return responses[-1]
 
 
@@ -59,12 +60,12 @@ def test_each_master_holds_its_keys_and_operators_find_them(backend, denied):
         assert {once_available(sidecar, key).status for key in KEYS} == {502}
         owners = [nodes.first_owner(tag_of(key)) for key in KEYS]
         assert all(0 < stored_keys(node) == owners.count(node) for node in nodes.masters)
-        problem_of(pay(sidecar, KEYS[0], fields=OTHER_SENDER), 409, "other-credentials")
+        problem_of(post_to_store(sidecar, KEYS[0], fields=OTHER_SENDER), 409, "other-credentials")
         ids = {entry["key"]: entry["id"] for entry in listed(sidecar, "--state", "unknown")}
         assert set(ids) == {entry["key"] for entry in listed(sidecar)} == set(KEYS)
         assert all(look(sidecar, key, route="keys")["id"] == ids[key] for key in KEYS)
         assert keys_command(sidecar, "resolve", KEYS[0], ids[KEYS[1]], "--executed").returncode == 0
-        problem_of(pay(sidecar, KEYS[1]), 409, "done")
+        problem_of(post_to_store(sidecar, KEYS[1]), 409, "done")
         nodes.first_owner("outrider:v3:unknown").ask("DEL", "outrider:v3:unknown")
         wait_until(lambda: store_page(sidecar).get("unknown") == len(KEYS) - 2, DEADLINE, "the count", 0.1)
         assert store_page(sidecar)["ok"]
@@ -82,7 +83,7 @@ def test_a_dead_master_fails_only_its_own_keys(backend, shop):
             for sidecar, key in itertools.product((early, late), KEYS):
                 for sent in key, f"{key}-{sidecar is late}":
                     dead = nodes.first_owner(tag_of(sent)) is nodes.owner
-                    assert pay(sidecar, sent).status == (503 if dead else 200), sent
+                    assert post_to_store(sidecar, sent).status == (503 if dead else 200), sent
             assert f"{nodes.owner.address} cannot be reached" in store_page(early)["problem"]
         nodes.owner.start()
         for key in KEYS:
@@ -107,17 +108,17 @@ def test_a_slot_on_two_masters_delays_only_its_own_keys(backend, shop):
             # Each master has a part of what a claim reads. A long move is reported.
             nodes.begin_migration(target)
             nodes.migrate(target, [name for name in nodes.keys() if "}o:" not in name])
-            refused = [pool.submit(pay, sidecar, key, "hasty", fields)
+            refused = [pool.submit(post_to_store, sidecar, key, "hasty", fields)
                        for key, fields in ((KEYS[0], []), (KEYS[0], OTHER_SENDER), ("new", []))]
             for response in refused:
                 problem_of(response.result(), 503, "store")
             sidecar.wait_for_log("is moving a hash slot")
 
             before = refused_scripts(source)
-            waiting = [pool.submit(pay, sidecar, key, fields=fields)
+            waiting = [pool.submit(post_to_store, sidecar, key, fields=fields)
                        for key, fields in (("a", []), ("a", OTHER_SENDER), (neighbour, []))]
             wait_until(lambda: refused_scripts(source) > before + 6, what="repeated scripts")
-            assert {pay(sidecar, key).status for key in "bcdefg"} == {200}
+            assert {post_to_store(sidecar, key).status for key in "bcdefg"} == {200}
             assert not any(response.done() for response in waiting)
             nodes.end_migration(target)
             assert_replay(waiting[0].result(), first)
@@ -146,7 +147,7 @@ def test_a_response_is_stored_during_a_move_by_the_master_that_has_its_key(backe
         assert first.result().status == 201
         assert not any(node.ask("KEYS", "*open") for node in nodes.masters)
         nodes.end_migration(target)
-        assert_replay(pay(sidecar, "a"), first.result())
+        assert_replay(post_to_store(sidecar, "a"), first.result())
 
 
 @pytest.mark.slow
@@ -182,7 +183,7 @@ def test_another_cluster_at_a_masters_address_is_used_only_when_ours_is_gone(bac
         sidecar.wait_for_log("knows no node of this store's cluster")
         # Our own node must keep responding for longer than kRebuiltAfter, so the clock cannot jump.
         clock.sleep(8)
-        assert {pay(sidecar, key).status for key in KEYS} == {200, 503}
+        assert {post_to_store(sidecar, key).status for key in KEYS} == {200, 503}
         assert stranger.ask("DBSIZE") == 0
 
         ours.owner.kill()

@@ -8,7 +8,7 @@ import pytest
 
 from harness.faults import faulty_clock
 from harness.idempotency.keyed import AGE_ENTRIES, assert_replay, keys_command, listed, problem_of, store_page
-from harness.idempotency.redis_servers import Server, bookings, pay, sidecar_for
+from harness.idempotency.redis_servers import Server, bookings, post_to_store, sidecar_for
 from harness.protocols.pki import ROOT, STRANGER, TlsUpstream
 from harness.sidecar import app, wait_until
 from harness.traffic.resilience import closes, endpoints, heads
@@ -28,20 +28,20 @@ def upstream():
 def paid(sidecar, key, store="keys"):
     """Retries after 503, as a client does, and returns the response of the application."""
     responses = []
-    wait_until(lambda: responses.append(pay(sidecar, key, store)) or responses[-1].status != 503, 30,
-               f"a payment in the store {store}", 0.05)
+    wait_until(lambda: responses.append(post_to_store(sidecar, key, store)) or responses[-1].status != 503,
+               30, f"a payment in the store {store}", 0.05)
     assert responses[-1].status == 200, responses[-1]
     return responses[-1]
 
 
 def assert_works(sidecar, store):
     first = paid(sidecar, store, store)
-    assert_replay(pay(sidecar, store, store), first)
+    assert_replay(post_to_store(sidecar, store, store), first)
 
 
 def assert_refused(sidecar, store, reason):
     wait_until(lambda: re.search(f"store {store}: .*{reason}", sidecar.log(None)), 20, reason)
-    problem_of(pay(sidecar, store, store), 503, "store")
+    problem_of(post_to_store(sidecar, store, store), 503, "store")
 
 
 def test_tls_verifies_the_chain_and_the_name(backend, upstream):
@@ -141,7 +141,7 @@ def test_the_passwords_of_a_master_and_its_sentinel_change_without_a_failed_requ
             for server in master, sentinel:
                 server.ask("ACL", "SETUSER", "default", f">new-{server.password}")
             assert sidecar.reload(re.sub("sesame|barley", r"new-\g<0>", sidecar.body))[0] == 200
-            assert pay(sidecar, "during").status == 200
+            assert post_to_store(sidecar, "during").status == 200
             for server in master, sentinel:
                 server.ask("ACL", "SETUSER", "default", f"<{server.password}")
                 server.password = f"new-{server.password}"
@@ -160,8 +160,8 @@ def test_sidecars_whose_clocks_differ_by_an_hour_agree_without_the_command_time(
         with sidecar_for(cutting, stores) as behind, \
                 sidecar_for(cutting, stores, environment=environment) as ahead:
             wait_until(lambda: all(one.admin("/ready").status == 200 for one in (behind, ahead)))
-            assert (pay(behind, "a").status, pay(ahead, "b").status) == (502, 502)
-            problem_of(pay(ahead, "a"), 409, "unknown")
+            assert (post_to_store(behind, "a").status, post_to_store(ahead, "b").status) == (502, 502)
+            problem_of(post_to_store(ahead, "a"), 409, "unknown")
             assert "may execute" in keys_command(ahead, "resolve", "a", "--not-executed").stderr
             server.ask("EVAL", AGE_ENTRIES, 0, 1_800_000)
             assert keys_command(behind, "resolve", "b", "--not-executed").returncode == 0
@@ -181,12 +181,12 @@ def test_a_request_leaves_only_when_the_replica_has_its_key(backend, upstream):
             first = paid(sidecar, "before", "hasty")
             paid(sidecar, "warm")
             replica.signal(signal.SIGSTOP)
-            problem_of(pay(sidecar, "refused", "hasty"), 503, "store")
+            problem_of(post_to_store(sidecar, "refused", "hasty"), 503, "store")
             sidecar.wait_for_log("fewer than wait_replicas")
             assert_replay(paid(sidecar, "before", "hasty"), first)
 
             waits = master.calls("wait")
-            waiting = pool.submit(pay, sidecar, "waits")
+            waiting = pool.submit(post_to_store, sidecar, "waits")
             wait_until(lambda: master.calls("wait") > waits, what="a WAIT")
             assert set(bookings(upstream)) == {"before", "warm"}
             replica.signal(signal.SIGCONT)
@@ -210,7 +210,7 @@ def test_a_resolution_waits_for_the_replica_and_its_return_needs_no_request(back
             done = keys_command(sidecar, "resolve", entry["id"], "--executed")
             assert done.returncode != 0
             sidecar.wait_for_log("fewer than wait_replicas")
-            problem_of(pay(sidecar, "refused"), 503, "store")
+            problem_of(post_to_store(sidecar, "refused"), 503, "store")
             replica.signal(signal.SIGCONT)
             wait_until(lambda: store_page(sidecar)["ok"], 20, "the end of the problem")
 

@@ -1,7 +1,7 @@
 """Every worker of a sidecar follows a planned fail-over of Redis Sentinel."""
 import pytest
 
-from harness.idempotency.redis_servers import Server, accepted, installed, pay, sidecar_for
+from harness.idempotency.redis_servers import Server, accepted, installed, post_to_store, sidecar_for
 from harness.sidecar import app, wait_until
 
 pytestmark = pytest.mark.skipif(not installed("redis-server"), reason="redis-server is not installed")
@@ -17,14 +17,14 @@ def test_keys_from_before_and_after_a_planned_failover_are_replayed():
                 app() as upstream:
             stores = {"keys": {"url": f"redis-sentinel://{sentinel.address}/m"}}
             with sidecar_for(upstream, stores, workers=2) as sidecar:
-                assert pay(sidecar, "before").status == 200
+                assert post_to_store(sidecar, "before").status == 200
                 wait_until(lambda: accepted(sentinel, "SENTINEL", "FAILOVER", "m"), 20, "the fail-over")
                 wait_until(lambda: f"names {replica.address}" in sidecar.log(), 20, "the new master")
                 # Each worker has a connection of its own, so several keys are tried.
                 keys = [f"after-{number}" for number in range(8)]
                 for key in keys:
-                    wait_until(lambda: pay(sidecar, key).status == 200)
+                    wait_until(lambda: post_to_store(sidecar, key).status == 200)
                 master.ask("FLUSHALL")  # as its coming resync will
                 for key in "before", *keys:
-                    assert pay(sidecar, key).one("idempotent-replayed") == b"true", key
+                    assert post_to_store(sidecar, key).one("idempotent-replayed") == b"true", key
                 assert len(upstream.heads) == 1 + len(keys)

@@ -11,7 +11,7 @@ from harness.sidecar import run, wait_until
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.whole_cluster]
 
 
-class Shop(Reader):
+class ShopWorkload(Reader):
     kind = "Deployment"
 
     def apply(self, *flags):
@@ -42,7 +42,7 @@ class Shop(Reader):
 def shop(cluster_namespace, tmp_path):
     cluster_namespace.server.outrider_image(IMAGE)
     cluster_namespace.start_redis()
-    return Shop(cluster_namespace, tmp_path)
+    return ShopWorkload(cluster_namespace, tmp_path)
 
 
 def test_each_difference_between_pods_is_found(shop, tmp_path):

@@ -15,7 +15,7 @@ from harness.faults.far_link import BreakableLink
 from harness.idempotency.keyed import Redis
 from harness.kubernetes import rule
 from harness.leadership.busy_group import BusyLedger
-from harness.leadership.ledger_group import DEFAULT_CHECK, SECRET, Group, Ledger, Writers, post
+from harness.leadership.ledger_group import DEFAULT_CHECK, SECRET, Group, Ledger, Writers, append
 from harness.leadership.replicas import Replica
 from harness.leadership.wrapped import ColdGroup, Member, Wrapper
 from harness.sidecar import cluster, route, run, wait_until
@@ -121,7 +121,7 @@ def test_a_renamed_copy_of_a_workload_neither_follows_nor_leads(replicas):
     red = leads(pod("red-shop-7d9f8b6c5d-x2x4z"))
     blue = pod("blue-shop-7d9f8b6c5d-bq7rt")
     says(blue, "/ready", "belongs to the workload red-shop, not to blue-shop")
-    assert post(blue, b"a").status == 503 and not replicas.written
+    assert append(blue, b"a").status == 503 and not replicas.written
     red.signal(signal.SIGTERM)
     assert red.wait() == 0
     leads(pod("red-shop-55c8b6f9-m5n6p"))
@@ -150,10 +150,10 @@ def test_two_replicas_hand_over_without_a_failed_request(replicas):
 def test_a_leader_with_old_data_hands_over(replicas):
     first, second = replicas.pair(kind=Replica)
     first.ledger.peers = [second.ledger]
-    assert [post(first, b"").status for _ in range(3)] == [200] * 3
+    assert [append(first, b"").status for _ in range(3)] == [200] * 3
     first.ledger.log = first.ledger.log[:1]
     says(first, "/overview", "lost writes")
-    assert post(first, b"").status == 200 and len(second.ledger.log) == 4
+    assert append(first, b"").status == 200 and len(second.ledger.log) == 4
 
 
 def test_a_leader_without_a_successor_serves_until_its_listener_closes(replicas):
@@ -168,7 +168,7 @@ def test_a_leader_without_a_successor_serves_until_its_listener_closes(replicas)
     assert {token for token, _ in replicas.written} == {before}
     assert "holderIdentity" not in replicas.lease()["spec"]
     other.ledger.healthy = True
-    assert post(leads(other), b"next").status == 200
+    assert append(leads(other), b"next").status == 200
 
 
 def test_a_draining_leader_hands_over_to_a_replacement_that_starts_late(replicas):
@@ -193,7 +193,7 @@ def test_a_restarted_sidecar_waits_for_the_lease_that_its_former_process_recorde
 
 def test_a_sidecar_that_has_not_read_the_secret_lets_forwarded_requests_wait(replicas):
     def reason(sidecar):
-        response = post(sidecar, b"forwarded", fields=[("Outrider-Member", "any")])
+        response = append(sidecar, b"forwarded", fields=[("Outrider-Member", "any")])
         assert response.status == 421
         return response.one("outrider-member")
 
@@ -220,7 +220,7 @@ def test_edits_of_the_lease_change_neither_the_leader_nor_the_secret(replicas):
         assert replicas.lease()["metadata"]["labels"] == {"team": "x"}
         api.delete(replicas.path)
         wait_until(restored, DEADLINE)
-        assert post(follower, b"after the deletion").status == 200
+        assert append(follower, b"after the deletion").status == 200
     assert (token(leader), replicas.annotation("secret")) == (before, secret)
 
 
@@ -231,11 +231,11 @@ def test_a_group_moves_its_secret_from_the_lease_to_the_file(replicas):
     says(stranger, "/overview", "uses the secret in the Lease")
     stranger.kill()
     both = ready(replicas.add(secret=[replicas.annotation("secret"), SECRET]))
-    assert post(both, b"to the old leader").status == 200
+    assert append(both, b"to the old leader").status == 200
     assert transfer(leader).returncode == 0
-    assert post(leader, b"to the new leader").status == 200
+    assert append(leader, b"to the new leader").status == 200
     assert replicas.annotation("secret") is None
-    assert post(ready(replicas.add(secret=SECRET)), b"with the new secret").status == 200
+    assert append(ready(replicas.add(secret=SECRET)), b"with the new secret").status == 200
     says(replicas.add(), "/ready", "has a `secret` in its file")
 
 
@@ -243,7 +243,7 @@ def test_a_follower_forwards_to_an_ipv6_address(replicas):
     replicas.shorten_first_wait()
     leader = leads(replicas.add(host="[::1]"))
     assert replicas.annotation("address") == f"[::1]:{leader.port}"
-    assert post(ready(replicas.add()), b"write").status == 200
+    assert append(ready(replicas.add()), b"write").status == 200
 
 
 def test_a_follower_that_cannot_reach_the_holder_raises_an_alert_and_stays_ready(replicas):
@@ -276,10 +276,10 @@ def test_a_slow_leader_keeps_its_lease_and_a_frozen_one_is_replaced(replicas):
     # Checks overlap as with the defaults, but a stall of the machine does not reach this timeout.
     leader, follower = replicas.pair(kind=BusyLedger, health={**DEFAULT_CHECK, "timeout": "12s"})
     leader.ledger.delay = follower.ledger.delay = 3
-    assert [post(follower, b"").status for _ in range(3)] == [200] * 3
+    assert [append(follower, b"").status for _ in range(3)] == [200] * 3
     assert len(leader.ledger.writes) == 3 and "hands over" not in leader.log(None)
     leader.ledger.hangs = True
-    assert post(leads(follower), b"").status == 200
+    assert append(leads(follower), b"").status == 200
 
 
 def test_a_cold_standby_moves_and_survives_a_crash(namespace):
@@ -334,7 +334,7 @@ def test_the_lead_lapses_without_the_api_server_and_returns_with_a_higher_token(
     finally:
         replicas.api.start()
         replicas.api.await_ready()
-    assert post(follower, b"after the restart").status == 200
+    assert append(follower, b"after the restart").status == 200
     assert replicas.written[-1][0] > before
 
 

@@ -10,7 +10,7 @@ from harness.clock import DEADLINE
 from harness.idempotency.keyed import Redis, fresh_key, problem_of
 from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
 from harness.leadership.busy_group import BusyGroup, begin, digest
-from harness.leadership.ledger_group import DEFAULT_CHECK, may_lead, post, settle
+from harness.leadership.ledger_group import DEFAULT_CHECK, append, may_lead, settle
 from harness.leadership.wrapped import ColdGroup
 from harness.sidecar import route, wait_until
 
@@ -166,7 +166,7 @@ def test_a_write_that_hangs_is_given_up_once_a_member_has_recovered(who):
     with stalled_group() as (members, client):
         members[who].ledger.hangs = False
         assert client.response().status == 502
-        assert post(members[who], b"later").status == 200
+        assert append(members[who], b"later").status == 200
 
 
 def test_a_drain_ends_although_no_member_may_lead():

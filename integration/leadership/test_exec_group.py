@@ -19,7 +19,7 @@ def stubborn(*_):
     return ["sh", "-c", "trap '' TERM; setsid sleep 600 & wait"]
 
 
-def post(member, note):
+def write_note(member, note):
     return member.get("/", method="POST", body=note).status
 
 
@@ -28,22 +28,22 @@ def test_orderly_changes_lose_no_request_and_no_note(quorum):
     with ColdGroup(notes, quorum=quorum) as group, concurrent.futures.ThreadPoolExecutor() as clients:
         first = group.leader()
         other = next(member for member in group.members if member is not first)
-        slow = clients.submit(post, other, b"slow")
+        slow = clients.submit(write_note, other, b"slow")
         wait_until((group.shared / "busy").exists)
         first.wrapper.signal(signal.SIGTERM)
         assert slow.result() == 200
-        assert post(other, b"held") == 200
+        assert write_note(other, b"held") == 200
         assert first.wrapper.wait() == 0
 
         second = group.leader()
         command = "ctl", "leadership", "transfer", "app", "--admin", f"127.0.0.1:{second.admin_port}"
         printed = wait_until(lambda: run(*command).stdout, 30, "a transfer")
         assert "Its program may still be starting" in printed
-        assert post(first, b"transferred") == 200
+        assert write_note(first, b"transferred") == 200
 
         third = group.leader(besides=[second])
         third.terminate()
-        assert post(first, b"drained") == 200
+        assert write_note(first, b"drained") == 200
         assert first.get().body == b"slow held transferred drained "
 
 

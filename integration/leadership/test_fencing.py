@@ -12,7 +12,7 @@ import pytest
 from harness.clock import DEADLINE
 from harness.idempotency import postgres
 from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
-from harness.leadership.ledger_group import SECRET, Group, Writers, post
+from harness.leadership.ledger_group import SECRET, Group, Writers, append
 from harness.sidecar import wait_until
 
 pytestmark = pytest.mark.slow
@@ -62,6 +62,6 @@ def test_the_secret_changes_in_two_rolling_updates(quorum):
                     assert "cannot decrypt" not in sidecar.log() and "Outrider-Member" not in sidecar.log()
                     sidecar.body = sidecar.body.replace(old, new)
                     group.start(sidecar)
-                    assert [post(one, f"{new} {sidecar.member} {one.member}".encode()).status
+                    assert [append(one, f"{new} {sidecar.member} {one.member}".encode()).status
                             for one in group.sidecars] == [200] * 3
         group.assert_writes_once_in_order(writers.acknowledged())

@@ -5,7 +5,7 @@ import pytest
 
 from harness.control.coordination import key, plain
 from harness.leadership.backends import ETCD, OUTRIDER, on_backends
-from harness.leadership.ledger_group import Group, may_lead, post, settle, shares
+from harness.leadership.ledger_group import Group, append, may_lead, settle, shares
 from harness.sidecar import app, wait_until
 
 pytestmark = [pytest.mark.slow, on_backends(ETCD, OUTRIDER)]
@@ -38,9 +38,9 @@ def delete(group, name):
 
 def assert_blocks_until_deleted(group, name):
     await_alerts(group, name)
-    assert [post(one, b"payment").status for one in group.sidecars] == [503] * 3
+    assert [append(one, b"payment").status for one in group.sidecars] == [503] * 3
     delete(group, name)
-    assert post(settle(group)[1], b"payment").status == 200
+    assert append(settle(group)[1], b"payment").status == 200
 
 
 def test_a_forged_leader_gets_no_request_and_blocks_the_lead(group):
@@ -62,7 +62,7 @@ def test_a_leader_does_not_renew_a_record_that_was_changed_under_its_lease(group
         forged = record.replace(f":{leader.port}", f":{neighbour.port}")
         group.quorum.put(name, forged, lease=lease)
         wait_until(lambda: group.quorum.get(name) not in (forged, None), what="the next leader")
-        assert post(settle(group)[1], b"payment").status == 200
+        assert append(settle(group)[1], b"payment").status == 200
         assert not neighbour.heads
 
 
@@ -90,7 +90,7 @@ def test_a_copied_status_makes_no_member(group):
     record, lease = read(group, keys + "ledger-0")
     group.quorum.put(keys + "ledger-9", record, lease=lease)
     await_alerts(group, keys + "ledger-9")
-    assert "ledger-9" not in may_lead(leader) and post(leader, b"payment").status == 200
+    assert "ledger-9" not in may_lead(leader) and append(leader, b"payment").status == 200
     delete(group, keys + "ledger-9")
 
 

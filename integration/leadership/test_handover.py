@@ -9,7 +9,7 @@ from harness import clock
 from harness.clock import DEADLINE
 from harness.idempotency.keyed import Redis, fresh_key
 from harness.leadership.busy_group import BusyGroup, begin, digest
-from harness.leadership.ledger_group import post
+from harness.leadership.ledger_group import append
 from harness.protocols.pki import LEDGER, TlsClient, tls_section
 from harness.sidecar import ask, request_bytes, route, wait_until
 from harness.wire import RawClient, Truncated
@@ -301,7 +301,7 @@ def test_the_default_hold_covers_a_crash_and_a_write_that_was_sent_is_not_denied
         wait_until(lambda: old.ledger.has("/gated"))
         old.kill()
         assert sent.response().status == 502
-        assert post(follower, b"after").status == 200
+        assert append(follower, b"after").status == 200
         group.assert_writes_once_in_order()
 
 
@@ -311,7 +311,7 @@ def test_a_read_leaves_a_hanging_follower_for_the_leader():
         ledger.fields = [(b"Outrider-Applied", b"1.1")]
     with group:
         leader, follower, _ = group.roles()
-        assert post(leader, b"first").status == 200
+        assert append(leader, b"first").status == 200
         wait_until(lambda: follower.get("/own").status == 200 and follower.ledger.has("/own"), 20)
         follower.ledger.hangs = True
         assert follower.get("/hangs").status == 200

@@ -6,7 +6,7 @@ import pytest
 from harness import clock
 from harness.clock import DEADLINE
 from harness.leadership.backends import ETCD, MEMBERS, OUTRIDER, on_backends
-from harness.leadership.ledger_group import LEASE, Group, Writers, post
+from harness.leadership.ledger_group import LEASE, Group, Writers, append
 from harness.sidecar import wait_until
 from harness.wire import RawClient
 
@@ -25,8 +25,8 @@ def test_every_member_takes_writes_and_one_application_gets_them(group):
     leader = group.leader()
     before = len(leader.ledger.writes)
     for number, sidecar in enumerate(group.sidecars):
-        response = post(sidecar, b"%d" % number, fields=[("Outrider-Fencing-Token", "99")])
-        assert post(sidecar, b"forged", fields=[("Outrider-Member", "forged")]).status == 421
+        response = append(sidecar, b"%d" % number, fields=[("Outrider-Fencing-Token", "99")])
+        assert append(sidecar, b"forged", fields=[("Outrider-Member", "forged")]).status == 421
         assert (response.status, response.body) == (200, b"%d" % number)
     new = leader.ledger.writes[before:]
     assert [body for _, body in new] == [b"0", b"1", b"2"]
@@ -61,7 +61,7 @@ def test_an_unhealthy_application_does_not_lead(group):
     old = group.leader()
     old.ledger.healthy = False
     new = group.leader(besides=(old,))
-    assert post(old, b"through the old one").status == 200
+    assert append(old, b"through the old one").status == 200
     assert new.ledger.writes[-1][1] == b"through the old one"
     old.ledger.healthy = True
 
@@ -75,7 +75,7 @@ def test_a_dead_leader_is_replaced(quorum):
         others = [sidecar for sidecar in group.sidecars if sidecar is not old]
         new = group.leader(besides=(old,))
         assert clock.now() - began < LEASE + 1.5
-        assert all(post(sidecar, b"after").status == 200 for sidecar in others)
+        assert all(append(sidecar, b"after").status == 200 for sidecar in others)
         tokens = [token for token, _ in new.ledger.writes]
         assert tokens == sorted(tokens)
 
@@ -95,7 +95,7 @@ def test_a_response_of_the_former_leader_is_read_to_its_end(quorum):
                        what="the leader's end of it")
             assert old.admin("/leader/ledger/transfer", "POST").status == 200
             group.leader(besides=(old,))
-            wait_until(lambda: post(other, b"after").status == 200)
+            wait_until(lambda: append(other, b"after").status == 200)
             assert len(client.response(b"POST").body) == size
 
 
@@ -124,7 +124,7 @@ def test_when_the_application_dies_its_requests_find_the_next_leader(quorum):
         old.ledger.stop()
         began = clock.now()
         for sidecar in group.sidecars:
-            assert post(sidecar, sidecar.member.encode()).status == 200
+            assert append(sidecar, sidecar.member.encode()).status == 200
         assert clock.now() - began < 8, \
                "requests that wait for the dead application go on at once"
         group.assert_writes_once_in_order()

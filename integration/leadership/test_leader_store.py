@@ -10,7 +10,7 @@ from harness.faults.far_link import BreakableLink
 from harness.idempotency.keyed import Redis, fresh_key
 from harness.idempotency.postgres import Postgres
 from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
-from harness.leadership.ledger_group import Group, led_by, post, settle, shares, token_of
+from harness.leadership.ledger_group import Group, append, led_by, settle, shares, token_of
 from harness.leadership.wrapped import ColdGroup
 from harness.sidecar import route, wait_until
 
@@ -41,8 +41,8 @@ def group_on(store, idempotency=None, **settings):
         yield stack.enter_context(group)
 
 
-def pay(sidecar):
-    return post(sidecar, b"payment", fields=[("Idempotency-Key", fresh_key())]).status
+def append_with_key(sidecar):
+    return append(sidecar, b"payment", fields=[("Idempotency-Key", fresh_key())]).status
 
 
 @pytest.mark.parametrize("store", [Redis, Postgres])
@@ -53,7 +53,7 @@ def test_the_lead_goes_to_the_only_member_with_a_store(quorum, store):
         leader.link.cut()
         other.link.cut()
         assert group.leader(besides=[leader]) is good
-        assert [pay(sidecar) for sidecar in group.sidecars] == [200] * 3
+        assert [append_with_key(sidecar) for sidecar in group.sidecars] == [200] * 3
         assert "has lost its store of keys" in leader.log(None)
 
         # No election waits for a member with a store.
@@ -76,7 +76,7 @@ def test_an_outage_for_all_moves_no_lead_although_the_leader_reconnects_last(sto
         clock.sleep(0.5)
         leader.link.heal()
         clock.sleep(OUTAGE)
-        assert (token_of(leader), pay(leader)) == (token, 200)
+        assert (token_of(leader), append_with_key(leader)) == (token, 200)
 
 
 @pytest.mark.nightly
@@ -93,7 +93,7 @@ def test_an_outage_for_all_stops_no_program():
             starts = group.numbers("tokens")
             redis.kill()
             clock.sleep(OUTAGE)
-            assert (pay(leader), leader.get("/").status) == (503, 200)
+            assert (append_with_key(leader), leader.get("/").status) == (503, 200)
             redis.start()
             clock.sleep(OUTAGE)
             assert (group.leader(), group.numbers("tokens")) == (leader, starts)
@@ -105,7 +105,7 @@ def test_a_store_does_not_count_if_its_route_forwards_without_it():
         token = token_of(leader)
         leader.link.cut()
         clock.sleep(OUTAGE)
-        assert (token_of(leader), pay(leader)) == (token, 200)
+        assert (token_of(leader), append_with_key(leader)) == (token, 200)
 
 
 @on_backends(OUTRIDER_NODE)

@@ -8,7 +8,7 @@ import pytest
 
 from harness import accepts, clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.leadership.ledger_group import SECRET, Group, Writers, post
+from harness.leadership.ledger_group import SECRET, Group, Writers, append
 from harness.sidecar import Sidecar, ask, cluster, namespace_or_skip, request_bytes, route, wait_until
 from harness.wire import RawClient
 
@@ -36,7 +36,8 @@ def test_a_follower_passes_on_the_path_the_id_and_the_port(group):
 def test_a_local_proxys_fields_pass_a_follower_as_they_came(group, fields):
     leader = group.leader()
     for sidecar in group.sidecars:
-        assert post(sidecar, f"{sidecar.member} {fields}".encode(), fields=list(fields.items())).status == 200
+        assert append(sidecar, f"{sidecar.member} {fields}".encode(),
+                      fields=list(fields.items())).status == 200
         head = [one for one in leader.ledger.heads if one.target == b"/append"][-1]
         assert {name.decode().lower(): value.decode() for name, value in head.fields
                 if name.lower().startswith((b"x-forwarded", b"outrider-passed"))} == fields
@@ -105,7 +106,7 @@ def test_a_group_that_lost_its_state_learns_the_token_from_its_application():
     ahead = int(clock.wall() + 86400) * 1000  # a token from a clock that was a day ahead
 
     def heals(group):
-        wait_until(lambda: post(group.leader(), b"").status == 200 and group.written[-1][0] > ahead, 30,
+        wait_until(lambda: append(group.leader(), b"").status == 200 and group.written[-1][0] > ahead, 30,
                    "a higher token")
 
     with Group() as group:
@@ -128,7 +129,7 @@ def test_without_a_majority_there_is_no_leader():
             if sidecar is not leader:
                 sidecar.kill()
         wait_until(lambda: leader.admin("/leader/ledger").status == 503)
-        response = post(leader, b"nobody takes it")
+        response = append(leader, b"nobody takes it")
         assert response.status == 503
         assert response.one("retry-after") == b"1"
         assert b"Nothing was done" in response.body
@@ -153,7 +154,7 @@ def test_the_guarded_routes_cluster_bounds_the_requests_that_wait_for_a_leader()
             clients.enter_context(RawClient(sidecar.port)).send(request_bytes(method="POST", body=b"waits"))
         line = f'upstream_pending{{cluster="g@leader"}} {total}\n'.encode()
         wait_until(lambda: line in sidecar.admin("/metrics").body, what=f"{total} waiting requests")
-        assert post(sidecar, b"one too many").status == 503
+        assert append(sidecar, b"one too many").status == 503
 
     sidecar.body = body(3)
     with sidecar, contextlib.ExitStack() as clients:
@@ -167,7 +168,7 @@ def test_the_debug_log_names_the_route_and_the_lead_of_a_request(group):
     follower = next(sidecar for sidecar in group.sidecars if sidecar is not leader)
     for sidecar in leader, follower:
         assert sidecar.admin("/logging?level=debug", "POST").status == 200
-    request = "request " + post(follower, b"logged").one("x-request-id").decode()
+    request = "request " + append(follower, b"logged").one("x-request-id").decode()
     wait_until(lambda: f"{request}: route ledger matches" in follower.log())
     wait_until(lambda: f"{request}: ledger: this sidecar follows, and forwards" in follower.log())
     wait_until(lambda: f"{request}: ledger: this sidecar leads" in leader.log())

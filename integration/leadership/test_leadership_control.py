@@ -7,7 +7,7 @@ import pytest
 from harness import clock
 from harness.control.coordination import key
 from harness.leadership.backends import ETCD, OUTRIDER, on_backends
-from harness.leadership.ledger_group import Group, post
+from harness.leadership.ledger_group import Group, append
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.slow, on_backends(ETCD, OUTRIDER)]
@@ -18,7 +18,7 @@ def test_quick_changes_leave_a_former_leader_a_second_for_its_last_responses(quo
         first = group.leader()
         assert first.admin("/leader/ledger/transfer", "POST").status == 200
         second = group.leader(besides=(first,))
-        assert post(first, b"finds the second leader").status == 200
+        assert append(first, b"finds the second leader").status == 200
         second.signal(signal.SIGSTOP)
         next(third for third in group.sidecars if third not in (first, second)).kill()
         with first.client() as client:
@@ -42,5 +42,5 @@ def test_of_two_processes_with_one_name_one_leads_and_the_other_says_so(quorum):
         for other in set(group.sidecars) - {leader}:
             wait_until(lambda: re.search(rf"at \S+:{leader.port} leads under the name twin, "
                                          rf"which this sidecar at \S+:{other.port}", other.log()), 30)
-            assert post(other, other.member.encode()).status == 200
+            assert append(other, other.member.encode()).status == 200
         group.assert_writes_once_in_order()

@@ -8,7 +8,7 @@ import pytest
 from harness import clock, free_port, toml_table
 from harness.leadership.backends import ETCD, OUTRIDER, on_backends
 from harness.leadership.busy_group import BusyGroup, begin, digest
-from harness.leadership.ledger_group import SECRET, Group, Writers, led_by, post, shares
+from harness.leadership.ledger_group import SECRET, Group, Writers, append, led_by, shares
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.wire import RawClient
 
@@ -26,8 +26,8 @@ def test_partitions_spread_over_the_members_and_requests_find_them(quorum):
         for number in range(40):
             for sidecar in group.sidecars:
                 account = f"account-{number}"
-                assert post(sidecar, f"{number} {sidecar.member}".encode(),
-                            fields=[("X-Account", account)]).status == 200
+                assert append(sidecar, f"{number} {sidecar.member}".encode(),
+                              fields=[("X-Account", account)]).status == 200
         for sidecar in group.sidecars:
             for partition, token in sidecar.ledger.partitions:
                 seen[partition].add(token)
@@ -39,7 +39,7 @@ def test_partitions_spread_over_the_members_and_requests_find_them(quorum):
         assert group.sidecars[1].admin(f"/leader/{part}").status == 503
         assert [one.admin(f"/leader/{part}?for=100ms").status for one in group.sidecars[:2]] == [200, 503]
         assert leader.admin(f"/leader/{part}/transfer", "POST").status == 404
-        assert post(leader, b"whose?", fields=[("X-Account", "a"), ("X-Account", "b")]).status == 400
+        assert append(leader, b"whose?", fields=[("X-Account", "a"), ("X-Account", "b")]).status == 400
 
         # One member ends in order, comes back, and is killed: the others' shares grow and shrink, and writes
         # go on.
@@ -123,7 +123,7 @@ def test_a_partition_without_a_leader_holds_up_no_other_partition(quorum):
             for number in range(200):
                 fields = [("X-Account", f"{sidecar.member}-{number}")]
                 body = fields[0][1].encode()
-                assert post(follower, body, fields=fields).status == 200
+                assert append(follower, body, fields=fields).status == 200
                 if any(written == body for _, written in sidecar.ledger.writes):
                     return fields
             raise AssertionError(f"{sidecar.member} leads no account")
@@ -136,5 +136,5 @@ def test_a_partition_without_a_leader_holds_up_no_other_partition(quorum):
         with RawClient(follower.port) as waiting:
             waiting.send(request_bytes("/append", fields=stalled, method="POST", body=b"waits"))
             wait_until(pending, what="a waiting request")
-            assert post(follower, b"passes", fields=served).status == 200
+            assert append(follower, b"passes", fields=served).status == 200
             assert pending()

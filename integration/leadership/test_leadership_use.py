@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from harness import accepts, free_port
-from harness.leadership.ledger_group import Group, ctl, post, settle
+from harness.leadership.ledger_group import Group, append, ctl, settle
 from harness.sidecar import wait_until
 
 PAGE = pathlib.Path(__file__).parents[2] / "docs/recipes/fencing.md"
@@ -66,11 +66,11 @@ def test_the_applications_of_the_page_refuse_an_outdated_token(language, tmp_pat
         with group:
             old = group.leader()
             token = old.json("/leader/ledger")["token"]
-            assert [post(sidecar, b"note").status for sidecar in group.sidecars] == [201] * 3
+            assert [append(sidecar, b"note").status for sidecar in group.sidecars] == [201] * 3
             assert write_past_the_guard(old, token).status == 201
             assert old.admin("/leader/ledger/transfer", "POST").status == 200
             new = group.leader(besides=(old,))
-            assert [post(sidecar, b"note").status for sidecar in group.sidecars] == [201] * 3
+            assert [append(sidecar, b"note").status for sidecar in group.sidecars] == [201] * 3
             for refusal in write_past_the_guard(old, token), write_past_the_guard(new, 0):
                 assert (refusal.status, refusal.one("retry-after")) == (503, b"1")
             assert all(note.stat().st_nlink <= 2 for note in storage.iterdir()), "several notes are one file"

@@ -8,7 +8,7 @@ import pytest
 
 from harness import clock
 from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
-from harness.leadership.ledger_group import Writers, ctl, post, settle
+from harness.leadership.ledger_group import Writers, append, ctl, settle
 from harness.leadership.replicas import alert, fall_back, replicated, write_without
 from harness.sidecar import wait_until
 
@@ -38,7 +38,7 @@ def test_an_orderly_change_needs_a_member_with_the_last_write(group):
         result = ctl(stale, "transfer", "ledger", "--to", stale.member)
         assert result.returncode == 1
         assert f"{stale.member} did not report the last position {token}." in result.stderr
-        assert post(stale, b"the same term goes on").status == 200
+        assert append(stale, b"the same term goes on").status == 200
         assert leader.ledger.log[-1][0] == token
     assert not writers.refused()
     assert set(writers.acknowledged()) <= {body for _, body in leader.ledger.log}
@@ -95,7 +95,7 @@ def test_stale_members_lead_only_by_force(group):
     assert result.returncode == 0, result.stderr
     gap = alert(better, "writes may be lost")["what"]
     assert better.ledger.position() in gap and leader.ledger.position() in gap
-    assert post(worse, b"").status == 200
+    assert append(worse, b"").status == 200
 
 
 def test_a_leader_with_old_data_hands_over_to_the_replica_that_has_all(group):
@@ -111,7 +111,7 @@ def test_a_leader_with_old_data_hands_over_to_the_replica_that_has_all(group):
     # The first write of a term has a higher token than all the lost writes.
     first.ledger.log = second.ledger.log
     fall_back(second, 2)
-    assert post(stale, b"on old data").status == 502
-    assert post(second, b"next").status == 200
+    assert append(stale, b"on old data").status == 502
+    assert append(second, b"next").status == 200
     assert (len(first.ledger.log), len(second.ledger.log)) == (6, 3)
     assert "writes may be lost" not in first.log(None)

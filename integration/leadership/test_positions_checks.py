@@ -7,7 +7,7 @@ from harness import clock
 from harness.clock import DEADLINE
 from harness.control.coordination import key
 from harness.leadership.backends import OUTRIDER_NODE, on_backends
-from harness.leadership.ledger_group import Writers, ctl, post, settle
+from harness.leadership.ledger_group import Writers, append, ctl, settle
 from harness.leadership.replicas import alert, fall_back, replicated, write_without
 from harness.sidecar import wait_until
 
@@ -36,7 +36,7 @@ def test_a_check_finds_old_data_and_without_a_good_replica_only_force_helps(grou
     alert(leader, "lost writes")
     alert(leader, "all are more than max_staleness behind")
     assert ctl(leader, "transfer", "ledger", "--to", leader.member, "--force").returncode == 0
-    assert post(others[0], b"").status == 200 and len(leader.ledger.log) == rows + 1
+    assert append(others[0], b"").status == 200 and len(leader.ledger.log) == rows + 1
 
 
 def test_a_check_with_an_older_position_costs_a_member_only_one_term(group):
@@ -58,7 +58,7 @@ def test_a_check_with_an_older_position_costs_a_member_only_one_term(group):
     alert(leader, "lost writes")
 
     fall_back(leader, 1)
-    assert post(leader, b"on old data").status == 502
+    assert append(leader, b"on old data").status == 502
     group.leader(besides=(leader,))
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from harness.idempotency.postgres import MISSING, Postgres, standby_of
 from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
-from harness.leadership.ledger_group import Group, Ledger, Writers, ctl, post, settle
+from harness.leadership.ledger_group import Group, Ledger, Writers, append, ctl, settle
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime, pytest.mark.skipif(bool(MISSING), reason=MISSING)]
@@ -72,7 +72,7 @@ def test_transfers_lose_no_acknowledged_row(quorum, backend):
                 result = ctl(group.sidecars[number % 3], "transfer", "ledger")
                 assert result.returncode == 0, result.stderr
                 assert group.leader() is successor
-                assert post(successor, b"promotes %d" % number).status == 200
+                assert append(successor, b"promotes %d" % number).status == 200
                 leader, successor = successor, leader
                 former = successor.ledger.store
                 successor.ledger.store = stack.enter_context(standby_of(leader.ledger.store))

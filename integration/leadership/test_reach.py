@@ -7,7 +7,7 @@ import pytest
 from harness import clock, free_port
 from harness.clock import DEADLINE
 from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
-from harness.leadership.ledger_group import Group, post
+from harness.leadership.ledger_group import Group, append
 from harness.leadership.reach import LEASE, blocked, listener_of
 from harness.sidecar import Sidecar, wait_until
 
@@ -46,9 +46,9 @@ def test_an_unreachable_leader_steps_down_only_for_a_member_that_is_reached(quor
                 assert old.ready() and "stepping down" not in old.log()
                 good.wait_for_log("Check firewalls")
             assert group.leader(besides=(old,)) is good
-            assert post(good, b"after").status == 200
+            assert append(good, b"after").status == 200
             wait_until(lambda: all(sidecar.ready() for sidecar in group.sidecars), 20)
-        assert all(post(sidecar, sidecar.member.encode()).status == 200 for sidecar in group.sidecars)
+        assert all(append(sidecar, sidecar.member.encode()).status == 200 for sidecar in group.sidecars)
 
 
 def led_by(sidecar):
@@ -67,7 +67,7 @@ def test_an_unreachable_member_takes_no_partitions_until_it_is_reached(quorum_in
             clock.sleep(2 * LEASE)
             assert led_by(cut) == 0
             for key in range(20):
-                assert post(others[0], b"%d" % key, fields=[("X-A", str(key))]).status == 200
+                assert append(others[0], b"%d" % key, fields=[("X-A", str(key))]).status == 200
             wait_until(lambda: all(sidecar.ready() for sidecar in group.sidecars), 20)
         wait_until(lambda: led_by(cut) == 2, 20, "its share")
 
@@ -81,7 +81,7 @@ def test_a_member_that_does_not_hear_the_leader_is_unready_but_no_leader_is_no_r
             wait_until(lambda: unready_because(deaf, f"{leader.member} leads, but"), 20)
             assert other.ready() and leader.ready()
         wait_until(deaf.ready, 20)
-        assert post(deaf, b"again").status == 200
+        assert append(deaf, b"again").status == 200
         leader.kill()
         other.kill()
         end = clock.now() + 3 * LEASE
@@ -121,7 +121,7 @@ def test_processes_with_new_names_form_no_second_group():
         for sidecar in new:
             assert unready_because(sidecar, f"{replaced[0].member}=127.0.0.1:{replaced[0].peer_port}")
             assert sidecar.admin("/leader/ledger").status == 503
-        assert post(kept, b"the first group goes on").status == 200
+        assert append(kept, b"the first group goes on").status == 200
         for sidecar in group.sidecars:
             sidecar.kill()
         wait_until(lambda: any(sidecar.admin("/leader/ledger").status == 200 for sidecar in new), 20)

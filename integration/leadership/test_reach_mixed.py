@@ -1,7 +1,7 @@
 """An unreachable leader in a group with positions, with cold standbys, and with TLS."""
 import pytest
 
-from harness.leadership.ledger_group import Group, post, settle
+from harness.leadership.ledger_group import Group, append, settle
 from harness.leadership.notes import notes
 from harness.leadership.reach import LEASE, blocked, listener_of
 from harness.leadership.replicas import replicated, write_without
@@ -26,7 +26,7 @@ def test_it_leads_again_until_a_replica_has_its_last_write():
             wait_until(lambda: terms(old) > before, 30, "another term")
             good.ledger.log = old.ledger.log
             wait_until(lambda: good.admin("/leader/ledger").status == 200, 30, "the replica to lead")
-            assert post(stale, b"after").status == 200
+            assert append(stale, b"after").status == 200
         assert [body for _, body in good.ledger.log] == [b"first", b"", b"after"]
         stale.ledger.log = old.ledger.log = good.ledger.log  # shortens the last drain
 
@@ -34,10 +34,10 @@ def test_it_leads_again_until_a_replica_has_its_last_write():
 def test_its_program_stops_before_the_next_one_starts():
     with ColdGroup(notes) as group:
         old = group.leader()
-        assert post(old, b"before").status == 200
+        assert append(old, b"before").status == 200
         with blocked(listener_of(old)):
             new = group.leader(besides=[old])
-            assert post(new, b"after").body == b"before after "
+            assert append(new, b"after").body == b"before after "
 
 
 def test_probes_use_tls():

@@ -6,7 +6,7 @@ import pytest
 
 from harness import clock
 from harness.leadership.backends import OUTRIDER_NODE, on_backends
-from harness.leadership.ledger_group import Group, Ledger, post
+from harness.leadership.ledger_group import Group, Ledger, append
 from harness.sidecar import Sidecar, cluster, route, wait_until
 
 pytestmark = [pytest.mark.slow, on_backends(OUTRIDER_NODE)]
@@ -43,13 +43,13 @@ def test_a_session_passes_an_outrider_in_front(group):
     follower = next(sidecar for sidecar in group.sidecars if sidecar is not leader)
     with Sidecar(route("front", cluster="group") + cluster("group", follower.port)) as front:
         wait_until(lambda: front.get("/").status == 200)
-        session = post(front, b"").one("outrider-session")
+        session = append(front, b"").one("outrider-session")
         assert front.get("/", fields=[("Outrider-Session", session.decode())]).body == session
 
 
 def test_after_a_crash_followers_do_not_believe_a_leader_that_is_behind(group):
     old = group.leader()
-    written = post(old, b"").body
+    written = append(old, b"").body
     old.kill()
     new = group.leader(besides=(old,))
     clock.sleep(2)  # what is tested: max_staleness passes without a request

@@ -3,7 +3,7 @@ import pytest
 
 from harness.faults import faulty_disk
 from harness.leadership.backends import ETCD_NODE, MEMBERS, OUTRIDER_NODE, on_backends
-from harness.leadership.ledger_group import Group, post, token_of
+from harness.leadership.ledger_group import Group, append, token_of
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.unsanitized, pytest.mark.realtime]
@@ -15,7 +15,7 @@ def test_with_a_lease_of_one_second_a_dead_leader_is_replaced(quorum):
         old = group.leader()
         old.kill()
         for sidecar in set(group.sidecars) - {old}:
-            assert post(sidecar, sidecar.member.encode()).status == 200
+            assert append(sidecar, sidecar.member.encode()).status == 200
         group.assert_writes_once_in_order()
 
 
@@ -41,6 +41,6 @@ def test_members_with_slow_disks_elect_a_leader(slow_disks):
     assert old.admin("/leader/ledger/transfer", "POST").status == 200
     wait_until(lambda: all(token_of(one) > first for one in group.sidecars) and group.leader(), 30)
     for sidecar in group.sidecars:
-        assert post(sidecar, sidecar.member.encode()).status == 200
+        assert append(sidecar, sidecar.member.encode()).status == 200
     assert sum(sidecar.disk.delayed() > 0 for sidecar in group.sidecars) >= 2
     group.assert_writes_once_in_order()

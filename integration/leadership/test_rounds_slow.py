@@ -12,7 +12,7 @@ import pytest
 
 from harness import clock
 from harness.leadership.backends import ETCD_NODE, OUTRIDER_NODE, on_backends
-from harness.leadership.ledger_group import Group, post, token_of
+from harness.leadership.ledger_group import Group, append, token_of
 from harness.sidecar import wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
@@ -23,7 +23,7 @@ KILLS = int(os.environ.get("OUTRIDER_KILLS", "100"))
 def first_write(sidecar, number):
     """Returns when this sidecar acknowledged a write. A failed write is followed by a new one."""
     attempts = (f"{sidecar.member} {number} {attempt}".encode() for attempt in range(10_000))
-    wait_until(lambda: post(sidecar, next(attempts)).status == 200, 30, "a write")
+    wait_until(lambda: append(sidecar, next(attempts)).status == 200, 30, "a write")
     return clock.now()
 
 

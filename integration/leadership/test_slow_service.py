@@ -6,7 +6,7 @@ import pytest
 from harness import clock
 from harness.leadership.backends import MEMBERS, OUTRIDER_NODE, on_backends
 from harness.leadership.busy_group import BusyGroup
-from harness.leadership.ledger_group import (DEFAULT_CHECK, Group, Writers, led_by, post, settle, shares,
+from harness.leadership.ledger_group import (DEFAULT_CHECK, Group, Writers, append, led_by, settle, shares,
                                              token_of)
 from harness.leadership.replicas import Replica, alert, fall_back
 from harness.leadership.wrapped import ColdGroup
@@ -41,7 +41,7 @@ def test_a_group(quorum):
         assert writers.acknowledged() and not writers.refused() and token_of(leader) == token
 
         leader.ledger.hangs = True
-        assert post(group.leader(besides=[leader]), b"later").status == 200
+        assert append(group.leader(besides=[leader]), b"later").status == 200
 
 
 @on_backends(OUTRIDER_NODE)
@@ -53,7 +53,7 @@ def test_partitions(quorum):
         for ledger in group.ledgers:
             ledger.delay = SLOW
         for account in range(ROUNDS + 1):
-            assert post(frozen, b"", fields=[("X-Account", str(account))]).status == 200
+            assert append(frozen, b"", fields=[("X-Account", str(account))]).status == 200
         assert not any("is not healthy" in sidecar.log(None) for sidecar in group.sidecars)
 
         frozen.ledger.hangs = True

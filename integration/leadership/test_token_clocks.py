@@ -7,7 +7,7 @@ import pytest
 from harness import clock
 from harness.control.coordination import OutriderCluster
 from harness.faults.faulty_clock import FaultyClock
-from harness.leadership.ledger_group import Group, post
+from harness.leadership.ledger_group import Group, append
 from harness.sidecar import Sidecar, wait_until
 
 pytestmark = pytest.mark.slow
@@ -29,7 +29,7 @@ def group_with_clock(seconds, quorum=None):
 
 
 def token_of_write(group, sidecar):
-    wait_until(lambda: post(sidecar, str(clock.now()).encode()).status == 200, 30, "a write")
+    wait_until(lambda: append(sidecar, str(clock.now()).encode()).status == 200, 30, "a write")
     return group.written[-1][0]
 
 

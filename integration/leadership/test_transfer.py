@@ -7,7 +7,7 @@ import pytest
 
 from harness.clock import DEADLINE
 from harness.leadership.backends import ETCD, MEMBERS, OUTRIDER, on_backends
-from harness.leadership.ledger_group import Group, SlowLedger, Writers, ctl, may_lead, post, settle
+from harness.leadership.ledger_group import Group, SlowLedger, Writers, append, ctl, may_lead, settle
 from harness.sidecar import wait_until
 
 on_each_backend = on_backends(MEMBERS, ETCD.marked("slow"), OUTRIDER.marked("slow"))
@@ -97,7 +97,7 @@ def test_a_failed_member_leads_only_if_all_are_failed(group):
         before = term(third)
         third.admin("/health/fail", "POST")
         wait_until(lambda: not may_lead(old))
-        assert post(old, b"all are failed").status == 200
+        assert append(old, b"all are failed").status == 200
         assert term(third) == before
         second.admin("/health/ok", "POST")
         assert group.leader(besides=(third,)) is second
@@ -115,14 +115,14 @@ def test_a_target_that_dies_during_the_hand_over_leaves_the_lead_to_the_others(g
     old.ledger.may_respond.clear()
     old.ledger.arrived.clear()
     with concurrent.futures.ThreadPoolExecutor(2) as thread:
-        write = thread.submit(post, old, b"in flight")
+        write = thread.submit(append, old, b"in flight")
         assert old.ledger.arrived.wait(DEADLINE)
         command = thread.submit(asked.admin, f"/leader/ledger/transfer?wait&to={target.member}", "POST")
         wait_until(lambda: old.json("/leader")["groups"][0]["state"] == "releasing")
         target.kill()
         old.ledger.may_respond.set()
         assert write.result().status == 200
-        assert post(asked, b"waits for the next leader").status == 200
+        assert append(asked, b"waits for the next leader").status == 200
         assert command.result().status == 409
         assert f"{target.member} did not take over".encode() in command.result().body
     group.start(target)

@@ -104,7 +104,8 @@ class World(contextlib.ExitStack):
 
     def make_shop(self):
         variables = {"HTTP2": 1} if self.scene.feature == "http2" else {}
-        return audited_shop.Shop(audited_shop.SERVERS[self.scene.application], self.postgres, **variables)
+        return audited_shop.AuditedShop(audited_shop.SERVERS[self.scene.application], self.postgres,
+                                        **variables)
 
     def sidecar_body(self, shop):
         _, on_unknown, feature, *_ = self.scene

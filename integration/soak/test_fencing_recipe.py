@@ -18,7 +18,7 @@ class FencingWorld(World):
         self.postgres.sql("CREATE TABLE leader AS SELECT 0::bigint AS token; GRANT ALL ON leader TO app")
 
     def make_shop(self):
-        return audited_shop.Shop(["gunicorn", "--threads", "8", "fencing_shop_wsgi"], self.postgres)
+        return audited_shop.AuditedShop(["gunicorn", "--threads", "8", "fencing_shop_wsgi"], self.postgres)
 
 
 def vanish(world):

@@ -23,7 +23,7 @@ SECONDS = float(os.environ.get("OUTRIDER_EVERYTHING_SECONDS", 20))
 def test_payments_go_on_and_nothing_hangs(rng, tmp_path):
     raise_open_files()
     with contextlib.ExitStack() as stack:
-        shop = overload.Shop()
+        shop = overload.OverloadShop()
         stack.callback(shutil.rmtree, shop.directory)
         stack.callback(shop.start().kill)
         store = {"kind": "log", "path": str(tmp_path / "keys")}

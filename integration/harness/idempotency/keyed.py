@@ -266,6 +266,16 @@ def post(sidecar, key=None, target="/pay", body=b"amount=1", method="POST", fiel
     return sidecar.get(target, fields=key_fields(key, fields), method=method, body=body, port=port)
 
 
+def post_as(sidecar, key, user="ann", **request):
+    """Sends the user's name as a bearer token."""
+    return post(sidecar, key, fields=[("Authorization", f"Bearer {user}")], **request)
+
+
+def post_on(client, key, body=b"1"):
+    """Sends one request on the client's connection, which stays open."""
+    return client.request(post_bytes(key, "/", body))
+
+
 def post_bytes(key=None, target="/pay", body=b"amount=1", method="POST", fields=(), last=False):
     return request_bytes(target, fields=key_fields(key, fields), method=method, body=body, last=last)
 

@@ -202,7 +202,7 @@ def sidecar_for(upstream, stores, **options):
     return Sidecar(body, **options)
 
 
-def pay(sidecar, key, store="keys", fields=()):
+def post_to_store(sidecar, key, store="keys", fields=()):
     return sidecar.get(f"/{store}", method="POST", body=key.encode(),
                        fields=[("Idempotency-Key", key), *fields])
 
@@ -241,7 +241,7 @@ class Payers(contextlib.ExitStack):
                 continue
             if self.ending.wait(self.pause):
                 return
-            self.first[key] = pay(self.sidecars[number % 3], key).status
+            self.first[key] = post_to_store(self.sidecars[number % 3], key).status
             if self.first[key] == 200:
                 self.times.append(clock.now())
 
@@ -261,7 +261,7 @@ class Payers(contextlib.ExitStack):
         last = {}
         for key in self.first:
             def final():
-                response = pay(self.sidecars[0], key)
+                response = post_to_store(self.sidecars[0], key)
                 last[key] = response.status
                 return response.status != 503 and b":in-flight" not in response.body
 

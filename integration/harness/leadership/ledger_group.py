@@ -140,7 +140,7 @@ class Group:
         assert set(acknowledged) <= set(bodies)
 
 
-def post(sidecar, body, **keys):
+def append(sidecar, body, **keys):
     return sidecar.get("/append", method="POST", body=body, **keys)
 
 

@@ -3,7 +3,7 @@ import threading
 
 from harness import clock
 from harness.clock import DEADLINE
-from harness.leadership.ledger_group import Group, Ledger, post
+from harness.leadership.ledger_group import Group, Ledger, append
 from harness.sidecar import wait_until
 
 
@@ -59,7 +59,7 @@ def replicated(**keys):
 def write_without(leader, *others):
     for other in others:
         other.ledger.cut = True
-    assert post(leader, b"").status == 200
+    assert append(leader, b"").status == 200
 
 
 def alert(sidecar, text):

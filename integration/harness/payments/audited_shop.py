@@ -31,7 +31,7 @@ SERVERS = {"node": ["node", HERE / "audited_shop.js"],
            "threads": ["gunicorn", "--workers", "2", "--threads", "4", "audited_shop_wsgi"]}
 
 
-class Shop(Process):
+class AuditedShop(Process):
     """`words` is a value of SERVERS, or the command of a shop that builds on one of them."""
 
     name = "shop"

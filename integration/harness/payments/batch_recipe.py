@@ -2,7 +2,7 @@
 import json
 
 from harness.idempotency.keyed import post_bytes
-from harness.payments.audited_shop import Shop
+from harness.payments.audited_shop import AuditedShop
 from harness.recipe_text import Section
 
 RECIPE = Section("batch-own-service", "Express and PostgreSQL")
@@ -25,7 +25,7 @@ prototype.query = function (text, values) {
 
 
 def service(postgres, journal=False):
-    made = Shop(["node", "--require", "./journal.js", "service.js"], postgres)
+    made = AuditedShop(["node", "--require", "./journal.js", "service.js"], postgres)
     (made.directory / "service.js").write_text(SCRIPT)
     (made.directory / "journal.js").write_text(JOURNAL if journal else "")
     return made

@@ -30,7 +30,7 @@ def create_tables(postgres):
     postgres.sql("DELETE FROM outrider.keys")
 
 
-class Shop(Process):
+class FrameworkShop(Process):
     """Runs a copy of the example, because some frameworks write into their folder."""
 
     def __init__(self, framework, postgres, **environment):

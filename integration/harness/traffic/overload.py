@@ -25,7 +25,7 @@ MEMORY_STORE = {"kind": "memory"}  # the hard case, once it is full
 TLS_CONNECTIONS_MAX = 1000  # more handshakes would take minutes on a slow machine
 
 
-class Shop(Process):
+class OverloadShop(Process):
     name = "shop"
 
     def __init__(self, http2=False, host=LOOPBACK):

@@ -48,7 +48,7 @@ class Order:
         return request_bytes(self.target(path), "shop", self.fields().items(), self.method, self.body())
 
 
-class Shop(contextlib.ExitStack):
+class ReplicatedShop(contextlib.ExitStack):
     """Runs two sidecars with one Redis, and an application for each. Clients use the first sidecar.
 
     `settings` has further keys for the "listener", the "route" of /orders, and the "cluster". If that route

@@ -46,7 +46,7 @@ def serve(subject):
     assert waiting(subject.sidecar) == 0
 
 
-def post(body, target="/orders", fields=(), method="POST"):
+def order_bytes(body, target="/orders", fields=(), method="POST"):
     if not isinstance(body, bytes):
         body = json.dumps(body).encode()
     return request_bytes(target, fields=[JSON, *fields], method=method, body=body)
@@ -66,7 +66,7 @@ def calls(app):
     return [json.loads(one.body) for one in app.requests]
 
 
-behind = functools.partial(batches.behind, first=post(0))
+behind = functools.partial(batches.behind, first=order_bytes(0))
 
 
 # ---- what is batched ---------------------------------------------------------------------------------------
@@ -89,14 +89,14 @@ def test_a_lone_request_is_sent_at_once_as_a_batch_of_one(serve, subject):
 
 def ask_post(sidecar, body, **options):
     with RawClient(sidecar.port) as client:
-        return client.request(post(body, **options), b"POST")
+        return client.request(order_bytes(body, **options), b"POST")
 
 
 def test_requests_during_a_call_form_the_next_batch(serve, subject):
     gate = Gate(each(lambda item: {"was": item}))
     with endpoints(Turns(gate, each(lambda item: {"was": item}))) as (app,):
         sidecar = serve(app.port)
-        with behind(sidecar, app, [post({"n": n}) for n in range(1, 41)]) as (first, clients):
+        with behind(sidecar, app, [order_bytes({"n": n}) for n in range(1, 41)]) as (first, clients):
             gate.open()
             assert json.loads(first.response().body) == {"was": 0}
             for number, client in enumerate(clients, 1):
@@ -112,7 +112,7 @@ def test_calls_are_bounded(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port, batch={"max_items": 10})
-        with behind(sidecar, app, [post(n) for n in range(25)]) as (_, clients):
+        with behind(sidecar, app, [order_bytes(n) for n in range(25)]) as (_, clients):
             gate.open()
             assert [json.loads(client.response().body) for client in clients] == list(range(25))
         assert [len(call) for call in calls(app)] == [1, 10, 10, 5]
@@ -124,7 +124,7 @@ def test_linger_waits_for_others(serve):
         with contextlib.ExitStack() as stack:
             clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(3)]
             for number, client in enumerate(clients):
-                client.send(post(number))
+                client.send(order_bytes(number))
                 if number < 2:
                     wait_until(lambda: in_flight(sidecar) == number + 1, 20, "it is in flight")
             assert [json.loads(client.response().body) for client in clients] == [0, 1, 2]
@@ -136,8 +136,8 @@ def test_different_credentials_get_separate_batches(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, gate, each())) as (app,):
         sidecar = serve(app.port)
-        first, *requests = [post(n, fields=[("Authorization", f"Bearer {n % 2}"),
-                                            ("X-Request-Id", f"id-{n}")]) for n in range(6)]
+        first, *requests = [order_bytes(n, fields=[("Authorization", f"Bearer {n % 2}"),
+                                                   ("X-Request-Id", f"id-{n}")]) for n in range(6)]
         with behind(sidecar, app, requests, first=first, queued=False) as (_, clients):
             wait_until(lambda: waiting(sidecar) == 4, 20, "four wait")
             gate.open()
@@ -149,9 +149,9 @@ def test_different_credentials_get_separate_batches(serve):
 
 
 @pytest.mark.parametrize("request_bytes_", [
-    post(1, target="/orders?x=1"), post(1, method="PUT"),
+    order_bytes(1, target="/orders?x=1"), order_bytes(1, method="PUT"),
     request_bytes("/orders", method="POST", body=b"1", fields=[("Content-Type", "text/plain")]),
-    post(1, fields=[("Idempotency-Key", '"a"')]), request_bytes("/orders")])
+    order_bytes(1, fields=[("Idempotency-Key", '"a"')]), request_bytes("/orders")])
 def test_an_ineligible_request_bypasses_batching(serve, request_bytes_):
     with endpoints(says(200, b"itself")) as (app,):
         sidecar = serve(app.port)
@@ -166,7 +166,7 @@ def test_bad_json_is_refused_without_failing_the_batch(serve, body):
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port)
         bad = request_bytes("/orders", fields=[JSON], method="POST", body=b" " + body)
-        with behind(sidecar, app, [post(1), post(2)]) as (_, clients):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2)]) as (_, clients):
             with sidecar.client() as other:
                 assert other.request(bad, b"POST").status == 400
             gate.open()
@@ -208,7 +208,7 @@ def test_ndjson(serve):
     gate = Gate(says(200, b'{"r":0}\n'))
     with endpoints(Turns(gate, says(200, b'{"r":1}\n{"r":2}\n'))) as (app,):
         sidecar = serve(app.port, format="ndjson")
-        with behind(sidecar, app, [post(1), post(2)]) as (_, clients):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2)]) as (_, clients):
             gate.open()
             assert [client.response().body for client in clients] == [b'{"r":1}', b'{"r":2}']
         assert app.requests[1].body == b"1\n2\n"
@@ -217,7 +217,8 @@ def test_ndjson(serve):
 @pytest.mark.parametrize("format", ["json-array", "ndjson"])
 def test_a_204_is_a_success_without_results(serve, format):
     with endpoints(gate := Gate(says(204, b""))) as (app,):
-        with behind(serve(app.port, format=format), app, [post(1), post(2)]) as (first, clients):
+        with behind(serve(app.port, format=format), app,
+                    [order_bytes(1), order_bytes(2)]) as (first, clients):
             gate.open()
             assert [client.response().status for client in (first, *clients)] == [204] * 3
 
@@ -244,7 +245,7 @@ def test_an_envelope_gives_each_its_own_status(serve):
     gate = Gate(says(200, b'[{"status":200}]'))
     with endpoints(Turns(gate, says(200, json.dumps(parts).encode()))) as (app,):
         sidecar = serve(app.port, batch={"envelope": True})
-        with behind(sidecar, app, [post(n) for n in range(4)]) as (_, clients):
+        with behind(sidecar, app, [order_bytes(n) for n in range(4)]) as (_, clients):
             gate.open()
             made, conflict, nothing, broken = [client.response() for client in clients]
             assert (made.status, made.one("location"), json.loads(made.body)) == (201, b"/7", {"id": 7})
@@ -269,9 +270,10 @@ def test_json_rpc(serve):
     gate = Gate(rpc)
     with endpoints(Turns(gate, rpc)) as (app,):
         sidecar = serve(app.port, format="json-rpc")
-        requests = [post(request("add", 1, id="x")), post(request("add", 2, id="x")), post(request("log", 3)),
-                    post(request("add", 4, id=9))]
-        with behind(sidecar, app, requests, first=post(request("add", 0, id=1))) as (first, clients):
+        requests = [order_bytes(request("add", 1, id="x")), order_bytes(request("add", 2, id="x")),
+                    order_bytes(request("log", 3)),
+                    order_bytes(request("add", 4, id=9))]
+        with behind(sidecar, app, requests, first=order_bytes(request("add", 0, id=1))) as (first, clients):
             gate.open()
             assert json.loads(first.response().body)["result"] == [0]
             one, two, note, four = [client.response() for client in clients]
@@ -303,7 +305,7 @@ def test_json_rpc_responses_that_match_no_request(serve):
                                             for number, result in responses]).encode())
         return script
 
-    request = post({"jsonrpc": "2.0", "method": "m", "id": 1})
+    request = order_bytes({"jsonrpc": "2.0", "method": "m", "id": 1})
     one, two = (lambda ids: ids[0]), (lambda ids: ids[1])
     rows = [([(two, "b"), (one, "a")], ["a", "b"]),               # out of order
             ([(two, "b")], [502, "b"]),                           # one is missing
@@ -331,7 +333,7 @@ def test_an_unsplittable_response_fails_the_batch(serve, response):
     gate = Gate(each())
     with endpoints(Turns(gate, response)) as (app,):
         sidecar = serve(app.port)
-        with behind(sidecar, app, [post(1), post(2)]) as (_, clients):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2)]) as (_, clients):
             gate.open()
             assert [client.response().status for client in clients] == [502, 502]
         assert len(app.requests) == 2, "it is not repeated"
@@ -347,7 +349,7 @@ def test_a_reset_reaches_every_client(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, resets)) as (app,):
         sidecar = serve(app.port)
-        with behind(sidecar, app, [post(n) for n in range(5)]) as (_, clients):
+        with behind(sidecar, app, [order_bytes(n) for n in range(5)]) as (_, clients):
             gate.open()
             assert {client.response().status for client in clients} == {502}
         assert len(app.requests) == 2
@@ -359,7 +361,7 @@ def test_a_refused_batch_without_keys_is_not_retried(serve, status):
     with endpoints(Turns(gate, says(status, b'{"why":1}',
                                     [(b"Content-Type", b"application/problem+json")]))) as (app,):
         sidecar = serve(app.port)
-        with behind(sidecar, app, [post(1), post(2)]) as (_, clients):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2)]) as (_, clients):
             gate.open()
             for client in clients:
                 response = client.response()
@@ -372,7 +374,7 @@ def test_a_refused_batch_without_keys_is_not_retried(serve, status):
 
 
 def keyed(body, key):
-    return post(body, fields=[("Idempotency-Key", f'"{key}"')])
+    return order_bytes(body, fields=[("Idempotency-Key", f'"{key}"')])
 
 
 @pytest.mark.parametrize("code", [402, 413, 422])
@@ -385,7 +387,7 @@ def test_a_refused_atomic_call_is_halved_and_each_key_stores_its_own_response(se
     gate = Gate(each())
     with endpoints(Turns(gate, spoilt)) as (app,):
         sidecar = serve(app.port, keys={"namespace": f"split-{code}"})
-        requests = [keyed(1, "split-1"), keyed("bad", "split-2"), post(3), keyed(4, "split-4")]
+        requests = [keyed(1, "split-1"), keyed("bad", "split-2"), order_bytes(3), keyed(4, "split-4")]
         with behind(sidecar, app, requests) as (_, clients):
             gate.open()
             responses = [client.response() for client in clients]
@@ -409,7 +411,7 @@ def test_a_key_goes_alone_unless_its_call_could_be_halved_and_its_upstream_needs
 def test_a_safe_call_that_cannot_be_split_is_halved(serve, format, body):
     with endpoints(Turns(gate := Gate(says(200, b"")), says(200, body))) as (app,):
         sidecar = serve(app.port, format=format, safe=True)
-        with behind(sidecar, app, [post(1), post(2)]) as (lone, clients):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2)]) as (lone, clients):
             gate.open()
             assert lone.response().status == 502
             assert [client.response().body for client in clients] == [b"7", b"7"]
@@ -422,7 +424,7 @@ def test_each_element_gets_the_status_of_the_call_and_only_a_lone_request_gets_c
 
     with endpoints(Turns(gate := Gate(says(201, b"[0]")), creates)) as (app,):
         sidecar = serve(app.port)
-        with behind(sidecar, app, [post(1), post(2)]) as (_, clients):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2)]) as (_, clients):
             gate.open()
             responses = [client.response() for client in clients] + [ask_post(sidecar, 3)]
         assert [(one.status, one.all("set-cookie")) for one in responses] == [
@@ -447,8 +449,8 @@ def test_a_callers_deadline_is_its_own(serve):
     gate = Gate(each())
     with endpoints(gate) as (app,):
         sidecar = serve(app.port)
-        hasty = post(1, fields=[("Outrider-Deadline-Ms", "1000")])
-        with behind(sidecar, app, [post(2), hasty]) as (first, clients):
+        hasty = order_bytes(1, fields=[("Outrider-Deadline-Ms", "1000")])
+        with behind(sidecar, app, [order_bytes(2), hasty]) as (first, clients):
             assert clients[1].response().status == 504
             gate.open()
             assert json.loads(clients[0].response().body) == 2
@@ -546,7 +548,7 @@ def test_a_key_that_timed_out_while_queued_is_released_unexecuted(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port, keys=True)
-        hasty = post(1, fields=[("Idempotency-Key", '"hasty-1"'), ("Outrider-Deadline-Ms", "1000")])
+        hasty = order_bytes(1, fields=[("Idempotency-Key", '"hasty-1"'), ("Outrider-Deadline-Ms", "1000")])
         with behind(sidecar, app, [keyed(2, "hasty-2"), hasty]) as (_, clients):
             assert clients[1].response().status == 504
             gate.open()
@@ -560,7 +562,7 @@ def test_a_key_that_timed_out_during_its_call_is_not_resent(serve):
     gate, second = Gate(each()), Gate(says(503))
     with endpoints(Turns(gate, second, each())) as (app,):
         sidecar = serve(app.port, keys=True, safe=True, retry={"attempts": 3, **GENEROUS_RETRY})
-        hasty = post(1, fields=[("Idempotency-Key", '"late-1"'), ("Outrider-Deadline-Ms", "2000")])
+        hasty = order_bytes(1, fields=[("Idempotency-Key", '"late-1"'), ("Outrider-Deadline-Ms", "2000")])
         with behind(sidecar, app, [hasty, keyed(2, "late-2")]) as (first, clients):
             gate.open()
             first.response()
@@ -579,7 +581,7 @@ def test_a_queued_part_is_sent_although_its_client_has_left(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port)
-        with behind(sidecar, app, [post(1), post(2), post(3)]) as (_, clients):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2), order_bytes(3)]) as (_, clients):
             clients[1].reset()
             wait_until(lambda: sidecar.json("/server_info")["connections"] == 3, 20, "its end")
             gate.open()
@@ -593,9 +595,9 @@ def test_a_part_that_waits_for_an_endpoint_is_dropped_with_its_client(serve, who
     sidecar = serve(port, cluster_keys={"limits": {"hold": "1m"}})
     with RawClient(sidecar.port) as first, RawClient(sidecar.port) as second:
         clients = [first, second]
-        first.send(post(0))
+        first.send(order_bytes(0))
         wait_until(lambda: cluster_of(sidecar)["pending"] == 1, 20, "the call's waiting")
-        second.send(post(1))
+        second.send(order_bytes(1))
         wait_until(lambda: waiting(sidecar) == 1, 20, "the second part's waiting")
         clients[who].close()
         wait_until(lambda: in_flight(sidecar) == 1, 20, "its end")
@@ -610,7 +612,7 @@ def test_a_disconnect_during_the_call_cancels_only_that_part(serve, who):
     gate, second = Gate(each()), Gate(each())
     with endpoints(Turns(gate, second)) as (app,):
         sidecar = serve(app.port)
-        with behind(sidecar, app, [post(0), post(1), post(2)]) as (first, clients):
+        with behind(sidecar, app, [order_bytes(0), order_bytes(1), order_bytes(2)]) as (first, clients):
             gate.open()
             first.response()
             assert app.wait_for(lambda: len(app.requests) == 2)
@@ -627,7 +629,7 @@ def test_a_call_without_clients_is_cancelled(serve):
     gate = Gate(each())
     with endpoints(Turns(gate, silent, each())) as (app,):
         sidecar = serve(app.port)
-        with behind(sidecar, app, [post(1), post(2)]) as (first, clients):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2)]) as (first, clients):
             gate.open()
             first.response()
             assert app.wait_for(lambda: len(app.requests) == 2)
@@ -642,7 +644,7 @@ def test_an_atomic_call_without_clients_frees_its_queue_and_is_still_halved(serv
     gate, refusal = Gate(each()), Gate(says(422))
     with endpoints(Turns(gate, refusal, each())) as (app,):
         sidecar = serve(app.port, batch={"atomic": True})
-        with behind(sidecar, app, [post(1), post(2)]):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2)]):
             gate.open()
             wait_until(lambda: refusal.waiting == 1)
         assert json.loads(ask_post(sidecar, 5).body) == 5, "the queue goes on"
@@ -695,11 +697,11 @@ def test_queued_parts_survive_a_reload(serve, subject):
     gate = Gate(each())
     with endpoints(Turns(gate, each())) as (app,):
         sidecar = serve(app.port)
-        with behind(sidecar, app, [post(1), post(2)]) as (first, clients):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2)]) as (first, clients):
             serve(app.port, batch={"max_items": 7})
             late = RawClient(sidecar.port)
             with late:
-                late.send(post(3))  # under the new settings there is no call in flight
+                late.send(order_bytes(3))  # under the new settings there is no call in flight
                 assert json.loads(late.response().body) == 3
             gate.open()
             assert [json.loads(client.response().body) for client in (first, *clients)] == [0, 1, 2]
@@ -711,13 +713,13 @@ def test_a_process_that_is_stopped_meanwhile():
     with endpoints(Turns(gate, silent)) as (app,), own.sidecar:
         sidecar = own.serve(app.port, match={"path": "/orders"},
                             batch={"format": "json-array", "path": "/orders/bulk"})
-        with behind(sidecar, app, [post(1), post(2), post(3)]) as (first, clients):
+        with behind(sidecar, app, [order_bytes(1), order_bytes(2), order_bytes(3)]) as (first, clients):
             gate.open()
             first.response()
             assert app.wait_for(lambda: len(app.requests) == 2)
             clients[2].reset()  # who carries it
             wait_until(lambda: sidecar.json("/server_info")["connections"] == 3, 20, "its end")
-            first.send(post(4))
+            first.send(order_bytes(4))
             wait_until(lambda: in_flight(sidecar) == 4, 20, "one waits")
             sidecar.stop()
         gate.open()

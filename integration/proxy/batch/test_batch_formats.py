@@ -43,12 +43,12 @@ def serve(subject):
     assert waiting(subject.sidecar) == 0
 
 
-def post(body, target="/write?db=a", fields=()):
+def write_bytes(body, target="/write?db=a", fields=()):
     return request_bytes(target, method="POST", fields=fields, body=body)
 
 
 def instances(*items, **rest):
-    return post(json.dumps({"instances": items, **rest}).encode())
+    return write_bytes(json.dumps({"instances": items, **rest}).encode())
 
 
 def ask(sidecar, data):
@@ -62,7 +62,7 @@ def accepts(exchange):
 
 
 @contextlib.contextmanager
-def proven(serve, batch, script, first=post(b"m v=0 0"), **more):
+def proven(serve, batch, script, first=write_bytes(b"m v=0 0"), **more):
     """Yields a sidecar that joins requests like `first`, and its application."""
     with endpoints(Turns(accepts, script)) as (app,):
         sidecar = serve(app, batch, **more)
@@ -71,7 +71,7 @@ def proven(serve, batch, script, first=post(b"m v=0 0"), **more):
         yield sidecar, app
 
 
-def share(serve, batch, script, requests, first=post(b"m v=0 0"), **more):
+def share(serve, batch, script, requests, first=write_bytes(b"m v=0 0"), **more):
     """Makes the requests wait behind a first call. Returns their responses, and the later calls."""
     with proven(serve, batch, Turns(gate := Gate(accepts), script), first, **more) as (sidecar, app):
         with behind(sidecar, app, requests, first) as (_, clients):
@@ -98,8 +98,8 @@ def test_lines_are_joined_and_each_client_gets_the_status_and_the_fields(serve, 
         exchange.reply(status=status, body=b"", fields=FIELDS, framing=framing)
 
     fields = [("Content-Type", "text/csv"), ("Accept-Encoding", "gzip")]
-    requests = [post(body, fields=fields) for body in (b"a", b"b\r\n", b"c\nd")]
-    responses, (call,) = share(serve, LINES, stores, requests, first=post(b"0", fields=fields))
+    requests = [write_bytes(body, fields=fields) for body in (b"a", b"b\r\n", b"c\nd")]
+    responses, (call,) = share(serve, LINES, stores, requests, first=write_bytes(b"0", fields=fields))
     assert (call.target, call.body) == (b"/write?db=a", b"a\nb\r\nc\nd\n")
     assert (call.one("content-type"), call.one("accept-encoding")) == (b"text/csv", None)
     for response in responses:
@@ -112,32 +112,33 @@ def test_lines_are_joined_and_each_client_gets_the_status_and_the_fields(serve, 
     ({"path": "/bulk"}, {}, b"/bulk?db=a"),
     ({}, {"match": {"path_prefix": "/write"}, "rewrite": {"prefix": "/v2"}}, b"/v2?db=a")])
 def test_a_call_keeps_the_query_with_any_path(serve, batch, more, target):
-    _, (call,) = share(serve, {**LINES, **batch}, says(204, b""), [post(b"a"), post(b"b")], **more)
+    _, (call,) = share(serve, {**LINES, **batch}, says(204, b""),
+                       [write_bytes(b"a"), write_bytes(b"b")], **more)
     assert call.target == target
 
 
 @pytest.mark.parametrize("batch, other, why", [
-    (LINES, post(b"a", target="/write?db=b"), "unproven"),
-    (LINES, post(b"a", fields=[("Content-Type", "text/csv")]), "differs"),
-    (LINES, post(b"a", fields=[("Authorization", "other")]), "differs"),
-    (LINES, post(gzip.compress(b"a"), fields=[*GZIP, ("Authorization", "other")]), "differs"),
-    (LINES, post(gzip.compress(b"a")[:-1], fields=GZIP), "encoding"),
-    (LINES, post(gzip.compress(b"a" * (2 << 20)), fields=GZIP), "encoding"),
-    (LINES, post(b"a", fields=[("Content-Type", "multipart/mixed")]), "request"),
-    (LINES, post(b"a", fields=[("Idempotency-Key", "1")]), "key"),
-    (LINES, post(b"\n"), "body"),
-    (LINES, post(b'1,"open'), "body"),
-    ({**LINES, "queries": ["db=a"]}, post(b"a", target="/write?db=a&skip=1"), "query"),
-    ({**LINES, "max_items": 2}, post(b"a\nb\nc"), "too_large"),
-    ({**LINES, "max_bytes": "1KiB"}, post(b"a" * 2000), "too_large"),
-    ({**LINES, "max_bytes": "1KiB"}, post(b"a" * 1024), "too_large"),
-    (INFLUX, post(b"m v=1 1\nm v=2", "/write?precision=s"), "timestamp"),
+    (LINES, write_bytes(b"a", target="/write?db=b"), "unproven"),
+    (LINES, write_bytes(b"a", fields=[("Content-Type", "text/csv")]), "differs"),
+    (LINES, write_bytes(b"a", fields=[("Authorization", "other")]), "differs"),
+    (LINES, write_bytes(gzip.compress(b"a"), fields=[*GZIP, ("Authorization", "other")]), "differs"),
+    (LINES, write_bytes(gzip.compress(b"a")[:-1], fields=GZIP), "encoding"),
+    (LINES, write_bytes(gzip.compress(b"a" * (2 << 20)), fields=GZIP), "encoding"),
+    (LINES, write_bytes(b"a", fields=[("Content-Type", "multipart/mixed")]), "request"),
+    (LINES, write_bytes(b"a", fields=[("Idempotency-Key", "1")]), "key"),
+    (LINES, write_bytes(b"\n"), "body"),
+    (LINES, write_bytes(b'1,"open'), "body"),
+    ({**LINES, "queries": ["db=a"]}, write_bytes(b"a", target="/write?db=a&skip=1"), "query"),
+    ({**LINES, "max_items": 2}, write_bytes(b"a\nb\nc"), "too_large"),
+    ({**LINES, "max_bytes": "1KiB"}, write_bytes(b"a" * 2000), "too_large"),
+    ({**LINES, "max_bytes": "1KiB"}, write_bytes(b"a" * 1024), "too_large"),
+    (INFLUX, write_bytes(b"m v=1 1\nm v=2", "/write?precision=s"), "timestamp"),
     (FIELD, instances(1, model="other"), "differs"),
-    (FIELD, post(b'{"instances": "one text"}'), "unproven"),
-    (FIELD, post(b"{"), "body"),
+    (FIELD, write_bytes(b'{"instances": "one text"}'), "unproven"),
+    (FIELD, write_bytes(b"{"), "body"),
 ], ids=lambda value: value if isinstance(value, str) else "")
 def test_a_request_that_cannot_share_does_not_wait_and_is_not_changed(serve, subject, batch, other, why):
-    usual = instances(0) if batch is FIELD else post(b"m v=0 0")
+    usual = instances(0) if batch is FIELD else write_bytes(b"m v=0 0")
     with proven(serve, batch, Turns(gate := Gate(), says(200, b"its own", FIELDS)), usual) as (sidecar, app):
         with behind(sidecar, app, [], usual) as (first, _):
             response = ask(sidecar, other)
@@ -153,22 +154,23 @@ def test_a_request_that_cannot_share_does_not_wait_and_is_not_changed(serve, sub
 def test_values_that_only_name_a_request_do_not_separate_requests(serve):
     rows = re.findall(r"(?m)^\| (?:tracing libraries|balancers) .*", REFERENCE.read_text())
     names = re.findall(r"`(.*?)`", (rows[0] + rows[1]).replace("*", "Id"))
-    requests = [post(b"a", f"/write?id={n}&db=%61", [(name, n) for name in names]) for n in "012"]
+    requests = [write_bytes(b"a", f"/write?id={n}&db=%61", [(name, n) for name in names]) for n in "012"]
     responses, (call,) = share(serve, {**LINES, "ignore_query": ["id"], "queries": ["db=a"]},
                                says(204, b"", [(b"Sentry-Trace", b"1")]), requests[1:], requests[0])
     assert (call.target, responses[1].one("sentry-trace")) == (b"/write?db=%61", None)
 
 
 def test_compressed_bodies_are_joined_with_plain_ones(serve):
-    requests = [post(gzip.compress(b"a"), fields=GZIP), post(b"b"),
-                post(zlib.compress(b"c"), fields=[("Content-Encoding", "deflate")])]
+    requests = [write_bytes(gzip.compress(b"a"), fields=GZIP), write_bytes(b"b"),
+                write_bytes(zlib.compress(b"c"), fields=[("Content-Encoding", "deflate")])]
     _, (call,) = share(serve, LINES, accepts, requests)
     assert (call.body, call.one("content-encoding")) == (b"a\nb\nc\n", None)
 
 
 def test_each_request_gets_one_time_of_its_own_and_keeps_it_when_sent_again(serve):
     _, (call, *halves) = share(serve, {**INFLUX, "atomic": True}, Turns(says(400), accepts),
-                               [post(b"m v=1\nn v=2\nm v=3 3"), post(gzip.compress(b"m v=4"), fields=GZIP)])
+                               [write_bytes(b"m v=1\nn v=2\nm v=3 3"),
+                                write_bytes(gzip.compress(b"m v=4"), fields=GZIP)])
     one, same, given, other = (int(line.split()[2]) for line in call.body.splitlines())
     assert 10 ** 18 < one == same < other and given == 3
     assert b"".join(half.body + b"\n" for half in halves) == call.body
@@ -180,11 +182,12 @@ def test_before_a_server_whose_2xx_has_a_body_nothing_waits_and_routes_says_why(
     with endpoints(Turns(gates[0], gates[0], accepts, gates[1])) as (app,):
         sidecar = subject.serve(app.port, batch=LINES, more=STORE, route_name="bulk")
         for gate in gates:
-            with behind(sidecar, app, [post(b"b")], post(b"a"), queued=False) as (first, (second,)):
+            with behind(sidecar, app, [write_bytes(b"b")], write_bytes(b"a"),
+                        queued=False) as (first, (second,)):
                 wait_until(lambda: gate.waiting == 2)
                 gate.open()
                 assert first.response().body == second.response().body == b"own"
-            assert ask(sidecar, post(b"c")).status < 300
+            assert ask(sidecar, write_bytes(b"c")).status < 300
     shown = sidecar.json("/routes")["routes"][0]["batch"]
     assert (shown["shared"], shown["alone"]) == (0, 6) and "cannot split" in shown["alone_reason"]
 
@@ -192,7 +195,7 @@ def test_before_a_server_whose_2xx_has_a_body_nothing_waits_and_routes_says_why(
 def test_waiting_requests_leave_alone_after_a_2xx_that_cannot_be_split(serve):
     one, later = Gate(says(200, b"own")), Gate(says(200, b"own"))
     with proven(serve, LINES, Turns(one, later)) as (sidecar, app):
-        with behind(sidecar, app, [post(b"b"), post(b"c")], post(b"a")) as (_, clients):
+        with behind(sidecar, app, [write_bytes(b"b"), write_bytes(b"c")], write_bytes(b"a")) as (_, clients):
             one.open()
             wait_until(lambda: later.waiting == 2)
             later.open()
@@ -200,7 +203,8 @@ def test_waiting_requests_leave_alone_after_a_2xx_that_cannot_be_split(serve):
 
 
 def test_a_safe_route_sends_each_request_alone_after_a_shared_2xx_that_cannot_be_split(serve):
-    responses, calls = share(serve, LINES, says(200, b"own"), [post(b"a"), post(b"b"), post(b"c")], safe=True)
+    responses, calls = share(serve, LINES, says(200, b"own"),
+                             [write_bytes(b"a"), write_bytes(b"b"), write_bytes(b"c")], safe=True)
     assert [one.body for one in responses] == [b"own"] * 3
     assert sorted(one.body for one in calls[1:]) == [b"a", b"b", b"c"]
 
@@ -224,7 +228,8 @@ def test_batching_comes_back_on_a_safe_route_unless_miscounts_could_cancel_out(s
 
 
 def test_a_safe_call_is_repeated_after_a_reset_as_its_requests_would_be(serve):
-    responses, calls = share(serve, LINES, Turns(resets, accepts), [post(b"a"), post(b"b")], safe=True)
+    responses, calls = share(serve, LINES, Turns(resets, accepts),
+                             [write_bytes(b"a"), write_bytes(b"b")], safe=True)
     assert ([one.status for one in responses], calls[-1].body) == ([204, 204], b"a\nb\n")
 
 
@@ -232,9 +237,9 @@ def test_a_safe_call_is_repeated_after_a_reset_as_its_requests_would_be(serve):
 def test_the_default_timeout_does_not_cut_a_request_that_has_left(serve, body):
     script = Turns(gate := Gate(accepts), accepts)
     with proven(serve, LINES, script, cluster_keys={"read_timeout": "1h"}) as (sidecar, app):
-        with behind(sidecar, app, [], post(body)) as (first, _):
+        with behind(sidecar, app, [], write_bytes(body)) as (first, _):
             clock.advance(301)
-            assert ask(sidecar, post(b"next")).status == 204
+            assert ask(sidecar, write_bytes(b"next")).status == 204
             gate.open()
             assert first.response().status == 204
 
@@ -245,16 +250,16 @@ def test_each_endpoint_gets_a_call_and_frozen_ones_get_no_second(subject, balanc
     with endpoints(*[script := Turns(accepts, frozen, frozen, busy)] * 3) as apps:
         sidecar = subject.serve(*(app.port for app in apps), batch=LINES, more=STORE,
                                 cluster_keys={"balance": balance})
-        ask(sidecar, post(b"proof"))
+        ask(sidecar, write_bytes(b"proof"))
         with contextlib.ExitStack() as stack:
             clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(5)]
             for number, client in enumerate(clients, 1):
-                client.send(post(b"a"))
+                client.send(write_bytes(b"a"))
                 expected = (min(number, 3), max(number - 3, 0))
                 wait_until(lambda: (script.count() - 1, waiting(sidecar)) == expected)
             busy.open()
             assert [client.response().status for client in clients[2:]] == [204] * 3
-            assert [ask(sidecar, post(b"a")).status for _ in range(6)] == [204] * 6
+            assert [ask(sidecar, write_bytes(b"a")).status for _ in range(6)] == [204] * 6
             frozen.open()
             assert [client.response().status for client in clients[:2]] == [204] * 2
         assert sorted(sum(one.body != b"proof" for one in app.requests) for app in apps) == [1, 1, 8]
@@ -270,13 +275,14 @@ def test_a_call_at_an_ejected_endpoint_does_not_use_up_another_endpoints_turn(su
     with endpoints(script, script) as apps, RawClient(subject.sidecar.port) as stuck:
         sidecar = subject.serve(*(app.port for app in apps), batch=LINES, more=STORE,
                                 cluster_keys={"outlier": {"consecutive_failures": 1, "ejection": "1h"}})
-        ask(sidecar, post(b"proof"))
-        stuck.send(post(b"stuck"))
+        ask(sidecar, write_bytes(b"proof"))
+        stuck.send(write_bytes(b"stuck"))
         wait_until(lambda: frozen.waiting)
         # Round-robin brings the second of these requests to the frozen call's endpoint.
-        assert [ask(sidecar, post(b"a", target)).status for target in ("/other", "/failing")] == [204, 500]
+        assert [ask(sidecar, write_bytes(b"a", target)).status
+                for target in ("/other", "/failing")] == [204, 500]
         assert [b"stuck", b"a"] in [[one.body for one in app.requests] for app in apps]
-        assert ask(sidecar, post(b"b")).status == 204
+        assert ask(sidecar, write_bytes(b"b")).status == 204
         frozen.open()
         assert stuck.response().status == 204
 
@@ -288,7 +294,7 @@ def test_max_in_flight_holds_for_an_endpoint_whose_checks_time_out():
         (gate if exchange.read_body() == b"slow" else accepts)(exchange)
 
     def is_unhealthy_after_a_check():
-        assert ask(sidecar, post(b"proof")).status == 204
+        assert ask(sidecar, write_bytes(b"proof")).status == 204
         clock.advance(1.1)
         return endpoint_of(sidecar, app.port)["state"] == "unhealthy"
 
@@ -300,7 +306,7 @@ def test_max_in_flight_holds_for_an_endpoint_whose_checks_time_out():
         assert any(is_unhealthy_after_a_check() for _ in range(5))
         with RawClient(sidecar.port) as first, RawClient(sidecar.port) as second:
             for count, client in enumerate((first, second), 1):
-                client.send(post(b"slow"))
+                client.send(write_bytes(b"slow"))
                 wait_until(lambda: gate.waiting and gate.waiting + waiting(sidecar) == count)
             assert waiting(sidecar) == 1
             gate.open()
@@ -316,7 +322,8 @@ def test_content_mode_ignores_every_trace_field_that_a_batch_ignores(subject):
         app.defer_accepts()
         with clock.stopped():
             for name in re.findall(r"`(.+?)`", "".join(rows)):
-                ask(sidecar, post(b"a", fields=[("Cookie", "s=alice"), (name.replace("*", "Id"), "1")]))
+                ask(sidecar, write_bytes(b"a",
+                                         fields=[("Cookie", "s=alice"), (name.replace("*", "Id"), "1")]))
                 assert len(app.requests) == 1, name
 
 
@@ -333,7 +340,7 @@ def test_a_call_of_one_gets_the_response_unchanged(serve, status):
     body, fields = bytes(range(256)) * (36 << 10), [*FIELDS, (b"Content-Encoding", b"gzip")]
     with endpoints(says(status, body, fields)) as (app,):
         sidecar = serve(app, LINES)
-        response = ask(sidecar, post(b"SELECT 1", f"/alone{status}", [("Accept-Encoding", "gzip")]))
+        response = ask(sidecar, write_bytes(b"SELECT 1", f"/alone{status}", [("Accept-Encoding", "gzip")]))
         assert (response.status, response.body == body) == (status, True)
         assert all(response.one(name.decode().lower()) == value for name, value in fields)
         assert (app.requests[0].body, app.requests[0].one("accept-encoding")) == (b"SELECT 1", b"gzip")
@@ -349,13 +356,13 @@ def test_a_client_that_does_not_read_its_response_does_not_hold_up_the_queue(ser
                 exchange.send(b"x" * 65536)
 
     with proven(serve, LINES, Turns(endless, accepts)) as (sidecar, app):
-        with behind(sidecar, app, [], post(b"a")) as (first, _):
-            assert ask(sidecar, post(b"b")).status == 204
+        with behind(sidecar, app, [], write_bytes(b"a")) as (first, _):
+            assert ask(sidecar, write_bytes(b"b")).status == 204
             first.reset()
 
 
 def test_a_body_for_a_call_of_several_gives_502_and_an_alert(serve, subject):
-    responses, calls = share(serve, LINES, says(200, b"private"), [post(b"a"), post(b"b")])
+    responses, calls = share(serve, LINES, says(200, b"private"), [write_bytes(b"a"), write_bytes(b"b")])
     assert [(one.status, b"private" in one.body) for one in responses] == [(502, False)] * 2
     assert len(calls) == 1
     wait_until(lambda: any("the response to a batch" in alert["what"]
@@ -367,7 +374,7 @@ def test_max_in_flight_says_how_many_calls_run_at_once(serve):
     with proven(serve, batch, gate) as (sidecar, app), contextlib.ExitStack() as stack:
         clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(6)]
         for number, client in enumerate(clients, 1):
-            client.send(post(b"%d" % number))
+            client.send(write_bytes(b"%d" % number))
             expected = (min(number, 3), max(number - 3, 0))
             wait_until(lambda: (len(app.requests), waiting(sidecar)) == expected, 20)
         gate.open()
@@ -399,9 +406,9 @@ def test_renumber_matches_compressed_results_that_are_out_of_order(serve, coding
 
     with endpoints(Turns(embeds, gate := Gate(embeds))) as (app,):
         sidecar = serve(app, {**FIELD, "renumber": "index"})
-        ask(sidecar, post(b'{"instances": [""]}', fields=[("Accept-Encoding", codings)]))
+        ask(sidecar, write_bytes(b'{"instances": [""]}', fields=[("Accept-Encoding", codings)]))
         assert app.requests[0].one("accept-encoding") == passed_on
-        requests = [post(b'{"instances": "a"}'), instances("b", "c")]
+        requests = [write_bytes(b'{"instances": "a"}'), instances("b", "c")]
         with behind(sidecar, app, requests, instances("first")) as (_, clients):
             gate.open()
             responses = [client.response() for client in clients]
@@ -448,13 +455,13 @@ def test_clients_of_both_protocols_share_a_call_to_an_upstream_of_either(serve, 
             (app,) = stack.enter_context(endpoints(lambda one: one.reply(body=result_of(one.read_body()))))
         sidecar = serve(app, batch, cluster_keys={"protocol": protocol})
         released.set()
-        ask(sidecar, post(b"proof") if batch is LINES else instances(0))
+        ask(sidecar, write_bytes(b"proof") if batch is LINES else instances(0))
         released.clear()
         calls.clear()
         clients = [stack.enter_context(RawClient(sidecar.port, timeout=DEADLINE, http2=number % 2 == 1))
                    for number in range(4)]
         for number, client in enumerate(clients):
-            client.send(post(b"%d" % number) if batch is LINES else instances(number))
+            client.send(write_bytes(b"%d" % number) if batch is LINES else instances(number))
             wait_until(lambda: (len(calls), waiting(sidecar)) == (1, number), 20)
         released.set()
         responses = [client.response(b"POST") for client in clients]
@@ -483,7 +490,7 @@ def test_a_bad_item_fails_only_its_client_where_a_second_try_is_harmless(serve, 
 @pytest.mark.parametrize("status", [401, 429, 500, 503])
 def test_atomic_sends_nothing_again_after_a_status_that_blames_no_item(serve, status):
     script = says(status, b"private", [(b"WWW-Authenticate", b"Basic"), (b"Content-Encoding", b"br")])
-    responses, calls = share(serve, {**LINES, "atomic": True}, script, [post(b"a"), post(b"b")])
+    responses, calls = share(serve, {**LINES, "atomic": True}, script, [write_bytes(b"a"), write_bytes(b"b")])
     assert len(calls) == 1
     for one in responses:
         assert (one.status, one.one("www-authenticate")) == (status, b"Basic")
@@ -492,7 +499,7 @@ def test_atomic_sends_nothing_again_after_a_status_that_blames_no_item(serve, st
 
 @pytest.mark.parametrize("status", [400, 413, 422])
 def test_elsewhere_a_refused_call_gives_502(serve, status):
-    responses, calls = share(serve, LINES, says(status, b"private"), [post(b"a"), post(b"b")])
+    responses, calls = share(serve, LINES, says(status, b"private"), [write_bytes(b"a"), write_bytes(b"b")])
     assert len(calls) == 1
     for one in responses:
         assert (one.status, b"private" in one.body) == (502, False)
@@ -511,7 +518,8 @@ def test_a_second_array_of_results_keeps_a_target_from_being_batched(serve, subj
 
 @pytest.mark.parametrize("name", ["lines", "influx"])
 def test_atomic_is_advised_with_its_condition(serve, subject, name):
-    responses, _ = share(serve, {"format": name}, says(400), [post(b"m v=1 1"), post(b"m v=2 2")])
+    responses, _ = share(serve, {"format": name}, says(400),
+                         [write_bytes(b"m v=1 1"), write_bytes(b"m v=2 2")])
     for one in responses:
         assert one.status == 502
         assert b"atomic" in one.body and b"Only if the server stores all" in one.body
@@ -523,8 +531,9 @@ def test_atomic_is_advised_with_its_condition(serve, subject, name):
 def test_a_key_field_that_the_application_may_need_goes_alone(serve, key, field):
     with endpoints(Turns(gate := Gate(says(204, b"")), says(204, b""))) as (app,):
         sidecar = serve(app, {**LINES, "atomic": True}, idempotency={"store": "keys", "key": key})
-        first, second = (post(b'{"id":"%s-%s"}' % (field.encode(), name.encode()),
-                              fields=[("Content-Type", "application/json"), (field, name)]) for name in "ab")
+        first, second = (write_bytes(b'{"id":"%s-%s"}' % (field.encode(), name.encode()),
+                                     fields=[("Content-Type", "application/json"), (field, name)])
+                         for name in "ab")
         with behind(sidecar, app, [], first) as (held, _):
             assert ask(sidecar, second).status == 204
             gate.open()
@@ -535,7 +544,8 @@ def test_a_key_field_that_the_application_may_need_goes_alone(serve, key, field)
 def test_a_key_stores_the_response_to_a_call_of_one(serve):
     with endpoints(says(201, b"made")) as (app,):
         sidecar = serve(app, {**LINES, "atomic": True}, idempotency={"store": "keys"})
-        responses = [ask(sidecar, post(b"a", fields=[("Idempotency-Key", '"lone"')])) for _ in range(2)]
+        responses = [ask(sidecar, write_bytes(b"a", fields=[("Idempotency-Key", '"lone"')]))
+                     for _ in range(2)]
         assert [(one.status, one.body, one.one("idempotent-replayed")) for one in responses] == [
             (201, b"made", None), (201, b"made", b"true")]
         assert len(app.requests) == 1

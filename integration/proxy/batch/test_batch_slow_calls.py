@@ -10,7 +10,7 @@ from harness.traffic.batches import behind, waiting
 from harness.traffic.resilience import Gate, Turns, echo, endpoints
 
 
-def post(item):
+def item_bytes(item):
     return request_bytes(method="POST", fields=[("Content-Type", "application/json")],
                          body=json.dumps(item).encode())
 
@@ -22,7 +22,7 @@ def batching(*scripts, **batch):
         text = route(cluster="app", timeout="20s", batch={"format": "json-array", **batch})
         with Sidecar(text + cluster("app", app.port)) as sidecar, clock.stopped():
             with sidecar.client() as client:
-                assert client.request(post(0), b"POST").status == 200
+                assert client.request(item_bytes(0), b"POST").status == 200
             yield sidecar, app
 
 
@@ -32,7 +32,7 @@ def queue_alerts(sidecar):
 
 def test_requests_overtake_a_slow_call():
     with batching(gate := Gate(), echo) as (sidecar, app), \
-            behind(sidecar, app, [post(2), post(3)], post(1)) as (slow, others):
+            behind(sidecar, app, [item_bytes(2), item_bytes(3)], item_bytes(1)) as (slow, others):
         clock.advance(0.09)
         assert waiting(sidecar) == 2
         clock.advance(0.03)
@@ -55,12 +55,12 @@ def test_requests_overtake_the_retry_of_a_call_that_timed_out():
 
 def test_an_idle_route_remembers_that_its_calls_are_slow():
     with batching(first := Gate(), second := Gate()) as (sidecar, app):
-        with behind(sidecar, app, [], post(1)) as (client, _):
+        with behind(sidecar, app, [], item_bytes(1)) as (client, _):
             clock.advance(1)
             first.open()
             client.response()
         clock.advance(1)
-        with behind(sidecar, app, [post(3)], post(2)):
+        with behind(sidecar, app, [item_bytes(3)], item_bytes(2)):
             clock.advance(3.9)
             assert waiting(sidecar) == 1
             clock.advance(0.2)
@@ -71,10 +71,10 @@ def test_an_idle_route_remembers_that_its_calls_are_slow():
 @pytest.mark.parametrize("setting, value", [("max_items", 1), ("max_bytes", "1KiB"), ("max_in_flight", 1)])
 def test_the_page_names_the_setting_that_keeps_requests_in_the_queue(setting, value):
     with batching(first := Gate(), second := Gate(), **{"max_in_flight": 1, setting: value}) as (sidecar, app), \
-            behind(sidecar, app, [post("x" * 600)] * 2, post(1)), sidecar.client() as last:
+            behind(sidecar, app, [item_bytes("x" * 600)] * 2, item_bytes(1)), sidecar.client() as last:
         first.open()
         wait_until(lambda: second.waiting == 1)
-        last.send(post(4))
+        last.send(item_bytes(4))
         clock.advance(1.5)
         assert queue_alerts(sidecar) == []
         clock.advance(1)
@@ -88,9 +88,9 @@ def test_the_page_names_the_setting_that_keeps_requests_in_the_queue(setting, va
 
 def test_a_timeout_blames_the_queue_only_for_a_request_that_waited_in_it():
     with batching(gate := Gate(), max_in_flight=1) as (sidecar, app), \
-            behind(sidecar, app, [], post(1)) as (sent, _), sidecar.client() as queued:
+            behind(sidecar, app, [], item_bytes(1)) as (sent, _), sidecar.client() as queued:
         clock.advance(2)
-        queued.send(post(2))
+        queued.send(item_bytes(2))
         wait_until(lambda: waiting(sidecar) == 1)
         clock.advance(19)
         wait_until(lambda: gate.waiting == 2)
@@ -102,7 +102,7 @@ def test_a_timeout_blames_the_queue_only_for_a_request_that_waited_in_it():
 
 def test_the_page_compares_lone_and_shared_calls():
     with batching(lone := Gate(), shared := Gate()) as (sidecar, app), \
-            behind(sidecar, app, [post(2), post(3), post(4)], post(1)) as (_, others):
+            behind(sidecar, app, [item_bytes(2), item_bytes(3), item_bytes(4)], item_bytes(1)) as (_, others):
         clock.advance(0.04)
         lone.open()
         wait_until(lambda: shared.waiting == 1)

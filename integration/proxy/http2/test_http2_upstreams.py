@@ -47,7 +47,7 @@ def goes_away_and_closes(stream):
     stream.connection.close()
 
 
-def post(sidecar, target="/", body=b"payment", **keys):
+def post_unkeyed(sidecar, target="/", body=b"payment", **keys):
     return sidecar.get(target, method="POST", body=body, **keys)
 
 
@@ -113,7 +113,7 @@ def test_an_upload_that_uses_up_the_window_of_its_connection_stops_no_other_clie
     with Http2Upstream() as upstream, FrameClient((sidecar := serve(upstream)).port) as client:
         client.upload(client.request("/unread", "POST", end=False), bytes(65535), end=False)
         wait_until(lambda: upstream.streams and len(upstream.streams[0].body) == 65535)
-        assert post(sidecar).status == 200
+        assert post_unkeyed(sidecar).status == 200
 
 
 def test_a_connection_with_a_canceled_and_unanswered_request_stays_with_its_client(serve):
@@ -178,17 +178,17 @@ def test_at_max_connections_requests_take_any_free_stream_and_then_wait(serve, s
 def test_an_unprocessed_post_is_sent_once_more_outside_the_budget(serve, subject, script):
     with Http2Upstream(Turns(script, Stream.reply, script)) as upstream:
         sidecar = serve(upstream, retry={"attempts": 1})
-        assert post(sidecar).status == 200
+        assert post_unkeyed(sidecar).status == 200
         assert [[stream.body for stream in one.streams.values()]
                 for one in upstream.connections] == [[b"payment"]] * 2
-        assert (post(sidecar).status, len(upstream.streams)) == (502, 4)
+        assert (post_unkeyed(sidecar).status, len(upstream.streams)) == (502, 4)
         assert subject.counted("outrider_upstream_attempts_total", outcome="refused") == 3
         assert subject.counted("outrider_retries_total") == 0
 
 
 def test_a_refused_body_that_was_not_kept_is_not_sent_in_part(serve):
     with Http2Upstream(Turns(refuses, Stream.reply)) as upstream:
-        assert (post(serve(upstream), body=b"x" * 100_000).status, len(upstream.streams)) == (502, 1)
+        assert (post_unkeyed(serve(upstream), body=b"x" * 100_000).status, len(upstream.streams)) == (502, 1)
 
 
 @pytest.mark.parametrize("first, status",
@@ -198,8 +198,8 @@ def test_a_key_is_free_again_only_if_no_attempt_was_processed(serve, first, stat
         sidecar = serve(upstream, idempotency={"store": "keys"}, upstream_deduplicates=True,
                         retry={"attempts": 2, **GENEROUS_RETRY}, more='[store.keys]\nkind = "memory"\n')
         fields = [("Idempotency-Key", fresh_key())]
-        assert (post(sidecar, fields=fields).status, len(upstream.streams)) == (502, 3)
-        assert post(sidecar, fields=fields).status == status
+        assert (post_unkeyed(sidecar, fields=fields).status, len(upstream.streams)) == (502, 3)
+        assert post_unkeyed(sidecar, fields=fields).status == status
 
 
 BREAKS = {
@@ -224,7 +224,7 @@ BREAKS = {
 def test_a_post_that_may_have_been_processed_is_never_sent_again(serve, name):
     with Http2Upstream(Turns(Stream.reply, BREAKS[name], Stream.reply)) as upstream:
         sidecar = serve(upstream, retry=GENEROUS_RETRY)
-        assert [post(sidecar).status for _ in range(3)] == [200, 502, 200]
+        assert [post_unkeyed(sidecar).status for _ in range(3)] == [200, 502, 200]
         assert len(upstream.streams) == 3
 
 
@@ -232,7 +232,7 @@ def test_a_post_that_may_have_been_processed_is_never_sent_again(serve, name):
 def test_a_truncated_response_reaches_the_client_as_truncated(serve, end):
     with Http2Upstream(lambda s: (s.head(), s.data(b"half"), end(s))) as upstream:
         with pytest.raises(Truncated):
-            post(serve(upstream))
+            post_unkeyed(serve(upstream))
         assert len(upstream.streams) == 1
 
 
@@ -278,7 +278,8 @@ def test_time_limits(serve):
         sidecar = serve(upstream,
                         keys={"read_timeout": "300ms", "idle_timeout": "100ms", "connect_timeout": "1s"})
         assert b"connection_read_timeout" in sidecar.get().one("proxy-status")
-        assert b"connection_write_timeout" in post(sidecar, "/no-window", b"x" * 80_000).one("proxy-status")
+        stalled = post_unkeyed(sidecar, "/no-window", b"x" * 80_000)
+        assert b"connection_write_timeout" in stalled.one("proxy-status")
         upstream.script = Stream.reply
         sidecar.get()
         wait_until(lambda: all(one.closed for one in upstream.connections))
@@ -376,7 +377,7 @@ def test_a_client_cannot_eject_an_endpoint_with_a_protocol_that_it_does_not_spea
     with Nginx() as nginx, Nginx() as other:
         keys = {"outlier": {"consecutive_failures": 1, "max_ejected_percent": 100}}
         sidecar = subject.serve(nginx.old_port, other.old_port, cluster_keys=keys)
-        response = post(sidecar, fields=grpc)
+        response = post_unkeyed(sidecar, fields=grpc)
         assert (response.one("grpc-status"),
                 response.one("grpc-message")) == (b"14", b"the upstream does not speak HTTP/2")
         assert {one["state"] for one in cluster_of(sidecar)["endpoints"]} == {"healthy"}

@@ -16,6 +16,7 @@ import pytest
 from harness import accepts, clock, free_port
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
+from harness.idempotency.keyed import post
 from harness.idempotency.postgres import MISSING, Postgres
 from harness.idempotency.redis_servers import Server
 from harness.leadership.wrapped import is_alive
@@ -121,10 +122,6 @@ def parent_of(pid):
     return int(pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
 
 
-def pay(container):
-    return container.get("/pay", method="POST", body=b"", fields=[("Idempotency-Key", "a")])
-
-
 def test_another_process_at_the_port_of_the_application_gets_no_requests():
     with socket.create_server(("127.0.0.1", 0)) as other:
         done = run("run", "--to", str(other.getsockname()[1]), "--listen", f"127.0.0.1:{free_port()}",
@@ -150,7 +147,7 @@ def test_the_port_opens_after_the_boot_and_the_first_key_finds_its_store():
         assert not accepts(box.port)
         box.allow("listen")
         box.wait_for_port()
-        assert pay(box).status == 200
+        assert post(box, "a", body=b"").status == 200
         box.signal(signal.SIGHUP)
         wait_until(lambda: box.events() == ["SIGHUP"])
         os.kill(box.app_pid(), signal.SIGKILL)
@@ -241,7 +238,7 @@ def test_the_documented_lines_keep_a_key_beyond_their_container(place):
         box.command = lambda: [PROGRAM, *options, *admin, "--", *PYTHON]
         with box:
             box.wait_for_port()
-            response = pay(box)
+            response = post(box, "a", body=b"")
             return response.status, response.one("idempotent-replayed")
 
     with Postgres() as postgres:
@@ -296,7 +293,7 @@ def test_a_request_that_waits_when_the_application_ends_frees_its_key(tmp_path):
         assert box.wait() == 7
     with Container(*options) as box:
         box.wait_for_port()
-        assert pay(box).status == 200
+        assert post(box, "a", body=b"").status == 200
 
 
 def test_a_stubborn_orphan_is_killed_and_does_not_change_the_status():

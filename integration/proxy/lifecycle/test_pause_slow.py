@@ -109,7 +109,7 @@ def test_a_leader_stays_the_leader_and_holds_forwarded_writes():
     with ledger_group.Group() as group:
         leader = group.leader()
         follower = next(one for one in group.sidecars if one is not leader)
-        assert ledger_group.post(follower, b"before").status == 200
+        assert ledger_group.append(follower, b"before").status == 200
         with Pause(leader) as pause, follower.client() as held:
             assert pause.command_started()
             leader.ledger.healthy = False

@@ -8,6 +8,7 @@ import pytest
 
 from harness import accepts, clock, free_port
 from harness.built import PROGRAM
+from harness.idempotency.keyed import post
 from harness.idempotency.redis_servers import Server, installed
 from harness.protocols.pki import ROOT, TlsUpstream
 from harness.sidecar import Sidecar, app, cluster, namespace_or_skip, route, run, wait_until
@@ -39,8 +40,8 @@ class WithoutFile(Sidecar):
         super().stop()
 
 
-def pay(sidecar):
-    return sidecar.get("/pay", method="POST", body=b"100", fields=[("Idempotency-Key", "order-1")])
+def pay_same_order(sidecar):
+    return post(sidecar, "order-1", body=b"100")
 
 
 def test_hold_0_closes_the_port_with_the_applications():
@@ -65,7 +66,8 @@ def test_a_remote_application_counts_for_readiness_only_without_a_file():
 def test_the_printed_file_is_the_same_configuration_and_finds_the_same_keys(tmp_path):
     with app() as upstream:
         with WithoutFile("--to", upstream.port, "--keys", tmp_path / "keys") as first:
-            assert (pay(first).body, pay(first).one("idempotent-replayed")) == (b"100", b"true")
+            assert pay_same_order(first).body == b"100"
+            assert pay_same_order(first).one("idempotent-replayed") == b"true"
             served = first.admin("/config").body
             printed = run(*first.arguments(), "--print-config")
             assert (printed.returncode, printed.stderr) == (0, "")
@@ -75,7 +77,7 @@ def test_the_printed_file_is_the_same_configuration_and_finds_the_same_keys(tmp_
         second.arguments = lambda: ["run", "-c", str(second.config)]
         with second:
             assert second.admin("/config").body == served
-            assert pay(second).one("idempotent-replayed") == b"true"
+            assert pay_same_order(second).one("idempotent-replayed") == b"true"
         assert len(upstream.requests) == 1
 
 
@@ -95,15 +97,15 @@ def test_keys_may_be_in_a_redis_with_tls():
     with app() as upstream, Server(tls=ROOT.issue("localhost"), password="sesame") as redis, \
             WithoutFile("--to", upstream.port, "--keys", f"rediss://:sesame@localhost:{redis.port}",
                         "--service", "shop", environment={"SSL_CERT_FILE": str(ROOT.ca)}) as sidecar:
-        wait_until(lambda: pay(sidecar).status == 200)
-        assert pay(sidecar).one("idempotent-replayed") == b"true"
+        wait_until(lambda: pay_same_order(sidecar).status == 200)
+        assert pay_same_order(sidecar).one("idempotent-replayed") == b"true"
         assert len(upstream.heads) == 1
 
 
 def test_without_a_file_a_reload_is_refused_and_a_password_is_never_shown():
     url = f"redis://:sesame@127.0.0.1:{free_port()}"
     with app() as upstream, WithoutFile("--to", upstream.port, "--keys", url, "--service", "shop") as sidecar:
-        refused = pay(sidecar)
+        refused = pay_same_order(sidecar)
         assert refused.status == 503
         sidecar.signal(signal.SIGHUP)
         wait_until(lambda: "reload refused" in sidecar.log())

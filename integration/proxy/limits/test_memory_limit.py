@@ -2,7 +2,8 @@
 import pytest
 
 from harness import not_applicable, toml_table
-from harness.sidecar import Sidecar, app, ask, cluster, is_sanitized, route
+from harness.idempotency.keyed import post_on
+from harness.sidecar import Sidecar, app, cluster, is_sanitized, route
 from harness.traffic.resources import MIB, memory_limit, peak_memory
 
 pytestmark = pytest.mark.needs("namespaces")
@@ -22,15 +23,15 @@ def limited(tmp_path):
         yield make
 
 
-def pay(client, key):
-    return ask(client, method="POST", body=BODY, fields=[("Idempotency-Key", f"key-{key}")])
+def post_numbered(client, key):
+    return post_on(client, f"key-{key}", BODY)
 
 
 def fill(sidecar):
     """Returns how many responses the store has taken when it gives up the first one."""
     with sidecar.client() as client:
         for key in range(1000):
-            if pay(client, key).status != 200 or pay(client, 0).status != 200:
+            if post_numbered(client, key).status != 200 or post_numbered(client, 0).status != 200:
                 return key
     raise AssertionError("the store is never full")
 
@@ -53,9 +54,9 @@ def test_a_log_holds_more_than_the_limit_and_loses_nothing_under_a_lower_one(lim
         pytest.skip(not_applicable("a sanitizer's own memory counts against the limit"))
     keys = range(80 * MIB // len(BODY))
     with limited(64, "log") as sidecar, sidecar.client() as client:
-        assert {pay(client, key).status for key in keys} == {200}
+        assert {post_numbered(client, key).status for key in keys} == {200}
         assert peak_memory(sidecar) < 64 * MIB
     with pytest.raises(RuntimeError, match="does not fit into the memory limit of 2MiB"):
         limited(2, "log").start()
     with limited(48, "log") as sidecar, sidecar.client() as client:
-        assert {pay(client, key).one("idempotent-replayed") for key in keys} == {b"true"}
+        assert {post_numbered(client, key).one("idempotent-replayed") for key in keys} == {b"true"}

@@ -127,7 +127,7 @@ def test_a_limit_holds_what_the_page_says(kind, column, limit, tls, report):
     count = int(re.search(rf"^\| {kind}.*", page, re.M)[0].split("|")[column].replace(",", ""))
     context = pki.client_context(alpn=["http/1.1"])
     with contextlib.ExitStack() as stack:
-        shop = overload.Shop()
+        shop = overload.OverloadShop()
         stack.callback(shutil.rmtree, shop.directory)
         stack.callback(shop.start().kill)
         sidecar = stack.enter_context(overload.limited_sidecar(shop, tls, limit))

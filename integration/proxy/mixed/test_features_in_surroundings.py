@@ -24,7 +24,7 @@ from harness.control.coordination import OutriderCluster
 from harness.idempotency.keyed import problem_of
 from harness.recipe_text import Section
 from harness.sidecar import request_bytes, wait_until
-from harness.traffic.shop import ADDRESSES, BAD_ITEM, Order, Reply, Shop
+from harness.traffic.shop import ADDRESSES, BAD_ITEM, Order, ReplicatedShop, Reply
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 
@@ -58,7 +58,7 @@ FEATURES = {}
 def feature(**settings):
     """Registers a scene, with the settings that turn its feature on.
 
-    The scene gets a Shop and `prove`. It calls `prove` with a condition that holds only if the feature acts.
+    The scene gets a shop and `prove`. It calls `prove` with a condition that holds only if the feature acts.
     """
     def register(scene):
         FEATURES[scene.__name__] = scene, settings
@@ -349,7 +349,7 @@ def play(row, column, quorum, *, with_feature):
                 for table in ("listener", "route", "cluster")}
     for key in surrounding.route.keys() - of_feature.get("route", {}).keys():
         settings["route"][key] = surrounding.route[key]
-    with Shop(settings, surrounding, quorum) as shop:
+    with ReplicatedShop(settings, surrounding, quorum) as shop:
         shop.open()
         scene(shop, prove)
         wait_until(surrounding.occurred, what="the surrounding's trace")

@@ -102,7 +102,7 @@ def test_no_spelling_of_the_other_form_evades_callers(match):
             assert get_as(ADMIN, sidecar, path).body == path.encode()
 
 
-def pay(sidecar, path, http2=False):
+def post_same_key(sidecar, path, http2=False):
     with RawClient(sidecar.port, http2=http2) as client:
         return ask(client, path, fields=[("Idempotency-Key", "one")], method="POST", body=b'{"id":"one"}')
 
@@ -118,7 +118,7 @@ def test_both_forms_share_their_keys(named, other, key, own):
          Sidecar(routes + cluster("a", a.port) + cluster("b", b.port) + STORE) as sidecar:
         assert sidecar.get(other, method="POST", body=b"{}").status == 400
         for path, http2 in (other, False), (other, True), (named, False), (other.upper(), False):
-            assert pay(sidecar, path + "?q", http2).one("x-app") == b"a"
+            assert post_same_key(sidecar, path + "?q", http2).one("x-app") == b"a"
         assert [head.target.decode() for head in a.heads + b.heads] == [other + "?q"]
 
 
@@ -134,7 +134,7 @@ def test_a_redirect_between_the_forms_releases_the_key(named, other, matched, st
     keys = {"store": "keys"}
     routes = route("pay", match={"path": matched}, cluster="app", idempotency=keys) + route(cluster="app")
     with app(script=script) as upstream, Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
-        seen = [pay(sidecar, path).status for path in (other, named, named)], len(upstream.heads)
+        seen = [post_same_key(sidecar, path).status for path in (other, named, named)], len(upstream.heads)
         # A 301 or a 302 may follow an effect.
         assert seen == (([status] * 3, 1) if status < 307 else ([status, 201, 201], 2))
 
@@ -151,14 +151,14 @@ def test_a_redirect_to_another_case_releases_the_key_unless_it_may_follow_an_eff
     routes = route("pay", match={"path": matched}, cluster="app", idempotency={"store": "keys"})
     with app(script=script) as upstream, \
          Sidecar(routes + route(cluster="app") + cluster("app", upstream.port) + STORE) as sidecar:
-        assert [pay(sidecar, path).status for path in ("/API/7", "/api/7", "/API/7")] == expected
+        assert [post_same_key(sidecar, path).status for path in ("/API/7", "/api/7", "/API/7")] == expected
 
 
 def test_a_spelling_that_would_lose_a_guard_is_refused():
     routes = (route("login", match={"path": "/login"}, cluster="app", rate_limit={"rate": 100})
               + route(cluster="app", idempotency={"store": "keys"}))
     with app() as upstream, Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
-        response = pay(sidecar, "/Login")
+        response = post_same_key(sidecar, "/Login")
         assert response.status == 400 and b"letter case" in response.body and not upstream.heads
 
 
@@ -186,7 +186,8 @@ def test_only_not_executed_lets_a_redirect_release_the_key():
     routes = route(match={"path_prefix": "/pay"}, cluster="app", idempotency=keys)
     with app(script=lambda exchange: exchange.reply(308, fields=[(b"Location", b"/pay/")])) as upstream, \
          Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
-        assert [pay(sidecar, "/pay").status for _ in range(2)] == [308, 308] and len(upstream.heads) == 1
+        assert [post_same_key(sidecar, "/pay").status for _ in range(2)] == [308, 308]
+        assert len(upstream.heads) == 1
 
 
 # ---- the admin port ----------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ import pytest
 
 from harness import clock
 from harness.clock import DEADLINE
+from harness.idempotency.keyed import post_on
 from harness.leadership.ledger_group import Group, Ledger
 from harness.protocols.frames import FrameClient
 from harness.protocols.http2_upstream import Http2Upstream
@@ -59,10 +60,6 @@ def log_in(client, user="alice", scheme="NTLM", field="Authorization"):
 
 def open_connections(*apps):
     return [one.number for app in apps for one in app.connections if not one.closed_by_proxy.is_set()]
-
-
-def pay(client, key):
-    return ask(client, method="POST", body=b"1", fields=[("Idempotency-Key", key)])
 
 
 # ---- one client connection ---------------------------------------------------------------------------------
@@ -174,7 +171,7 @@ def test_a_connection_that_is_too_old_for_a_key_is_closed(serve, mode):
         with sidecar.client() as client:
             assert ask(client).body == b"0"
             let_connections_age(sidecar)
-            assert pay(client, f"old-{mode}").body == b"1"
+            assert post_on(client, f"old-{mode}").body == b"1"
             assert app.wait_for(lambda: open_connections(app) == [1])
 
 
@@ -190,7 +187,7 @@ def test_the_connection_of_a_request_that_outlives_its_client_closes_after_the_r
         gate.open()
         assert app.wait_for(lambda: open_connections(app) == [])
         with sidecar.client() as client:
-            assert pay(client, "orphan").one("idempotent-replayed") == b"true"
+            assert post_on(client, "orphan").one("idempotent-replayed") == b"true"
 
 
 # ---- NTLM and Negotiate ------------------------------------------------------------------------------------
@@ -237,9 +234,9 @@ def test_the_pinned_connection_is_the_credential_of_a_key_at_any_age(serve):
             log_in(alice)
             log_in(bob, "bob")
             let_connections_age(sidecar)
-            assert pay(alice, "tied").body == b"alice"
-            assert pay(alice, "tied").one("idempotent-replayed") == b"true"
-            assert b"alice" not in pay(bob, "tied").body + pay(stranger, "tied").body
+            assert post_on(alice, "tied").body == b"alice"
+            assert post_on(alice, "tied").one("idempotent-replayed") == b"true"
+            assert b"alice" not in post_on(bob, "tied").body + post_on(stranger, "tied").body
 
 
 @pytest.mark.parametrize("protocol", ["http1", "http2"])
