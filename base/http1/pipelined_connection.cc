@@ -69,7 +69,8 @@ void PipelinedConnection::request_written() {
 // Writes the requests that have been collected.
 void PipelinedConnection::on_turn_end() {
     if (gone_ || !connected_ || outgoing_.empty() || begun_count_ == queue_.size()) return;
-    const std::size_t allowed = sendable(queue_[begun_count_].end - written_);
+    const std::size_t second = std::min(begun_count_ + 1, queue_.size() - 1);
+    const std::size_t allowed = sendable(queue_[second].end - written_);
     const std::size_t count = begun_count_ + std::min(allowed, queue_.size() - begun_count_);
     if (count == begun_count_) return;
     const std::size_t size = count < queue_.size() ? queue_[count - 1].end - written_ : outgoing_.size();

@@ -119,8 +119,8 @@ class PipelinedConnection : public uv::TcpStream, private uv::TurnEnd {
     // The connection is closing, and takes no more requests.
     virtual void on_gone() = 0;
 
-    // Returns how many further requests the next write may carry, given the size of the first.
-    virtual std::size_t sendable(std::size_t /*first_bytes*/) const { return SIZE_MAX; }
+    // Returns how many further requests the next write may carry, given the size of the next two.
+    virtual std::size_t sendable(std::size_t /*pair_bytes*/) const { return SIZE_MAX; }
 
     // Returns true if the upstream may have discarded the first request. Silence or garbage then counts as a
     // lost connection, and not as that request's failure. A stall leaves the connection open.

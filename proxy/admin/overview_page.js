@@ -274,7 +274,7 @@ function extras() {
       ['Mean lone call', 'wide'], ['Mean shared call', 'wide'], ['Commonest reason', 't']],
       batches.map(r => [r.name, count(r.batch.calls), count(r.batch.waiting), count(r.batch.shared), count(r.batch.alone),
         loneCall(r.batch), sharedCall(r.batch), r.batch.alone_reason || ''])) : null,
-    pipelines.length ? part('Pipelining', [['Endpoint', 't'], ['Pipelined', ''], ['Pooled to keep users apart', 'wide'], ['Mean wait behind others', '']], pipelines) : null,
+    pipelines.length ? part('Pipelining', [['Endpoint', 't'], ['Pipelined', ''], ['Pooled to keep users or ids apart', 'wide'], ['Mean wait behind others', '']], pipelines) : null,
   ];
 }
 

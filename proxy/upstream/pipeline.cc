@@ -16,11 +16,11 @@ Pipeline::Refusal Pipeline::refusal() const {
     return queue_.size() >= depth_ ? Refusal::kFull : Refusal::kNone;
 }
 
-std::size_t Pipeline::sendable(std::size_t first_bytes) const {
+std::size_t Pipeline::sendable(std::size_t pair_bytes) const {
     if (proof_ == Proof::kPassed) return depth_;
     const bool awaits_response = !queue_.empty() && queue_.front().stage != Stage::kUnsent;
     if (awaits_response) return 0;
-    return first_bytes <= kProofBytesMax ? 2 : 1;
+    return pair_bytes <= kProofBytesMax ? 2 : 1;
 }
 
 bool Pipeline::carries(RequestTag tag) const {

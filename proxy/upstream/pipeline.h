@@ -96,11 +96,11 @@ class Pipeline {
     Refusal refusal() const;
 
     // Returns how many requests the caller may send now, in one write. The others must wait.
-    // `first_bytes` is the size of the first of these requests.
-    std::size_t sendable(std::size_t first_bytes) const;
+    // `pair_bytes` is the size of the first two of these requests.
+    std::size_t sendable(std::size_t pair_bytes) const;
 
-    // A larger request begins no proof. It could end where the server's read ends, which is at 4 KiB or
-    // later, and then even a server that discards would get the second request.
+    // A larger pair begins no proof. The server's read may end after 4 KiB. Even a server that discards would
+    // then get the second request, or an end of it that a client has shaped like a request.
     static constexpr std::size_t kProofBytesMax = 4000;
 
     // Returns true while the response to the proof's second request is due. The upstream may have discarded

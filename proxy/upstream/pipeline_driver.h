@@ -68,7 +68,7 @@ class PipelineDriver : public http::PipelinedConnection {
 
   private:
     void on_peer_expiring() override { retire(); }
-    std::size_t sendable(std::size_t first_bytes) const override { return pipeline_.sendable(first_bytes); }
+    std::size_t sendable(std::size_t pair_bytes) const override { return pipeline_.sendable(pair_bytes); }
     bool front_may_be_discarded() const override { return pipeline_.awaits_proof(); }
     void on_request_sending(Id id) override { pipeline_.sending(PipelineRequestId{id}); }
     void on_request_sent(Id id) override { pipeline_.sent(PipelineRequestId{id}); }

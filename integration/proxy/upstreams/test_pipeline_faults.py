@@ -60,11 +60,12 @@ def test_a_proof_does_not_outlast_a_deploy():
         assert_a_discarded_request_gets_its_own_response(sidecar, upstream)
 
 
-def test_a_request_that_could_fill_the_servers_read_begins_no_proof():
-    large = "/" + "a" * 4000
+@pytest.mark.parametrize("sizes", [(4000, 1), (1, 4000), (2000, 2001)], ids=["first", "second", "both"])
+def test_requests_that_could_fill_the_servers_read_begin_no_proof(sizes):
+    paths = ["/" + "a" * size for size in sizes]
     with in_front_of(upstream := DiscardingUpstream()) as sidecar:
-        with send_together(sidecar, large, "/b") as client:
-            assert [client.response().body.decode() for _ in range(2)] == [large, "/b"]
+        with send_together(sidecar, *paths) as client:
+            assert [client.response().body.decode() for _ in range(2)] == paths
         assert_a_discarded_request_gets_its_own_response(sidecar, upstream)
 
 

@@ -70,17 +70,17 @@ TEST(Pipeline, OnlyTheResponsesToTwoRequestsOfOneWriteProveAConnection) {
     Pipeline pipeline(kDepth);
     for (std::uint64_t lone = 1; lone <= 20; ++lone) {
         send(pipeline, lone);
-        EXPECT_EQ(pipeline.sendable(/*first_bytes=*/100), 0u);
+        EXPECT_EQ(pipeline.sendable(/*pair_bytes=*/100), 0u);
         respond(pipeline);
-        EXPECT_EQ(pipeline.sendable(/*first_bytes=*/100), 2u);
+        EXPECT_EQ(pipeline.sendable(/*pair_bytes=*/100), 2u);
     }
     send(pipeline, 21);
     send(pipeline, 22);
     respond(pipeline);
-    EXPECT_EQ(pipeline.sendable(/*first_bytes=*/100), 0u);
+    EXPECT_EQ(pipeline.sendable(/*pair_bytes=*/100), 0u);
     respond(pipeline);
     send(pipeline, 23);
-    EXPECT_EQ(pipeline.sendable(/*first_bytes=*/100), kDepth);
+    EXPECT_EQ(pipeline.sendable(/*pair_bytes=*/100), kDepth);
 }
 
 TEST(Pipeline, ABreakOrARefusalOfTheSecondRequestFailsTheProof) {
