@@ -197,7 +197,7 @@ void BatchLayer::Batch::abandon(const Part& part) {
 void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
     request_->late = true;
     copy_log_fields(*part.request);
-    part.sink().on_overdue(failed);
+    part.sink().on_overdue(part.with_cause(failed));
     if (call_) expire_unless_awaited();
 }
 

@@ -342,6 +342,7 @@ void BatchLayer::Part::queue(std::string_view rest) {
 void BatchLayer::Part::begin_waiting() {
     layer_->metrics_.waiting->add(1);
     group_->waiting.emplace(id_, this);
+    left_queue_.reset();
     request->waits_for = WaitsFor::kBatch;
     // Even a request without a total time limit waits in the queue for at most the route's timeout.
     if (const Duration limit = request->route->settings->timeout_or_default(); limit != Duration(0))
@@ -356,6 +357,7 @@ void BatchLayer::Part::enter(Batch& batch, BatchOutcome outcome) {
     }
     loop().cancel(queue_deadline_);
     batch_ = &batch;
+    left_queue_ = loop().now();
     request->context.flags.set(filters::Flag::kBatched);
 }
 
@@ -401,24 +403,27 @@ void BatchLayer::Part::expire() {
     if (unbatched_call_) {
         unbatched_call_->expire();
     } else if (batch_ && batch_->sent() && request->owns_key()) {
-        batch_->time_out(*this, {.failure = timeout_failure(), .may_have_executed = true});
+        batch_->time_out(*this, {.failure = Failure::kRouteTimeout, .may_have_executed = true});
     } else {
-        fail({timeout_failure()});
+        fail({Failure::kRouteTimeout});
     }
 }
 
 // Behind a backlog, most parts get their call just before their timeout. So the longer wait decides.
 // A client's own deadline may be tiny, and so says nothing about the queue.
-Failure BatchLayer::Part::timeout_failure() const {
-    if (!group_ || group_->stalled || request->client_set_deadline()) return Failure::kRouteTimeout;
-    const Instant sent = batch_ != nullptr ? batch_->began() : loop().now();
+Failed BatchLayer::Part::with_cause(Failed failed) const {
+    const bool queue_may_be_cause = group_ && !group_->stalled && !request->client_set_deadline();
+    const Instant sent = left_queue_.value_or(loop().now());
     const bool mostly_queued = sent - request->last_received > loop().now() - sent;
-    return mostly_queued ? Failure::kBatchTimeout : Failure::kRouteTimeout;
+    if (failed.failure == Failure::kRouteTimeout && queue_may_be_cause && mostly_queued)
+        failed.failure = Failure::kBatchTimeout;
+    return failed;
 }
 
 // An earlier call with this part may have been executed, even if a later call was never sent.
 void BatchLayer::Part::fail(Failed failed) {
     failed.may_have_executed |= sent_ || (batch_ && batch_->sent());
+    failed = with_cause(std::move(failed));
     withdraw();
     take_sink().on_failed(failed);
 }

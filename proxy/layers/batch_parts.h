@@ -89,6 +89,9 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
 
     const Ref<Request> request;
     // The batch takes the item over, and returns it if the part must wait again.
+    // Turns a timeout into the failure that names the queue, if the part has spent most of its time there.
+    Failed with_cause(Failed failed) const;
+
     filters::BatchItem item;
 
     // This hash identifies the request's target for proof_of().
@@ -99,11 +102,8 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     void on_whole_body() override;
     void on_body_refused(bool too_large) override;
     void detach_from_call();
-    void on_queue_deadline() { fail({timeout_failure()}); }
+    void on_queue_deadline() { fail({Failure::kRouteTimeout}); }
     std::string_view content_encoding() const { return request->head().value_of("Content-Encoding"); }
-
-    // Returns the failure that names the cause of this part's timeout.
-    Failure timeout_failure() const;
 
     // Counts the item in the budget. Returns false, and counts nothing, if the item has no room.
     bool charge_item();
@@ -129,6 +129,9 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     Ref<Group> group_;
     Batch* batch_ = nullptr;
     std::size_t bytes_ = 0;  // in parts_bytes_
+
+    // Holds when the part last left the queue. It has no value while the part waits.
+    std::optional<Instant> left_queue_;
 
     // A part that does not fit a batch goes on as an ordinary request.
     ResponseHandle unbatched_call_;
@@ -174,7 +177,6 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     bool sent() const { return request_->sent && !not_executed_; }
 
     bool other_attempt_sent() const { return request_->other_attempt_sent; }
-    Instant began() const { return began_; }
 
   private:
     // Holds one request's share of the call. After the call was sent, a slot stays when its part leaves.

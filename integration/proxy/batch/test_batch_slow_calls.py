@@ -43,11 +43,11 @@ def test_requests_overtake_a_slow_call():
 
 def test_requests_overtake_the_retry_of_a_call_that_timed_out():
     with batching(gate := Gate(), gate, echo) as (sidecar, app):
-        with behind(sidecar, app, [], post(1)) as (client, _):
+        with behind(sidecar, app, [], item_bytes(1)) as (client, _):
             clock.advance(21)
             assert client.response().status == 504
         clock.advance(1)
-        with behind(sidecar, app, [post(2)], post(1)) as (_, (other,)):
+        with behind(sidecar, app, [item_bytes(2)], item_bytes(1)) as (_, (other,)):
             clock.advance(0.12)
             assert other.response().body == b"2"
             gate.open()
