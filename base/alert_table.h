@@ -80,7 +80,7 @@ inline constexpr AlertRow kRows[] = {
     {"volume",              kNone,     {},        kEndsIt,     kIfFailing},
     {"keyless",             kDoubles,  {},        kEndsIt,     kFinding},
     {"unreadable",          kRefusals, {},        kEndsIt,     kIfFailing},
-    {"unprotected",         kDoubles,  {},        kEndsIt,     kFinding},
+    {"unprotected",         kNone,     {},        kEndsIt,     kFinding},
     {"refused",             kRefusals, {},        kEndsIt,     kIfFailing},
     {"unmarked",            kDoubles,  {},        kEndsIt,     kFinding},
     {"early mark",          kDoubles,  {},        kEndsIt,     kFinding},

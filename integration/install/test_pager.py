@@ -141,9 +141,12 @@ OUTAGES = {
     "the quorum has no leader": ("ControlNoLeader", 2, [Node(leaderless=LASTING)] + 2 * [Node(dead=LASTING)]),
     "all nodes of the quorum are dead": ("ServiceDown", 5, 3 * [Node(dead=LASTING)]),
 
-    # This scene should be calm. docs/reference/alerts.md explains each LIMIT.
+    # These scenes should be calm. docs/reference/alerts.md explains each LIMIT.
     "LIMIT: a stranger keeps provoking the application's 5xx":
         ("RequestsFail", 6, [Replica(0, fails=per_minute(12))]),
+    "LIMIT: a stranger keeps abandoning an idle route's slow requests":
+        ("ApplicationHangs MostReplicasFail", 6,
+         [Replica(0, abandoned=per_minute(12), alerts={"traffic unserved": LASTING})]),
 }
 
 CALM = {
@@ -174,6 +177,7 @@ CALM = {
     "favicons": [Replica(refuses=one_every(2), route="")],
     "a scanner of paths on an idle service": [Replica(0, refuses=per_minute(12), route="")],
     "a stranger posts without a key": [Replica(0, refuses=per_minute(12), route="pay")],
+    "anonymous requests follow a deploy": [Replica(alerts={"unprotected": LASTING}), WELL],
     "a stranger causes evictions": [Replica(alerts={"traffic evicted": LASTING})],
     "one client hits its rate limit": [Replica(refuses=per_minute(20))],
 

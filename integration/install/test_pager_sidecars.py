@@ -74,7 +74,8 @@ def test_a_restart_of_postgres_wakes_somebody_only_if_a_request_ran_unprotected(
     def restart(minute):
         if minute == 0:
             database.kill()
-            post(sidecar, key)
+            for _ in range(3):
+                post(sidecar, key)
             wait_until(lambda: "store keys" in severities(sidecar))
         elif minute == 0.5:
             database.start()
