@@ -20,7 +20,8 @@ QUORUM_SECRET = "the tests' secret, with: 32 characters or more"
 
 def token_field(secret):
     """Returns the header that presents a secret. Tokens outlive an upgrade, so their form is fixed."""
-    return {"Authorization": hmac.digest(secret.encode(), b"outrider quorum client", "sha256").hex()}
+    bare = secret.rstrip("\r\n").encode()
+    return {"Authorization": hmac.digest(bare, b"outrider quorum client", "sha256").hex()}
 
 
 def text(value):

@@ -660,13 +660,13 @@ def test_a_fixed_concurrency_limit(subject):
 @pytest.mark.parametrize("code, falls", [(429, False), (503, True)])
 def test_one_clients_429_does_not_lower_the_limit_of_the_others(code, falls):
     with endpoints(lambda exchange: exchange.reply(status=code)) as (app,), \
-            Sidecar(route(cluster="app", concurrency={"min": 1}) + cluster("app", app.port)) as sidecar:
-        limits = []
-        for _ in range(4):
-            assert {sidecar.get().status for _ in range(20)} == {code}
-            limits.append(counted(sidecar, "concurrency_limit"))
-            clock.advance(2)
-    assert (limits[-1] < limits[0]) == falls
+            Sidecar(route(cluster="app", concurrency={"min": 1, "max": 2}) + cluster("app", app.port)) as sidecar:
+        # A window counts only if it has used half of the limit, and ends after five requests and 0.5 s.
+        with clock.stopped():
+            for _ in range(10):
+                assert sidecar.get().status == code
+                clock.advance(0.1)
+        wait_until(lambda: counted(sidecar, "concurrency_limit") == (1 if falls else 2))
 
 
 @pytest.mark.parametrize("how", ["client leaves", "upstream resets", "timeout", "hold ends"])
