@@ -17,6 +17,7 @@ from harness import not_applicable
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.control.coordination import OutriderCluster
+from harness.control.gossip_group import KEY, Member, agree, running
 from harness.control.quorum import QUORUM_SECRET, Quorum
 from harness.control.service import Service, says
 from harness.idempotency.keyed import SHARED, StoreKind, assert_replay, keyed_body, listed, post, store_page
@@ -127,6 +128,13 @@ def test_a_mixed_fleet_takes_each_rollout():
             sidecar.program = PROGRAM
             sidecar.start()
             service.all_say(sidecar.member)
+
+
+def test_gossip_mixes_both_programs_although_the_key_ends_with_a_newline():
+    with running() as start:
+        old = Member("old", keys=[KEY + "\n"])
+        old.program = PREVIOUS
+        agree([start(old), start(Member("new", [old], keys=[KEY + "\n"]))])
 
 
 def test_a_quorum_with_a_secret_stays_whole():
