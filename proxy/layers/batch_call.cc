@@ -280,10 +280,6 @@ void BatchLayer::Batch::read_enable() {
     if (call_ && passes_through()) call_->read_enable();
 }
 
-bool BatchLayer::Batch::blocked() const {
-    return passes_through() && only_part().sink().blocked();
-}
-
 std::size_t BatchLayer::Batch::response_limit() const {
     return passes_through() ? only_part().sink().response_limit() : uv::TcpStream::kRead;
 }

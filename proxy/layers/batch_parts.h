@@ -198,7 +198,6 @@ class BatchLayer::Batch final : private uv::DeferredDeletable, private ResponseS
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
     void on_overdue(const Failed& failed) override;
-    bool blocked() const override;
     std::size_t response_limit() const override;
     void on_call_deadline();
     void check_clients();

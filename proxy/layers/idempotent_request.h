@@ -101,7 +101,6 @@ class IdempotentRequest final : public Relay, private WholeBody::Owner, private 
     void on_body(std::span<const std::string_view> slices, SliceLifetime valid) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
-    bool blocked() const override { return buffer_.too_large() && sink().blocked(); }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
 
     // These report the owner's outcome to the store.

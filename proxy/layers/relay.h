@@ -53,7 +53,6 @@ class Relay : public ResponseSource, protected ResponseSink {
     void on_end(std::span<const http::Field> trailers) override { sink().on_end(trailers); }
     void on_failed(const Failed& failed) override { sink().on_failed(failed); }
     void on_overdue(const Failed& failed) override { sink().on_overdue(failed); }
-    bool blocked() const override { return sink().blocked(); }
     std::size_t response_limit() const override { return sink().response_limit(); }
 
     const Ref<Request> request_;

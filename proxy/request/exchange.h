@@ -89,7 +89,6 @@ class Exchange final : public http::RequestHandler,
     bool on_early_end(std::span<const http::Field> trailers) override;
     void on_end(std::span<const http::Field> trailers) override;
     void on_failed(const Failed& failed) override;
-    bool blocked() const override { return !detached() && client_->blocked(); }
     std::size_t response_limit() const override {
         return detached() ? uv::TcpStream::kRead : client_->response_capacity();
     }

@@ -11,7 +11,6 @@ ResponseSink& ResponseSource::null_sink() {
         void on_body(std::span<const std::string_view>, SliceLifetime) override {}
         void on_end(std::span<const http::Field>) override {}
         void on_failed(const Failed&) override {}
-        bool blocked() const override { return false; }
         std::size_t response_limit() const override { return uv::TcpStream::kRead; }
     };
     static NullSink ignoring;

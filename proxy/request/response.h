@@ -110,7 +110,7 @@ class ResponseSink {
     // arrive through on_body().
     virtual void on_head(http::ResponseHead& head) = 0;
 
-    // Delivers the next bytes of the body. The sink must take them all, even while it is blocked().
+    // Delivers the next bytes of the body. The sink must take them all, even after read_disable().
     virtual void on_body(std::span<const std::string_view> slices, SliceLifetime valid) = 0;
 
     // Reports that the response is complete.
@@ -122,9 +122,6 @@ class ResponseSink {
     // Reports that a sent request has timed out, so that its client must get `failed`. The response goes on
     // until the sink releases the source. This happens only with Request::owns_key().
     virtual void on_overdue(const Failed& /*failed*/) {}
-
-    // True while the sink applies backpressure. Body bytes that still arrive are buffered in memory.
-    virtual bool blocked() const = 0;
 
     // Returns how many bytes the next read of a large response may bring.
     virtual std::size_t response_limit() const = 0;

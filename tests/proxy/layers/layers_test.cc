@@ -175,7 +175,6 @@ class Client final : private ResponseSink {
         over_ = true;
         if (releases_at_once_) source_.reset();
     }
-    bool blocked() const override { return blocked_; }
     std::size_t response_limit() const override { return uv::TcpStream::kRead; }
 
     const bool releases_at_once_;
