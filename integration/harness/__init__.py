@@ -186,7 +186,8 @@ class Process:
         deadline = clock.now() + DEADLINE
         while text not in self.log(None):
             assert clock.now() < deadline, f"{text!r} is not in the log:\n{self.log()}"
-            clock.sleep(0.01)
+            # The test's clock may be stopped, so this sleep is the machine's.
+            time.sleep(0.01)
 
     def client(self, **options):
         return RawClient(self.port, **options)

@@ -9,6 +9,7 @@ from harness.idempotency.key_schema import Key
 from harness.idempotency.postgres import BIN, MISSING, SCHEMA, Postgres, query
 from harness.idempotency.postgres_store import assert_refuses, assert_works, sidecar_on
 from harness.leadership.replicas import alert
+from harness.monitoring.exposition import severities
 from harness.recipe_text import Section
 from harness.sidecar import wait_until
 
@@ -94,7 +95,7 @@ def test_the_advice_mends_a_restore_without_privileges(server):
 @pytest.mark.slow
 def test_a_cleanup_that_keeps_failing_warns_until_the_schema_is_applied(server):
     def warns():
-        return b'outrider_alert{id="cleanup keys",severity="warning"} 1' in sidecar.admin("/metrics").body
+        return severities(sidecar).get("cleanup keys") == "warning"
 
     server.sql(f"{AS_IN_0_7}; {PUBLISH_ALL}")
     with sidecar_on(server.url()) as sidecar:

@@ -17,7 +17,7 @@ from harness.monitoring.exposition import scrape
 from harness.protocols import pki
 from harness.sidecar import Sidecar, cluster, listener, request_bytes, route, wait_until
 from harness.traffic import overload
-from harness.traffic.resilience import Gate, Waiting
+from harness.traffic.resilience import Gate
 from harness.traffic.resources import MIB, memory_limit
 from harness.upstream import ScriptedUpstream
 
@@ -71,14 +71,15 @@ def after_burst(**keys):
         text = route(cluster="app", timeout="10m") + cluster("app", upstream.port, idle_timeout="10m", **keys)
         sidecar = Sidecar(text, workers=1)
         sidecar.prefix = memory_limit(sidecar.directory, 64)
-        with sidecar, Waiting(sidecar.port) as waiting:
-            for count in range(1, 41):
-                waiting.send("/")
+        with sidecar, contextlib.ExitStack() as stack:
+            clients = [stack.enter_context(sidecar.client()) for _ in range(40)]
+            for count, client in enumerate(clients, 1):
+                client.send(request_bytes())
                 wait_until(lambda: gate.waiting == count)
             assert buffers() == 8 * [SMALL_BUFFER] + 32 * [UPSTREAM_BUFFER]
             gate.open()
-            assert {client.response().status for client in waiting.clients} == {200}
-            yield waiting.clients, buffers
+            assert {client.response().status for client in clients} == {200}
+            yield clients, buffers
 
 
 @pytest.mark.needs("namespaces")

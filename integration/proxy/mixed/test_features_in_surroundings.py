@@ -109,7 +109,8 @@ def send_crowd(shop, method):
     shop.send(Order("ann", "oil", method))
 
 
-@feature(route={"batch": {"format": "json-array", "path": "/bulk", "atomic": True}})
+# With one call at a time, the crowd collects behind the slow call.
+@feature(route={"batch": {"format": "json-array", "path": "/bulk", "atomic": True, "max_in_flight": 1}})
 def batching(shop, prove):
     # The application refuses the shared call late, so its good items must be sent again.
     with shop.delaying(BAD_ITEM), shop.delaying("slow"):
