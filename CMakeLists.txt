@@ -20,6 +20,7 @@ option(OUTRIDER_FUZZ "Build the libFuzzer targets (needs clang)" OFF)
 option(OUTRIDER_STATIC "Link everything in: one file that runs anywhere (see scripts/lib/build-program)" OFF)
 option(OUTRIDER_PACKAGE "Compile as for a release: all code with -O2, which takes longer" ${OUTRIDER_STATIC})
 option(OUTRIDER_POOLS "Use the memory of requests again (base/pool.h); off, AddressSanitizer sees each end" ON)
+option(OUTRIDER_COVERAGE "Count how often each line of the product runs (see scripts/coverage)" OFF)
 set(OUTRIDER_SANITIZE "" CACHE STRING "Sanitizers, comma separated, as for -fsanitize=")
 
 find_program(CCACHE ccache)
@@ -29,7 +30,15 @@ if(CCACHE)
                                   CCACHE_SLOPPINESS=pch_defines,time_macros ${CCACHE})
 endif()
 # No object may contain the path of the clone. Then all clones share one compiler cache, and fuzzing finds the same everywhere.
-add_compile_options(-ffile-prefix-map=${CMAKE_SOURCE_DIR}/=)
+# Only gcov needs that path, to find the sources.
+if(OUTRIDER_COVERAGE)
+  set(CMAKE_CXX_FLAGS_DEBUG "-O0")
+  add_compile_options(--coverage -fprofile-update=atomic -fprofile-abs-path
+                      [[-fprofile-exclude-files=^/usr/|/tests/|/integration/|generated/]])
+  add_link_options(--coverage)
+else()
+  add_compile_options(-ffile-prefix-map=${CMAKE_SOURCE_DIR}/=)
+endif()
 
 add_compile_options(-Wall -Wextra -Wpedantic -Wshadow -Wnon-virtual-dtor -Wold-style-cast
                     -fno-omit-frame-pointer -fstack-protector-strong)

@@ -62,12 +62,12 @@ function(outrider_test name)
   if(second)
     outrider_add_test(${name}.second second ${labels} COMMAND ${name} --gtest_filter=${second})
   endif()
-  if(NOT OUTRIDER_SANITIZE AND NOT OUTRIDER_PACKAGE)
+  if(NOT OUTRIDER_SANITIZE AND NOT OUTRIDER_COVERAGE AND NOT OUTRIDER_PACKAGE)
     gtest_discover_tests(${name} TEST_FILTER "-${second}" DISCOVERY_TIMEOUT 60 WORKING_DIRECTORY ${CMAKE_SOURCE_DIR}
                          PROPERTIES TIMEOUT 600)
     return()
   endif()
-  # A sanitizer, or the emulator of a package, starts slowly, so one process runs all tests.
+  # A process is costly under a sanitizer, with coverage, or in the emulator of a package. So one runs all tests.
   outrider_add_test(${name} ${labels} COMMAND ${name} --gtest_filter=-${second}:${long})
   if(long)
     outrider_add_test(${name}.long nightly ${labels} COMMAND ${name} --gtest_filter=${long}-${second})

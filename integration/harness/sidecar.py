@@ -5,6 +5,7 @@ test gives the body as text and may change it while the process runs.
 """
 import contextlib
 import ctypes
+import functools
 import json
 import mmap
 import os
@@ -21,10 +22,15 @@ from harness.upstream import ScriptedUpstream
 from harness.wire import LISTENER_PORTS, ProtocolError, RawClient, Truncated
 
 
+@functools.cache
+def program_has(symbol):
+    with open(PROGRAM, "rb") as program, mmap.mmap(program.fileno(), 0, access=mmap.ACCESS_READ) as content:
+        return content.find(symbol) >= 0
+
+
 def is_sanitized():
     """Returns whether the program has ASan or TSan, which make its memory use meaningless."""
-    with open(PROGRAM, "rb") as program, mmap.mmap(program.fileno(), 0, access=mmap.ACCESS_READ) as content:
-        return content.find(b"__asan_init") >= 0 or content.find(b"__tsan_init") >= 0
+    return program_has(b"__asan_init") or program_has(b"__tsan_init")
 
 
 def wait_until(condition, timeout=DEADLINE, what="the condition", interval=0.01):

@@ -11,6 +11,7 @@ import os
 import pathlib
 import random
 import shutil
+import signal
 import subprocess
 import tempfile
 import urllib.parse
@@ -21,7 +22,7 @@ from harness import accepts, free_port, toml_table
 from harness.clock import DEADLINE
 from harness.faults import faulty_clock
 from harness.idempotency import postgres
-from harness.sidecar import Sidecar, cluster, request_bytes, route, run, wait_until
+from harness.sidecar import Sidecar, cluster, program_has, request_bytes, route, run, wait_until
 from harness.traffic.resilience import Subject
 from harness.wire import RawClient
 
@@ -209,6 +210,11 @@ def sidecar_with(store, body, **options):
     try:
         yield sidecar
     finally:
+        # A killed process writes no counts for scripts/coverage.
+        if sidecar.alive() and program_has(b"__gcov_init"):
+            sidecar.signal(signal.SIGINT)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                sidecar.wait(5)
         if sidecar.alive():
             sidecar.kill()
 
