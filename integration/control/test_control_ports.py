@@ -50,6 +50,11 @@ def test_cross_origin_requests_are_refused(node, host, origin):
     assert send(node.admin_port, "/metrics", host, page).status == 403
 
 
+@pytest.mark.parametrize("site, code", [("cross-site", 403), ("same-site", 403), ("same-origin", 200)])
+def test_a_page_that_sends_no_origin_is_known_by_its_site(node, site, code):
+    assert send(node.admin_port, "/metrics", "localhost", [("Sec-Fetch-Site", site)]).status == code
+
+
 def test_clients_use_any_name(node):
     for fields in [], [("Sec-Fetch-Mode", "cors"), ("User-Agent", "node")]:
         assert send(node.port, "/v3/kv/put", "etcd.example", fields, "POST", PUT).status == 200

@@ -305,9 +305,7 @@ def look_of(sidecar, size, framing):
     return look(sidecar, key)
 
 
-def test_a_large_response_is_streamed_but_not_ended_before_it_is_recorded(subject):
-    """The first bytes come while the application is still at it; who has the last byte can rely on the
-    record."""
+def test_a_large_response_is_streamed_and_its_key_is_done_with_its_end(subject):
     size = 1 << 20
     gate = Gate()
 

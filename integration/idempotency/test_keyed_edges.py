@@ -1,10 +1,11 @@
 """Edges of the idempotent receiver: clients that go away while they are slow, connections that break,
 unrequested retries.
 
-The store is kept in memory: nothing here is about durability.
+The store is kept in memory, except where a response must wait for its record.
 """
 import contextlib
 import json
+import select
 import shutil
 import signal
 import socket
@@ -16,7 +17,7 @@ import pytest
 
 from harness import accepts, clock, free_port, toml_table
 from harness.clock import DEADLINE
-from harness.idempotency.keyed import post_bytes
+from harness.idempotency.keyed import StoreKind, keyed_body, post_bytes, sidecar_with
 from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
 from harness.traffic.resilience import closes, echo
@@ -200,6 +201,31 @@ def test_a_response_without_a_body_waits_for_its_record_also_when_it_is_too_larg
     finally:
         redis.kill()
         redis.wait()
+
+
+def test_a_large_response_is_streamed_but_not_ended_before_it_is_recorded():
+    body = b"x" * 5000
+
+    def freeze_the_store_and_reply(exchange):
+        exchange.read_body()
+        store.redis.child.send_signal(signal.SIGSTOP)
+        exchange.reply(body=body)
+
+    with StoreKind("redis", operation_timeout="10s") as store, \
+            app(script=freeze_the_store_and_reply) as upstream, \
+            sidecar_with(store, keyed_body(upstream.port, {"max_response": "1KiB"})) as sidecar, \
+            RawClient(sidecar.port) as client:
+        client.send(post_bytes("large"))
+        received = b""
+        while not received.endswith(body[:-1]):
+            piece = client.sock.recv(1 << 16)
+            assert piece, "the response broke off"
+            received += piece
+        wait_until(lambda: [one["waits_for"] for one in sidecar.json("/requests")["requests"]] == ["store"])
+        is_readable = select.select([client.sock], [], [], 0)[0]
+        store.redis.child.send_signal(signal.SIGCONT)
+        assert not is_readable and not received.endswith(body), "the response ended before its record"
+        assert client.sock.recv(1) == b"x" and state_of(sidecar, "large")["state"] == "done"
 
 
 # ---- a client that is gone before its request leaves -------------------------------------------------------

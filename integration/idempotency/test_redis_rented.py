@@ -170,11 +170,11 @@ def test_sidecars_whose_clocks_differ_by_an_hour_agree_without_the_command_time(
 
 
 @pytest.mark.slow
-def test_a_request_leaves_only_when_the_replica_has_its_key(backend, upstream):
-    with Server(program=backend) as master, \
+def test_a_request_leaves_only_when_both_replicas_have_its_key(backend, upstream):
+    with Server(program=backend) as master, Server(f"replicaof 127.0.0.1 {master.port}", program=backend), \
             Server(f"replicaof 127.0.0.1 {master.port}", program=backend) as replica:
-        master.wait_for_replicas(1)
-        store = {"url": f"redis://{master.address}", "wait_replicas": 1}
+        master.wait_for_replicas(2)
+        store = {"url": f"redis://{master.address}", "wait_replicas": 2}
         stores = {"keys": {**store, "operation_timeout": "10s"},
                   "hasty": {**store, "operation_timeout": "1s", "prefix": "hasty:"}}
         with sidecar_for(upstream, stores) as sidecar, concurrent.futures.ThreadPoolExecutor() as pool:

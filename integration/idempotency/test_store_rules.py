@@ -521,6 +521,7 @@ def test_kill_9_while_the_application_is_at_work(subject):
         assert forget(sidecar, key).status == 409, "the application may outlive its sidecar"
         assert heads(app) == 1
         subject.store.pass_time(ATTEMPT - 30)
+        problem_of(post(sidecar, key), 409, "unknown")
         sidecar = subject.serve(app.port, idempotency={"on_unknown": "reexecute"})
         first = post(sidecar, key)
         assert_replay(post(sidecar, key), first)

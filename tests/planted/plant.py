@@ -18,14 +18,44 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 COPY = ROOT / "build/planted"
 BUILT = COPY / "build/release"
 TABLE = "tests/planted/bugs.toml"
+BUGS = tomllib.loads((ROOT / TABLE).read_text())
+PROMISES = "docs/explanations/promises.md"
+# Each promise in these sections needs a bug.
+SECTIONS = "Idempotency keys", "Requests and restarts", "Batches", "Features in their surroundings"
 SEEDS_MAX = 30000
 NO_BUG = 0
 
 
-def planted_files(bugs):
-    """Maps each file with a bug to its new text. Ends the program if an edit no longer fits."""
+def promised_tests():
+    """Maps each promise that needs a bug to the names of its tests."""
+    tests = {}
+    for section in (ROOT / PROMISES).read_text().split("\n## "):
+        if section.partition("\n")[0] in SECTIONS:
+            for promise, line in re.findall(r"^- \*\*(.+?)\*\*.*\n.*\n +Test: (.*)", section, re.M):
+                tests[promise] = re.findall(r"\[`(.+?)`\]", line)
+    return tests
+
+
+def check_promises():
+    """Ends the program unless each promise has a bug, and names the tests that find its bugs."""
+    tests = promised_tests()
+    broken = {bug.get("promise") for bug in BUGS.values()}
+    errors = [f"no bug breaks the promise {promise!r}" for promise in tests if promise not in broken]
+    for name, bug in BUGS.items():
+        test = bug["simulator"] + "_seeds" if "simulator" in bug else re.sub(r".*::|\[.*", "", bug["test"])
+        if "promise" in bug and test not in tests.get(bug["promise"], []):
+            errors.append(f"{name}: its promise does not exist, or does not name {test}")
+    if errors:
+        sys.exit("\n".join([*errors, f"Make {TABLE} and {PROMISES} agree."]))
+
+
+def planted_files(switched_on=NO_BUG):
+    """Maps each file with a bug to its new text. Ends the program if an edit no longer fits.
+
+    C++ reads the switch at its start. SQL cannot, so its text has only the bug that is `switched_on`.
+    """
     places, errors = collections.defaultdict(list), []
-    for number, (name, bug) in enumerate(bugs.items(), 1):
+    for number, (name, bug) in enumerate(BUGS.items(), 1):
         for edit in bug["edit"]:
             file, text = edit["file"], edit["text"]
             source = (ROOT / file).read_text() if (ROOT / file).exists() else ""
@@ -36,8 +66,8 @@ def planted_files(bugs):
             end = begin + len(text)
             if any(begin < other_end and other_begin < end for other_begin, other_end, _ in places[file]):
                 errors.append(f"{name}: {text!r} overlaps another edit in {file}")
-            replacement = re.sub(r"\bBUG\b", f"(kPlantedBug == {number})", edit["replacement"])
-            places[file].append((begin, end, replacement))
+            switch = str(number == switched_on) if file.endswith(".sql") else f"(kPlantedBug == {number})"
+            places[file].append((begin, end, re.sub(r"\bBUG\b", switch, edit["replacement"])))
     if errors:
         sys.exit("\n".join([*errors, f"Adapt {TABLE} to the code, and run tests/planted/plant.py NAME."]))
 
@@ -46,7 +76,7 @@ def planted_files(bugs):
         source = (ROOT / file).read_text()
         for begin, end, replacement in sorted(edits, reverse=True):
             source = source[:begin] + replacement + source[end:]
-        files[file] = '#include "tests/planted/switch.h"\n' + source
+        files[file] = source if file.endswith(".sql") else '#include "tests/planted/switch.h"\n' + source
     return files
 
 
@@ -66,6 +96,9 @@ def make_copy(planted):
 
 
 def run(number, *command):
+    for file, text in planted_files(number).items():
+        if file.endswith(".sql"):
+            (COPY / file).write_text(text)
     variables = dict(os.environ, OUTRIDER_PLANTED_BUG=str(number), OUTRIDER_BIN=BUILT / "cli/outrider")
     return subprocess.run(command, cwd=COPY, env=variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           text=True, errors="replace")
@@ -88,8 +121,11 @@ def search_seeds(number, bug):
 
 
 def run_test(number, bug):
-    """Returns whether the integration test finds the bug, and a sentence about that."""
-    command = "scripts/lib/pytest", "--tb=line", bug["test"]
+    """Returns whether the test finds the bug, and a sentence about that."""
+    if "program" in bug:
+        command = "scripts/lib/isolate", next(BUILT.glob(f"tests/**/{bug['program']}")), f"--gtest_filter={bug['test']}"
+    else:
+        command = "scripts/lib/pytest", "--tb=line", "--exitfirst", bug["test"]
     done = run(number, *command)
     if done.returncode != 1 or bug["message"] not in done.stdout:
         return False, f"the test does not fail with {bug['message']!r}:\n{done.stdout}"
@@ -101,24 +137,24 @@ def run_test(number, bug):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--check", action="store_true", help="only checks that each edit fits the code")
+    parser.add_argument("--check", action="store_true", help="only checks that the table fits the code and the promises")
     parser.add_argument("names", nargs="*", help="the bugs to look for (all)")
     options = parser.parse_args()
-    bugs = tomllib.loads((ROOT / TABLE).read_text())
-    if unknown := set(options.names) - set(bugs):
+    if unknown := set(options.names) - set(BUGS):
         parser.error(f"{TABLE} has no bug named {min(unknown)}")
-    planted = planted_files(bugs)
+    check_promises()
+    planted = planted_files()
     if options.check:
         return 0
 
-    names = options.names or list(bugs)
+    names = options.names or list(BUGS)
     make_copy(planted)
-    targets = {bugs[name].get("simulator", "integration_programs") for name in names}
+    targets = {BUGS[name].get("simulator") or BUGS[name].get("program", "integration_programs") for name in names}
     subprocess.run([COPY / "scripts/build", "release", *targets], check=True)
     missed = 0
     for name in names:
-        look_for = search_seeds if "simulator" in bugs[name] else run_test
-        found, sentence = look_for(list(bugs).index(name) + 1, bugs[name])
+        look_for = search_seeds if "simulator" in BUGS[name] else run_test
+        found, sentence = look_for(list(BUGS).index(name) + 1, BUGS[name])
         missed += not found
         print(f"{name:32} {'found' if found else 'NOT FOUND'}: {sentence}", flush=True)
     print(f"{len(names) - missed} of {len(names)} planted bugs were found")

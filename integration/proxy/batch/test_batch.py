@@ -132,20 +132,21 @@ def test_linger_waits_for_others(serve):
         assert json.loads(ask_post(sidecar, 9).body) == 9, "at last it leaves alone"
 
 
-def test_different_credentials_get_separate_batches(serve):
+@pytest.mark.parametrize("field", ["Authorization", "Cookie", "X-Api-Key"])
+def test_different_credentials_get_separate_batches(serve, field):
     gate = Gate(each())
     with endpoints(Turns(gate, gate, each())) as (app,):
         sidecar = serve(app.port)
-        first, *requests = [order_bytes(n, fields=[("Authorization", f"Bearer {n % 2}"),
+        first, *requests = [order_bytes(n, fields=[(field, f"user={n % 2}"),
                                                    ("X-Request-Id", f"id-{n}")]) for n in range(6)]
         with behind(sidecar, app, requests, first=first, queued=False) as (_, clients):
-            wait_until(lambda: waiting(sidecar) == 4, 20, "four wait")
+            wait_until(lambda: waiting(sidecar) >= 4, 20, "four wait")
             gate.open()
             assert [json.loads(client.response().body) for client in clients] == [1, 2, 3, 4, 5]
         by_user = {}
         for one in app.requests:
-            by_user.setdefault(one.one("authorization"), []).append(json.loads(one.body))
-        assert by_user == {b"Bearer 0": [[0], [2, 4]], b"Bearer 1": [[1], [3, 5]]}
+            by_user.setdefault(one.one(field.lower()), []).append(json.loads(one.body))
+        assert by_user == {b"user=0": [[0], [2, 4]], b"user=1": [[1], [3, 5]]}
 
 
 @pytest.mark.parametrize("request_bytes_", [

@@ -98,6 +98,22 @@ def not_ready(sidecar):
     return response if response.status == 503 else None
 
 
+def test_a_drain_waits_for_a_slow_response(upstream):
+    upstream.script = gate = Gate()
+    with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "1m"}) as sidecar, \
+            sidecar.client() as client:
+        client.send(request_bytes())
+        assert gate.reached.acquire(timeout=DEADLINE)
+        sidecar.signal(signal.SIGTERM)
+        wait_until(lambda: not accepts(sidecar.port), what="the listener's end")
+        for _ in range(5):
+            clock.advance(1)
+        gate.open.set()
+        assert client.response().body == b"late"
+        client.close()
+        ended_cleanly(sidecar)
+
+
 def test_responses_of_a_draining_sidecar_close_their_connections(upstream):
     gate = Gate()
     upstream.script = gate
@@ -290,6 +306,10 @@ def test_a_bad_file_on_sighup_changes_nothing(upstream):
         sidecar.config.unlink()
         sidecar.signal(signal.SIGHUP)
         wait_until(lambda: sidecar.rejected() == 3, 10, "the refusal of a missing file")
+        sidecar.write(sidecar.text() + '[tls]\ncertificate = "/absent.crt"\nkey = "/absent.key"\n')
+        sidecar.signal(signal.SIGHUP)
+        wait_until(lambda: sidecar.rejected() == 4 or sidecar.generation() == 2)
+        assert sidecar.generation() == 1, "a file that parses was used, although its certificate is missing"
         assert ask(client, "/kept").status == 200, "the connection lives on"
         sidecar.write()
         sidecar.signal(signal.SIGHUP)

@@ -36,10 +36,12 @@ def alerts(sidecar):
 def assert_a_discarded_request_gets_its_own_response(sidecar, upstream):
     with send_together(sidecar, "/a", "/b") as client, Waiting(sidecar.port) as waiting:
         assert client.response().body == b"/a"
+        before = counted(sidecar, "pipeline_requests_total")
         later = waiting.send("/c")
-        wait_until(lambda: counted(sidecar, "pipeline_depth") == 2)
+        wait_until(lambda: counted(sidecar, "pipeline_requests_total") > before)
         clock.advance(STALL_SECONDS + 1)
-        assert (client.response().body, waiting.response(later).body) == (b"/b", b"/c")
+        assert client.response().body == b"/b", "a client got another client's response"
+        assert waiting.response(later).body == b"/c"
     assert "the second of two" in why_pooled(sidecar, upstream)
 
 

@@ -164,15 +164,17 @@ def test_head(serve):
         assert heads(a, b) == 3
 
 
-@pytest.mark.parametrize("method", ["POST", "PATCH", "SEARCH"])
+# No body is kept for such a request, so only one without a body tests the rule itself.
+@pytest.mark.parametrize("method, body", [("POST", None), ("POST", b"10"), ("PATCH", b"10"),
+                                          ("SEARCH", b"10")])
 @pytest.mark.parametrize("script, expected", [(status(503), 503), (resets, 502), (silent, 504)],
                          ids=["503", "reset", "timeout"])
-def test_an_unsafe_method_is_sent_once(serve, method, script, expected):
+def test_an_unsafe_method_is_sent_once(serve, method, body, script, expected):
     turns = Turns(script, echo)
     with endpoints(turns, turns) as (a, b):
         sidecar = serve(*ports([a, b]), cluster_keys={"read_timeout": "300ms" if script is silent else "1m"})
-        path = f"/{method}-{expected}"
-        assert sidecar.get(path, method=method, body=b"pay 10").status == expected
+        path = f"/{method}-{expected}-{bool(body)}"
+        assert sidecar.get(path, method=method, body=body).status == expected
         assert heads(a, b) == 1
         assert line_of(sidecar, path)["attempts"] == 1
 

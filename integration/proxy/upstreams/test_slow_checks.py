@@ -3,7 +3,7 @@ import contextlib
 
 import pytest
 
-from harness import clock
+from harness import clock, free_port
 from harness.monitoring.exposition import scrape
 from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.traffic.resilience import Gate, Turns, echo, endpoint_of, silent, status, wait_for_state
@@ -110,6 +110,15 @@ def test_a_changed_check_runs_at_once_and_its_first_result_decides(in_flight):
         assert one.state() == "healthy"
         one.page.open()
         wait_for_state(one.sidecar, one.app.port, "unhealthy")
+
+
+@pytest.mark.parametrize("setting", ["port = CLOSED", 'host = "other"', 'headers = { X-Check = "1" }',
+                                     'expect_status = ["204"]', 'expect_body = "ready"'])
+def test_each_part_of_a_checks_question_counts_as_a_change(setting):
+    with checked(interval="1m") as one:
+        one.page = status(404)
+        one.change(setting.replace("CLOSED", str(free_port())))
+        wait_until(lambda: steps(0.5) or one.state() == "unhealthy", 30, "a check before the interval ends")
 
 
 @pytest.mark.parametrize("setting", ["unhealthy_after = 5", 'interval = "3s"', 'timeout = "10s"'])

@@ -1,5 +1,8 @@
 // When no endpoint serves a call, the caller gets the most informative reason, and learns whether a write
 // took effect.
+#include <future>
+#include <thread>
+
 #include "tests/base/uv/free_port.h"
 #include "tests/control/client/client_fixture.h"
 #include "tests/control/client/refusing_server.h"
@@ -57,6 +60,32 @@ TEST_F(Refusals, AWriteThatIsRefusedAtOnceIsTriedAgain) {
     EXPECT_EQ(reply.outcome, Outcome::kUnavailable) << reply.reason;
     EXPECT_EQ(reply.reason, no_leader());
     EXPECT_GT(server_->requests(), 1);
+}
+
+// The server stands for a balancer whose first connection leads to a node that is cut off. Calls overlap, so
+// that connection is never idle.
+TEST_F(Refusals, AfterNoLeaderANewConnectionReachesAnotherNodeOfTheBalancer) {
+    std::thread::id first_connection;
+    std::promise<void> ended;
+    ScriptedServer balancer([&, end = ended.get_future().share()](int request, const std::string&) {
+        if (request == 0) {
+            first_connection = std::this_thread::get_id();
+            return RefusingServer::no_leader();
+        }
+        if (std::this_thread::get_id() == first_connection) end.wait();
+        return RefusingServer::http("200 OK", R"({"header":{"revision":"1"}})");
+    });
+    ClientOptions options;
+    options.endpoints = {balancer.endpoint()};
+    options.attempt_timeout = 1h;
+    client_ = std::make_unique<Client>(run_.loop(), options);
+
+    bool served = false;
+    client_->call(get("refused"), {.timeout = 1h}, [&](const auto& reply) { served = reply.ok(); });
+    client_->call(get("stuck"), {.timeout = 1h}, [](const auto&) {});
+    EXPECT_TRUE(run_.until([&] { return served; })) << "the retry stayed on the first connection";
+    client_.reset();
+    ended.set_value();
 }
 
 TEST_F(Refusals, AReadReportsTheRefusalRatherThanAConnectFailure) {
