@@ -185,6 +185,22 @@ def test_a_new_session_goes_only_to_a_waiting_copy_from_the_same_address(subject
 
 
 @any_store
+def test_a_guest_who_twice_waited_for_another_guests_session_runs_without_a_key(subject):
+    gates = Gate(NEW_SESSION), Gate(NEW_SESSION)
+    with endpoints(Turns(*gates, NEW_SESSION)) as (app,), contextlib.ExitStack() as stack:
+        sidecar, guest = subject.serve(app.port), person()
+        clients = [stack.enter_context(posted(sidecar, fields=guest + at(1)))]
+        wait_until(lambda: gates[0].waiting == 1)
+        clients += [stack.enter_context(posted(sidecar, fields=guest + at(address))) for address in (2, 3)]
+        wait_until(lambda: waiting(sidecar) == 2)
+        gates[0].open()
+        wait_until(lambda: gates[1].waiting == 1 and waiting(sidecar) == 1)
+        gates[1].open()
+        assert [executed(client.response()) for client in clients] == [True] * 3
+        subject.wait_for_outcomes(first=2, unprotected=1)
+
+
+@any_store
 @pytest.mark.parametrize("address, runs_again", [(1, False), (2, True)], ids=["same", "other"])
 def test_a_new_session_whose_client_has_left_is_kept_for_that_address(subject, address, runs_again):
     gate = Gate(NEW_SESSION)

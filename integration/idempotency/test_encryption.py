@@ -79,3 +79,17 @@ def test_a_response_that_is_copied_to_another_key_is_not_replayed():
                            "(SELECT body FROM outrider.keys WHERE client_key = 'victim')")
         problem_of(post(sidecar, "thief"), 409, "done")
         assert_replay(post(sidecar, "victim"), first)
+
+
+def test_content_mode_executes_a_copy_whose_stored_response_cannot_be_read():
+    def order_with(key):
+        assert sidecar.reload(body + store.table(encryption_keys=[key]))[0] == 200
+        return post(sidecar, fields=[("Cookie", "session=ann")])
+
+    with StoreKind("memory") as store, endpoints(echo) as (app,):
+        body = keyed_body(app.port, {"mode": "content", "cookies": ["session"], "window": "1h"},
+                          match={"path": "/pay"})
+        with sidecar_with(store, body) as sidecar:
+            responses = [order_with(key) for key in (OLD, OLD, NEW)]
+    assert [(one.status, one.one("idempotent-replayed")) for one in responses] == [
+        (200, None), (200, b"true"), (200, None)]

@@ -6,8 +6,10 @@ import json
 import pytest
 
 from harness.idempotency.keyed import (KINDS, KeyedSubject, StoreKind, assert_replay, fresh_key, keyed_body,
-                                       post, post_bytes, posted, problem_of, sidecar_with, waiting)
+                                       keys_command, listed, post, post_bytes, posted, problem_of,
+                                       sidecar_with, waiting)
 from harness.leadership.ledger_group import Group
+from harness.protocols.grpc_peers import call
 from harness.sidecar import wait_until
 from harness.traffic.resilience import GENEROUS_RETRY, Gate, Turns, echo, endpoints, heads, resets, status
 from harness.traffic.resources import memory_limit
@@ -50,6 +52,23 @@ def alerts(sidecar):
 
 
 # ---- the mode ----------------------------------------------------------------------------------------------
+
+
+def test_a_delivery_that_an_operator_has_resolved_gets_200(subject):
+    with endpoints(resets) as (app,):
+        sidecar = subject.serve(app.port, idempotency=WEBHOOK)
+        assert post(sidecar, body=event("cut")).status == 502
+        (unknown,) = listed(sidecar, "--state", "unknown")
+        assert keys_command(sidecar, "resolve", unknown["id"], "--executed").returncode == 0
+        assert_status_replayed(post(sidecar, body=event("cut")), 200)
+        assert heads(app) == 1
+
+
+def test_a_grpc_call_is_no_delivery(subject):
+    with endpoints(echo) as (app,):
+        sidecar = subject.serve(app.port, idempotency={"key": ["header:webhook-id"], "mode": "webhook"})
+        failure = call(sidecar, webhook_id="1")
+        assert "cannot be the delivery of a webhook" in str(failure) and heads(app) == 0
 
 
 def test_only_a_2xx_keeps_the_key_and_a_replay_has_only_the_status(each_store):

@@ -111,3 +111,29 @@ def test_the_page_compares_lone_and_shared_calls():
         others[0].response()
         batch = sidecar.json("/overview")["routes"][0]["batch"]
     assert [round(batch[key]) for key in ("lone_call_ms", "shared_call_ms", "shared_call_size")] == [20, 300, 3]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("users, code", [(1, 503), (1025, 200)], ids=["one queue", "a queue each"])
+def test_a_full_queue_refuses_a_request_and_one_queue_too_many_sends_it_alone(users, code):
+    def send(number):
+        client = stack.enter_context(sidecar.client())
+        client.send(request_bytes(method="POST", body=b"1", fields=[
+            ("Content-Type", "application/json"), ("Authorization", str(number % users))]))
+        return client
+
+    with endpoints(Turns(gate := Gate(), echo)) as (app,), contextlib.ExitStack() as stack:
+        batch = {"format": "json-array", "max_in_flight": 1, "linger": "0s" if users == 1 else "1s"}
+        sidecar = Sidecar(route(cluster="app", batch=batch) + cluster("app", app.port)).start()
+        stack.callback(gate.open)
+        stack.callback(sidecar.kill)
+        stack.enter_context(clock.stopped())
+        if users == 1:
+            send(0)
+            wait_until(lambda: gate.waiting == 1)
+        else:
+            gate.open()
+        for number in range(1024):
+            send(number)
+        wait_until(lambda: waiting(sidecar) == 1024)
+        assert send(1024).response().status == code

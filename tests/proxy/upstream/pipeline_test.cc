@@ -56,6 +56,18 @@ TEST(Pipeline, ResponsesBelongToRequestsInTheirOrder) {
     EXPECT_FALSE(pipeline.ended());
 }
 
+TEST(Pipeline, ARequestBehindOneThatLeftUnsentGetsItsOwnResponse) {
+    Pipeline pipeline = proven();
+    send(pipeline, 1);
+    push(pipeline, 2);
+    push(pipeline, 3);
+    EXPECT_TRUE(pipeline.cancel_request(Id{2}));
+    pipeline.sending(Id{3});
+    pipeline.sent(Id{3});
+    respond(pipeline);
+    EXPECT_EQ(pipeline.response_head({}).to, Id{3});
+}
+
 TEST(Pipeline, IsFullAtItsDepth) {
     Pipeline pipeline = proven();
     for (std::uint64_t i = 0; i < 4; ++i) {
