@@ -3,12 +3,12 @@
 services:
   # Replace this service by yours. Publish no port of it, or clients could bypass outrider.
   app:
-    image: outrider:0.7.0
+    image: outrider:0.8.0
     command: [ledger, --listen, "0.0.0.0:3000"]
     restart: unless-stopped
 
   outrider:
-    image: outrider:0.7.0
+    image: outrider:0.8.0
     # Compose turns $$ into $. Outrider then reads the variable, so `ps` shows no password.
     command: [run, --to, "app:3000", --listen, ":8080", --service, shop, --keys, "$${KEYS_URL}"]
     environment:

@@ -4,4 +4,4 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [control.yaml]
 images:
-  - { name: outrider, newName: outrider, newTag: 0.7.0 }   # newName: where your cluster pulls it from
+  - { name: outrider, newName: outrider, newTag: 0.8.0 }   # newName: where your cluster pulls it from

@@ -89,7 +89,7 @@ spec:
       terminationGracePeriodSeconds: 40
       containers:
         - name: app
-          image: outrider:0.7.0
+          image: outrider:0.8.0
           args: ["ledger"]            # an example application, on loopback
           lifecycle:
             preStop: { sleep: { seconds: 10 } }   # it serves until the lead is handed over
@@ -106,7 +106,7 @@ spec:
       # The rest is sidecar/sidecar.yaml, with the name of this file's ConfigMap.
       initContainers:
         - name: outrider
-          image: outrider:0.7.0
+          image: outrider:0.8.0
           restartPolicy: Always       # a sidecar: starts before the application and exits after it
           args: ["run", "-c", "/etc/outrider/sidecar.toml"]
           env:

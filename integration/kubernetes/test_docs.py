@@ -147,7 +147,7 @@ IN_ORDER = ["I have a Deployment", "Changing the file", "One leader among the re
 
 def load_images(cluster):
     cluster.outrider_image(IMAGE)
-    cluster.outrider_image("outrider:0.7.0")
+    cluster.outrider_image("outrider:0.8.0")
     cluster.image("redis:7", "redis-server")
 
 

@@ -9,4 +9,4 @@ secretGenerator:
   # This URL has no password. Keep one that has a password out of Git.
   - { name: ledger-keys, literals: ["url=redis://ledger-keys:6379/0"] }
 images:
-  - { name: outrider, newName: outrider, newTag: 0.7.0 }   # newName: where your cluster pulls it from
+  - { name: outrider, newName: outrider, newTag: 0.8.0 }   # newName: where your cluster pulls it from

@@ -11,7 +11,7 @@ spec:
     spec:
       initContainers:
         - name: outrider
-          image: outrider:0.7.0
+          image: outrider:0.8.0
           restartPolicy: Always       # a sidecar: starts before the application and exits after it
           args: ["run", "-c", "/etc/outrider/sidecar.toml"]
           env:
