@@ -2,20 +2,21 @@
 import concurrent.futures
 import random
 import shutil
+import subprocess
 
 import pytest
 
 from apps.real_servers import COMMANDS, PATH, Server, replace_in_files
 from harness import clock
 from harness.recipe_text import Section
-from harness.sidecar import Sidecar, ask, route
+from harness.sidecar import Sidecar, ask
 from harness.traffic.resilience import endpoint_of
 
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime]
 
 CLIENTS = 16
 SECONDS = 8
-(CLUSTER,) = Section("pipelining", "Turn it on").blocks
+(RECIPE,) = Section("pipelining", "Turn it on").blocks
 (ECHO,) = Section("pipelining", "Echo the request's id").blocks
 JARS = ["jctools-core", *(f"netty-{name}" for name in
                           ("buffer", "codec", "codec-http", "common", "resolver", "transport"))]
@@ -35,6 +36,9 @@ def make_server(name):
         if not shutil.which(command.split()[0], path=PATH):
             pytest.skip(f"{name} is not installed (scripts/setup nightly)")
         server = Server(folder, command)
+    elif name == "go":
+        server = Server(name, "./main")
+        subprocess.run(["go", "build", "main.go"], cwd=server.directory, check=True)
     else:
         server = Server(name)
     if name == "netty":
@@ -60,11 +64,13 @@ def read_items(sidecar, seed):
 
 # With one connection, no comparison of speeds can end the pipelining before a fault shows.
 @pytest.mark.parametrize("more", ["", "connections = 1, "], ids=["recipe", "one connection"])
-@pytest.mark.parametrize("name", [*COMMANDS, *FAULTY])
+@pytest.mark.parametrize("name", [*COMMANDS, "go", *FAULTY])
 def test_each_client_gets_its_own_response(name, more, rng):
     with make_server(name) as server:
-        text = CLUSTER.replace(":3000", f":{server.port}").replace("mode =", more + "mode =")
-        with Sidecar(route(cluster="app") + text) as sidecar, \
+        # The harness adds the listener, on a free port.
+        text = RECIPE[RECIPE.index("[[route]]"):]
+        text = text.replace(":3000", f":{server.port}").replace("mode =", more + "mode =")
+        with Sidecar(text) as sidecar, \
                 concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
             results = sum(pool.map(read_items, [sidecar] * CLIENTS, rng.sample(range(10**6), CLIENTS)), [])
             endpoint = endpoint_of(sidecar, server.port)
@@ -74,5 +80,5 @@ def test_each_client_gets_its_own_response(name, more, rng):
     assert endpoint["pipelined"] > 0
     if name in FAULTY:
         assert FAULTY[name][2] in reason
-    elif more and name in ("node", "nginx"):
+    elif more and name in ("node", "go", "nginx"):
         assert endpoint["pipelined"] > 0.9 * len(results)
