@@ -82,7 +82,8 @@ def start(stack, name, listener, without):
     for kind, table in tables_of(name):
         table = {key: value for key, value in table.items() if key not in {*without, "discover"}}
         if kind == "cluster":
-            text += toml_table("[[cluster]]", table | {"endpoints": [f"127.0.0.1:{one.port}" for one in servers]})
+            addresses = [f"127.0.0.1:{one.port}" for one in servers]
+            text += toml_table("[[cluster]]", table | {"endpoints": addresses})
         elif table["listener"] == listener:
             text += toml_table("[[route]]", table | {"listener": "inbound"})
     return stack.enter_context(Sidecar(text)), servers

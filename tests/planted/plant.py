@@ -123,7 +123,8 @@ def search_seeds(number, bug):
 def run_test(number, bug):
     """Returns whether the test finds the bug, and a sentence about that."""
     if "program" in bug:
-        command = "scripts/lib/isolate", next(BUILT.glob(f"tests/**/{bug['program']}")), f"--gtest_filter={bug['test']}"
+        (program,) = BUILT.glob(f"tests/**/{bug['program']}")
+        command = "scripts/lib/isolate", program, f"--gtest_filter={bug['test']}"
     else:
         command = "scripts/lib/pytest", "--tb=line", "--exitfirst", bug["test"]
     done = run(number, *command)
@@ -137,7 +138,8 @@ def run_test(number, bug):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--check", action="store_true", help="only checks that the table fits the code and the promises")
+    parser.add_argument("--check", action="store_true",
+                        help="only checks that the table fits the code and the promises")
     parser.add_argument("names", nargs="*", help="the bugs to look for (all)")
     options = parser.parse_args()
     if unknown := set(options.names) - set(BUGS):
@@ -149,7 +151,8 @@ def main():
 
     names = options.names or list(BUGS)
     make_copy(planted)
-    targets = {BUGS[name].get("simulator") or BUGS[name].get("program", "integration_programs") for name in names}
+    targets = {BUGS[name].get("simulator") or BUGS[name].get("program", "integration_programs")
+               for name in names}
     subprocess.run([COPY / "scripts/build", "release", *targets], check=True)
     missed = 0
     for name in names:

@@ -70,7 +70,8 @@ def test_an_idle_route_remembers_that_its_calls_are_slow():
 
 @pytest.mark.parametrize("setting, value", [("max_items", 1), ("max_bytes", "1KiB"), ("max_in_flight", 1)])
 def test_the_page_names_the_setting_that_keeps_requests_in_the_queue(setting, value):
-    with batching(first := Gate(), second := Gate(), **{"max_in_flight": 1, setting: value}) as (sidecar, app), \
+    limits = {"max_in_flight": 1, setting: value}
+    with batching(first := Gate(), second := Gate(), **limits) as (sidecar, app), \
             behind(sidecar, app, [item_bytes("x" * 600)] * 2, item_bytes(1)), sidecar.client() as last:
         first.open()
         wait_until(lambda: second.waiting == 1)
@@ -110,7 +111,8 @@ def test_the_page_compares_lone_and_shared_calls():
         shared.open()
         others[0].response()
         batch = sidecar.json("/overview")["routes"][0]["batch"]
-    assert [round(batch[key]) for key in ("lone_call_ms", "shared_call_ms", "shared_call_size")] == [20, 300, 3]
+    shown = [round(batch[key]) for key in ("lone_call_ms", "shared_call_ms", "shared_call_size")]
+    assert shown == [20, 300, 3]
 
 
 @pytest.mark.slow

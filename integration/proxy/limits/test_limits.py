@@ -660,7 +660,8 @@ def test_a_fixed_concurrency_limit(subject):
 @pytest.mark.parametrize("code, falls", [(429, False), (503, True)])
 def test_one_clients_429_does_not_lower_the_limit_of_the_others(code, falls):
     with endpoints(lambda exchange: exchange.reply(status=code)) as (app,), \
-            Sidecar(route(cluster="app", concurrency={"min": 1, "max": 2}) + cluster("app", app.port)) as sidecar:
+            Sidecar(route(cluster="app", concurrency={"min": 1, "max": 2})
+                    + cluster("app", app.port)) as sidecar:
         # A window counts only if it has used half of the limit, and ends after five requests and 0.5 s.
         with clock.stopped():
             for _ in range(10):
