@@ -253,9 +253,13 @@ def apps(*names):
 # ---- load --------------------------------------------------------------------------------------------------
 
 
+def is_readable(sock):
+    return sock.readable() if hasattr(sock, "readable") else bool(select.select([sock], [], [], 0)[0])
+
+
 def is_closed(sock):
     """Returns whether the peer has closed an idle connection."""
-    return sock.readable() if hasattr(sock, "readable") else bool(select.select([sock], [], [], 0)[0])
+    return is_readable(sock)
 
 
 class Load:

@@ -5,7 +5,6 @@ The store is kept in memory, except where a response must wait for its record.
 """
 import contextlib
 import json
-import select
 import shutil
 import signal
 import socket
@@ -19,7 +18,7 @@ from harness import accepts, clock, free_port, toml_table
 from harness.clock import DEADLINE
 from harness.idempotency.keyed import StoreKind, keyed_body, post_bytes, sidecar_with
 from harness.monitoring.exposition import scrape
-from harness.sidecar import Sidecar, app, cluster, request_bytes, route, wait_until
+from harness.sidecar import Sidecar, app, cluster, is_readable, request_bytes, route, wait_until
 from harness.traffic.resilience import closes, echo
 from harness.wire import RawClient, chunked, unsent_bytes, wire_name
 
@@ -222,9 +221,9 @@ def test_a_large_response_is_streamed_but_not_ended_before_it_is_recorded():
             assert piece, "the response broke off"
             received += piece
         wait_until(lambda: [one["waits_for"] for one in sidecar.json("/requests")["requests"]] == ["store"])
-        is_readable = select.select([client.sock], [], [], 0)[0]
+        ended = is_readable(client.sock) or received.endswith(body)
         store.redis.child.send_signal(signal.SIGCONT)
-        assert not is_readable and not received.endswith(body), "the response ended before its record"
+        assert not ended, "the response ended before its record"
         assert client.sock.recv(1) == b"x" and state_of(sidecar, "large")["state"] == "done"
 
 

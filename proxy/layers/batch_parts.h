@@ -87,11 +87,11 @@ class BatchLayer::Part final : public ResponseSource, public Linked, private Who
     // Delivers the failure that fail_later() has stored.
     void fail_now() { fail(failure_); }
 
-    const Ref<Request> request;
-    // The batch takes the item over, and returns it if the part must wait again.
     // Turns a timeout into the failure that names the queue, if the part has spent most of its time there.
     Failed with_cause(Failed failed) const;
 
+    const Ref<Request> request;
+    // The batch takes the item over, and returns it if the part must wait again.
     filters::BatchItem item;
 
     // This hash identifies the request's target for proof_of().

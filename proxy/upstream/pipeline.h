@@ -100,7 +100,7 @@ class Pipeline {
     std::size_t sendable(std::size_t pair_bytes) const;
 
     // A larger pair begins no proof. The server's read may end after 4 KiB. Even a server that discards would
-    // then get the second request, or an end of it that a client has shaped like a request.
+    // then get the second request, or its tail, which a client can shape like a request.
     static constexpr std::size_t kProofBytesMax = 4000;
 
     // Returns true while the response to the proof's second request is due. The upstream may have discarded
