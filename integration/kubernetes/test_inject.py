@@ -141,7 +141,7 @@ def is_pruned(manifest):
 
 def test_no_request_fails_when_a_commit_with_a_leader_is_reverted(cluster_namespace):
     def sync(text):
-        namespace.kubectl("apply", "--server-side", "-f", "-", "--no-keys", input=text)
+        namespace.kubectl("apply", "--server-side", "-f", "-", input=text)
 
     namespace = cluster_namespace
     # The old pod must serve for longer than a lease, and than the API server remembers a deleted account.
