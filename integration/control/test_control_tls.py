@@ -265,6 +265,7 @@ def test_sidecars_elect_and_hand_over_by_tls(node):
             wait_until(lambda: node.metric("outrider_control_watchers") >= 2, 30, "watches")
             first.admin("/drain", "POST")
             wait_until(lambda: second.admin("/leader/ledger").status == 200, 30, "the next leader")
+            assert first.wait() == 0
 
 
 def whole(quorum):
