@@ -29,6 +29,12 @@ class Checked:
     def state(self):
         return endpoint_of(self.sidecar, self.app.port)["state"]
 
+    def next_check(self):
+        """Moves the clock by one interval, and waits until the check has reached the page."""
+        before = self.page.count()
+        clock.advance(2)
+        wait_until(lambda: self.page.count() > before, clock.DEADLINE, "the next check")
+
     def failed(self):
         return scrape(self.sidecar).value("outrider_health_checks_total", cluster="app", result="failed")
 
@@ -69,14 +75,16 @@ def test_an_endpoint_that_serves_while_its_checks_wait_is_busy():
 def test_a_response_cancels_an_earlier_check_that_hangs():
     with checked() as one:
         one.page = Turns(silent, status(200))
-        steps(2, 2, 2, 2)
+        for _ in range(4):
+            one.next_check()
         assert (one.page.count(), one.state(), one.failed()) == (4, "healthy", 0)
 
 
 def test_with_a_timeout_up_to_the_interval_each_check_gets_its_whole_time():
     with checked(timeout="2s") as one:
         one.page = Turns(silent)
-        steps(2, 1.99)
+        one.next_check()
+        steps(1.99)
         assert one.page.count() == 1
         steps(0.02)
         assert (one.state(), one.failed()) == ("healthy", 1)
@@ -85,7 +93,9 @@ def test_with_a_timeout_up_to_the_interval_each_check_gets_its_whole_time():
 def test_at_most_unhealthy_after_checks_overlap():
     with checked(timeout="1h", unhealthy_after=2) as one:
         one.page = Turns(silent)
-        steps(2, 2, 2, 2)
+        one.next_check()
+        one.next_check()
+        steps(2, 2)
         assert one.page.count() == 2
 
 
