@@ -204,10 +204,10 @@ class Process:
             self.kill()  # keeps the test's error visible
 
 
-def accepts(port):
+def accepts(port, host="127.0.0.1"):
     """Returns whether the port accepts connections. A closing listener drops SYNs, so a timeout means no."""
     try:
-        socket.create_connection(("127.0.0.1", port), 0.2).close()
+        socket.create_connection((host, port), 0.2).close()
         return True
     except OSError:
         return False
