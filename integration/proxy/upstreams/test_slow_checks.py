@@ -9,6 +9,11 @@ from harness.sidecar import Sidecar, cluster, route, wait_until
 from harness.traffic.resilience import Gate, Turns, echo, endpoint_of, silent, status, wait_for_state
 from harness.upstream import ScriptedUpstream
 
+# A check is due after a random time of at most its interval. The timer wheel and libuv each round that time
+# up to a millisecond, so a step of exactly one interval sometimes starts no check.
+ROUNDING = 0.002
+INTERVAL = 2 + ROUNDING
+
 
 class Checked:
     """Holds a sidecar and its endpoint. A test sets `page`, the script for checks."""
@@ -29,19 +34,13 @@ class Checked:
     def state(self):
         return endpoint_of(self.sidecar, self.app.port)["state"]
 
-    def next_check(self):
-        """Moves the clock by one interval, and waits until the check has reached the page."""
-        before = self.page.count()
-        clock.advance(2)
-        wait_until(lambda: self.page.count() > before, clock.DEADLINE, "the next check")
-
     def failed(self):
         return scrape(self.sidecar).value("outrider_health_checks_total", cluster="app", result="failed")
 
 
 @contextlib.contextmanager
 def checked(**health):
-    """Stops the clock. With the default interval, each step of 2 s then starts one check."""
+    """Stops the clock. With default settings, each step of INTERVAL then starts one check."""
     one = Checked(health)
     with one.app, one.sidecar, clock.stopped():
         yield one
@@ -56,7 +55,7 @@ def test_a_frozen_endpoint_is_out_half_a_second_after_its_third_check_began():
     with checked() as one:
         assert one.sidecar.get().status == 200
         one.page = silent
-        steps(2, 2, 2, 0.4)
+        steps(INTERVAL, INTERVAL, INTERVAL, 0.4)
         assert (one.state(), one.failed()) == ("healthy", 0)
         steps(0.2)
         assert (one.state(), one.failed()) == ("unhealthy", 3)
@@ -67,7 +66,7 @@ def test_an_endpoint_that_serves_while_its_checks_wait_is_busy():
     with checked() as one:
         one.page = silent
         for _ in range(10):
-            steps(2)
+            steps(INTERVAL)
             assert one.sidecar.get().status == 200
         assert one.state() == "unhealthy" and one.sidecar.admin("/ready").status == 503
 
@@ -75,16 +74,14 @@ def test_an_endpoint_that_serves_while_its_checks_wait_is_busy():
 def test_a_response_cancels_an_earlier_check_that_hangs():
     with checked() as one:
         one.page = Turns(silent, status(200))
-        for _ in range(4):
-            one.next_check()
+        steps(INTERVAL, INTERVAL, INTERVAL, INTERVAL)
         assert (one.page.count(), one.state(), one.failed()) == (4, "healthy", 0)
 
 
 def test_with_a_timeout_up_to_the_interval_each_check_gets_its_whole_time():
     with checked(timeout="2s") as one:
         one.page = Turns(silent)
-        one.next_check()
-        steps(1.99)
+        steps(INTERVAL, 1.99)
         assert one.page.count() == 1
         steps(0.02)
         assert (one.state(), one.failed()) == ("healthy", 1)
@@ -93,9 +90,7 @@ def test_with_a_timeout_up_to_the_interval_each_check_gets_its_whole_time():
 def test_at_most_unhealthy_after_checks_overlap():
     with checked(timeout="1h", unhealthy_after=2) as one:
         one.page = Turns(silent)
-        one.next_check()
-        one.next_check()
-        steps(2, 2)
+        steps(INTERVAL, INTERVAL, INTERVAL, INTERVAL)
         assert one.page.count() == 2
 
 
@@ -112,7 +107,7 @@ def test_a_changed_check_runs_at_once_and_its_first_result_decides(in_flight):
     with checked(interval="1m") as one:
         if in_flight:
             one.page = silent
-            steps(60)
+            steps(60 + ROUNDING)
         one.page = Gate(status(404))
         assert one.sidecar.reload(one.sidecar.body.replace("/healthz", "/health-typo"))[0] == 200
         steps(0.11)
@@ -136,7 +131,7 @@ def test_a_check_with_other_times_still_tolerates_one_failure(setting):
     with checked() as one:
         one.page = status(503)
         one.change(setting)
-        steps(2)
+        steps(INTERVAL)
         wait_until(one.failed)
         assert one.state() == "healthy"
 
@@ -144,7 +139,7 @@ def test_a_check_with_other_times_still_tolerates_one_failure(setting):
 def test_a_raised_timeout_spares_the_checks_in_flight():
     with checked() as one:
         one.page = silent
-        steps(2, 2, 2)
+        steps(INTERVAL, INTERVAL, INTERVAL)
         one.change('timeout = "10s"')
-        steps(2)
+        steps(INTERVAL)
         assert (one.failed(), one.state()) == (0, "healthy")
