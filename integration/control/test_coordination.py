@@ -478,10 +478,16 @@ def test_status_and_members(cluster):
         status = cluster.ok("/v3/maintenance/status", {}, member)
         assert status["version"] and int(status["raftIndex"]) > 0 and int(status["raftTerm"]) > 0
         leaders.add(status["leader"])
-    members = cluster.ok("/v3/cluster/member/list", {})["members"]
+
+    # After a restart, a node serves before it has met each peer and learned that peer's client URL.
+    def complete_list():
+        listed = cluster.ok("/v3/cluster/member/list", {})["members"]
+        return all(member.get("clientURLs") for member in listed) and listed
+
+    members = wait_until(complete_list, what="a client URL for each member")
     assert sorted(member["name"] for member in members) == ["m0", "m1", "m2"]
     assert len(leaders) == 1 and leaders <= {member["ID"] for member in members}
-    assert all(member["peerURLs"] and member["clientURLs"] for member in members)
+    assert all(member["peerURLs"] for member in members)
 
 
 def test_nothing_is_lost_when_a_member_is_killed_and_comes_back(cluster, at):
