@@ -1,6 +1,6 @@
 cmake_minimum_required(VERSION 3.22)
 set(CMAKE_BUILD_TYPE RelWithDebInfo CACHE STRING "RelWithDebInfo is what users run; Debug has assertions")
-project(outrider VERSION 0.8.0 LANGUAGES C CXX)
+project(outrider VERSION 0.9.0 LANGUAGES C CXX)
 add_compile_definitions(OUTRIDER_VERSION="${PROJECT_VERSION}")
 
 set(CMAKE_CXX_STANDARD 20)

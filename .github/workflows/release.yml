@@ -1,4 +1,4 @@
-# For a tag such as v0.8.0, this file runs the tests, calls scripts/package, and attaches its files to a draft release.
+# For a tag such as v0.9.0, this file runs the tests, calls scripts/package, and attaches its files to a draft release.
 # When a maintainer publishes the draft, it pushes the image for amd64 and arm64, and the chart.
 name: release
 

@@ -113,7 +113,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: outrider
-          image: outrider:0.8.0
+          image: outrider:0.9.0
           args: ["control", "-c", "/etc/outrider/control.toml"]
           env:
             - name: POD_NAME

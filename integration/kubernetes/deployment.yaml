@@ -17,7 +17,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: app
-          image: registry.example/outrider:0.8.0
+          image: registry.example/outrider:0.9.0
           command: ["outrider", "ledger", "--listen", "[::]:3000", "--quiet"]
           ports:
             - { name: http, containerPort: 3000 }

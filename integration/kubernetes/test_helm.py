@@ -61,7 +61,7 @@ def test_a_release_gets_the_sidecar_and_is_rolled_back(namespace, shell):
     original = template(namespace)
 
     shell(UPGRADE)
-    assert template(namespace)["spec"]["initContainers"][0]["image"] == "registry.example/outrider:0.8.0"
+    assert template(namespace)["spec"]["initContainers"][0]["image"] == "registry.example/outrider:0.9.0"
     for _ in range(2):
         shell(UPGRADE + " --post-renderer-args=--leader")
         assert template(namespace)["spec"]["serviceAccountName"] == "shop-outrider"

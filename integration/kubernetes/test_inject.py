@@ -22,7 +22,7 @@ PAUSE = "          lifecycle: { preStop: { sleep: { seconds: 10 } } }\n         
 
 def shop(namespace, port):
     """Returns one replica that already pauses before it stops, as each rollout without failures needs."""
-    return (DEPLOYMENT.replace("registry.example/outrider:0.8.0", namespace.server.outrider_image())
+    return (DEPLOYMENT.replace("registry.example/outrider:0.9.0", namespace.server.outrider_image())
             .replace("3000", str(port)).replace("replicas: 2", "replicas: 1")
             .replace("          ports:\n", PAUSE))
 

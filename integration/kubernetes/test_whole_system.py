@@ -18,7 +18,7 @@ from harness.protocols.pki import ROOT
 from harness.recipe_text import Section
 from harness.sidecar import wait_until
 
-IMAGE = "registry.example/outrider:0.8.0"
+IMAGE = "registry.example/outrider:0.9.0"
 DEPLOYMENT = pathlib.Path(__file__).with_name("deployment.yaml")
 PAGE = "kubernetes-fleet"
 GUARDED_BY_THE_QUORUM = """

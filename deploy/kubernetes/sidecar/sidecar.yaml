@@ -11,7 +11,7 @@ spec:
     spec:
       initContainers:
         - name: outrider
-          image: outrider:0.8.0
+          image: outrider:0.9.0
           restartPolicy: Always       # native sidecar: starts before your service and exits after it
           args: ["run", "-c", "/etc/outrider/sidecar.toml"]
           env:

@@ -12,7 +12,7 @@ from harness.sidecar import wait_until
 
 PAGE = (REPOSITORY / "docs/recipes/kubernetes.md").read_text()
 DEPLOYMENT = REPOSITORY / "integration/kubernetes/deployment.yaml"
-IMAGE = "registry.example/outrider:0.8.0"
+IMAGE = "registry.example/outrider:0.9.0"
 NOT_RUN = {
     f"docker build -t {IMAGE} . && docker push {IMAGE}": "needs a registry"}
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.M | re.S)

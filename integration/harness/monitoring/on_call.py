@@ -86,7 +86,7 @@ class NodeWithAdmin(ControlNode):
 
 def register(node, service, names, prefix="outrider/", ready=True, alerts=(), **report):
     """Writes the keys that sidecars of these names would write."""
-    report = {"outrider": "0.8.0", "application": "healthy", "alerts": list(alerts), **report}
+    report = {"outrider": "0.9.0", "application": "healthy", "alerts": list(alerts), **report}
     puts = []
     for number, name in enumerate(names):
         registration = {"address": f"10.0.{number // 250}.{number % 250 + 1}:8080", "ready": ready}
