@@ -203,6 +203,7 @@ def test_clients_reject_even_a_trusted_certificate():
     requests = []
     with TlsUpstream(LEDGER, requests.append, asks=False) as impostor:
         done = ctl([impostor.port], "--timeout", "3s", "kv", "get", "a", SSL_CERT_FILE=str(ROOT.ca))
+        assert not requests, "a server without the secret received a request"
         assert done.returncode == 1 and "presented a certificate" in done.stderr, done
         sidecar = sidecar_at(impostor.port)
         sidecar.body += tls_section(WEB.directory)

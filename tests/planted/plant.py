@@ -21,7 +21,7 @@ TABLE = "tests/planted/bugs.toml"
 BUGS = tomllib.loads((ROOT / TABLE).read_text())
 PROMISES = "docs/explanations/promises.md"
 # Each guarantee in these sections needs a bug.
-SECTIONS = ("Idempotency keys", "Requests and restarts", "Batching", "Leader election",
+SECTIONS = ("Idempotency keys", "Requests and restarts", "Batching", "Leader election", "TLS", "Admin API",
             "Features in real deployments")
 SEEDS_MAX = 30000
 NO_BUG = 0
