@@ -122,7 +122,7 @@ const CLI::App& chosen_command(const CLI::App& app) {
     return app;
 }
 
-// Advice for options that users expect, and whose real name a spelling suggestion would not find.
+// Advice for options that users often guess, where a spelling suggestion would not find the real option.
 struct OptionAdvice {
     std::string_view command;
     std::string_view options;  // each followed by a space

@@ -117,7 +117,7 @@ class Session {
     bool established_ = false;
     bool verified_ = false;
     bool peer_has_key_ = false;
-    bool key_unknown_ = false;  // the client offered another secret
+    bool key_unknown_ = false;  // the client offered an unknown pre-shared key
     bool got_plain_text_ = false;
     bool peer_closed_ = false;
     bool closed_ = false;

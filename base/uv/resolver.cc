@@ -204,7 +204,7 @@ class Resolver::Impl {
 
     // c-ares reads resolv.conf only when a channel opens, so a changed file needs a new channel. If the file
     // is unreadable, for example because the process is out of file descriptors, the old settings stay.
-    // Never call this from a callback of c-ares.
+    // Never call this from a c-ares callback.
     void reload_resolv_conf() {
         std::optional<std::string> text = read_resolv_conf();
         if (!text || text == resolv_conf_) return;
@@ -344,7 +344,7 @@ class Resolver::Impl {
 
     static void on_query_deadline(uv_timer_t* timer) {
         auto* impl = static_cast<Impl*>(timer->data);
-        // The server may be silent because it was replaced.
+        // The query may have timed out because the name server was replaced.
         impl->reload_resolv_conf();
         impl->process(ARES_SOCKET_BAD, ARES_SOCKET_BAD);
     }

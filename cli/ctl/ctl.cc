@@ -95,7 +95,7 @@ CtlOptions::Credentials CtlOptions::credentials() const {
     }
     out.token_field = client::token_field(secrets, out.tls.mode);
 
-    // Only the log says why a handshake failed. init_log() directs the log to stderr.
+    // The reason for a failed handshake appears only in the log, which init_log() directs to stderr.
     static std::once_flag once;
     if (out.tls.mode != tls::Mode::kOff) std::call_once(once, init_log);
     return out;

@@ -253,7 +253,7 @@ class WrapperShell final : uv::Poll::Handler, Timer {
     http::Fetch report_;
     bool got_order_ = false;
     bool killed_by_ctrl_c_ = false;
-    bool killed_program_ = false;  // in any run
+    bool killed_program_ = false;  // stays set when the program restarts
     std::string last_state_;
     int exit_code_ = 0;
 };

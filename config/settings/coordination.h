@@ -21,7 +21,7 @@ struct QuorumSettings {
     std::vector<QuorumEndpoint> endpoints;
     std::string prefix = "outrider/";
 
-    // Never kOptional. If the file has a secret and omits this key, a rule sets kSecret.
+    // Never kOptional. If the config file sets `secret` and omits `tls`, validation sets kSecret.
     tls::Mode tls = tls::Mode::kOff;
 
     std::string server_name{};

@@ -217,7 +217,7 @@ void Client::find_address(std::size_t endpoint, std::function<void(Result<uv::So
     }
     look_up(endpoint, std::move(found));
 
-    // A failover needs a last known address for an endpoint that this client has never dialed.
+    // Resolve the other endpoints in advance, so that a failover has a last known address to fall back on.
     for (std::size_t other = 0; other < endpoints_.size(); ++other) {
         const Endpoint& one = endpoints_[other];
         if (!one.looked_up && !uv::SocketAddress::parse(one.host, one.port)) look_up(other, nullptr);

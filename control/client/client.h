@@ -196,7 +196,7 @@ class Client final : private PipelineOwner {
     // True once any endpoint has refused this client's secret, certificate or permissions.
     bool was_denied() const { return was_denied_; }
 
-    // The next four functions serve users that open their own connections (watch.h).
+    // The next four functions are for callers that open their own connections (watch.h).
     EndpointPicker& picker() { return picker_; }
 
     // Passes one address of the endpoint with this index to `found`, or the error of the DNS lookup. For an
@@ -204,8 +204,9 @@ class Client final : private PipelineOwner {
     // client is destroyed.
     //
     // If a lookup takes more than a quarter of connect_timeout, `found` gets the endpoint's last known
-    // address instead. A silent name server would otherwise delay each reconnect by seconds, and cost a
-    // leader its lease. That address is not the first choice, because it may have passed to another host.
+    // address instead. An unresponsive name server would otherwise delay each reconnect by seconds, and cost
+    // a leader its lease. The last known address is only a fallback, because it may have been reassigned to
+    // another host.
     void find_address(std::size_t endpoint, std::function<void(Result<uv::SocketAddress>)> found);
 
     // Returns the TLS options for the endpoint with this index, with the server name filled in. They
@@ -244,7 +245,7 @@ class Client final : private PipelineOwner {
         std::string host;
         std::uint16_t port = 0;
 
-        // Holds the last known addresses of `host`. It is empty if DNS has said that the name does not exist.
+        // Holds the last known addresses of `host`. It is empty if DNS reported that the name does not exist.
         std::vector<std::string> ips;
         bool looked_up = false;  // a lookup has been started
 

@@ -97,7 +97,8 @@ class RequestWait {
         // The other members notice a common stall up to one interval of the health check later.
         Duration check_interval{};
 
-        // An abort would help no member to lead, so the wait for writes has not begun yet.
+        // True if no member could take over. Aborting writes would gain nothing then, so their timeout does
+        // not start yet.
         bool nobody_may_lead = false;
     };
 
@@ -109,8 +110,8 @@ class RequestWait {
         write_responses_ = requests.write_responses;
         if (kind != HandOver::kUnhealthy) return limits.request_wait(kind);
 
-        // Reads get no such protection. New writes are held for as long as the handover lasts, so a single
-        // long poll would make them hang instead of failing after `hold`.
+        // `nobody_may_lead` extends the wait for writes, but not for reads. New writes are held for as long
+        // as the handover lasts, so a single long poll would make them hang instead of failing after `hold`.
         const bool protects_writes =
             patience.nobody_may_lead && (requests.has_writes || requests.key_at_stake);
         if (protects_writes) abort_at_ = Instant::max();
