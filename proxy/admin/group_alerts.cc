@@ -16,7 +16,7 @@ namespace {
 constexpr std::size_t kShownKeyBytesMax = 400;
 
 constexpr const char* kVoteStorageAdvice =
-    "Free up disk space in the directory node.state, or fix its permissions. This member votes again as soon "
+    "Free up disk space in the node.state directory, or fix its permissions. This member votes again as soon "
     "as a write succeeds.";
 
 std::string wrapper_advice(const std::string& group) {
@@ -37,7 +37,8 @@ Alert no_leader_alert(const config::LeadershipSettings& settings, const Leadersh
             : "a majority, so check the UDP ports and the secret.";
     if (settings.backend == config::LeadershipBackend::kMembers)
         alert.action +=
-            " Also check the other members' alerts: a member that cannot store its vote does not count.";
+            " Also check the other members' alerts: a member that cannot store its vote does not count "
+            "toward a majority.";
     if (!view.detail.empty()) alert.details.push_back("This member: " + view.detail);
     if (view.routed)
         alert.action += " Until there is a leader, requests on guarded routes are held and then get 503.";

@@ -190,8 +190,7 @@ std::string use_content_mode(config::RouteSettings& route) {
         "specify a header that does: scope = [\"header:Authorization\"].");
 }
 
-// Returns whether the route, as configured now, ignores the header in which the row's duplicates had their
-// key.
+// Returns true if the route's current config ignores the header that carried the duplicates' idempotency key.
 bool ignores_key_header(const config::IdempotencySettings& keys, const PathRepeats& row) {
     return !row.unused_key_header.empty() &&
            !(keys.key.size() == 1 && keys.key_in_field(row.unused_key_header));

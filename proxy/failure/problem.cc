@@ -266,7 +266,8 @@ constexpr Problem kProblems[] = {
         "urn:outrider:idempotency:in-flight"),
     row(kKeyDone, 409, "http_request_error", Flag::kKeyConflict, kFinal,
         "The original request with this idempotency key completed, but its response was not stored.",
-        rejection("the key's response was not stored", "route.idempotency.max_response"),
+        rejection("the key's response was not stored, or an operator resolved the key without a response",
+                  "route.idempotency.max_response"),
         "urn:outrider:idempotency:done", grpc::Code::kFailedPrecondition),
     row(kKeyUnknownAborted, 409, "http_request_error", Flag::kKeyConflict, kFinal,
         "The outcome of the original request with this idempotency key is unknown because the connection to "

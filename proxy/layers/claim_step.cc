@@ -19,7 +19,8 @@ constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
 std::string done_detail(std::uint16_t status) {
     const std::string what =
-        status == 0 ? "took effect, but its response was lost"
+        status == 0 ? "took effect, but its response was lost, or an operator resolved the key without "
+                      "supplying a response"
                     : "completed with status " + std::to_string(status) +
                           ", or began a stream that was closed after its client had disconnected. Its "
                           "response was not stored: it was too large, or the store had no space for it";

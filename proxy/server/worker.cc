@@ -31,8 +31,8 @@ constexpr unsigned kEvictionCandidates = 256;
 constexpr unsigned kThoroughEvictionCandidates = 1024;
 // A connection that just became idle may have its next request in transit.
 constexpr Duration kIdleMin = std::chrono::milliseconds(100);
-// Until file descriptors are about to run out, only connections that have been idle this long are closed for
-// them. That spares TLS handshakes in progress, and clients that pause briefly between requests.
+// A connection must be idle this long before it is closed to free a file descriptor, unless descriptors are
+// about to run out. This protects TLS handshakes in progress and clients that pause briefly between requests.
 constexpr Duration kIdleMinWithSpareDescriptors = std::chrono::seconds(1);
 // Handshakes in progress get this long to finish when a listener closes.
 constexpr Duration kAcceptGrace = std::chrono::milliseconds(40);
@@ -50,7 +50,7 @@ struct Victim {
     Instant since = Instant::max();
 };
 
-// A thorough search for a Victim takes the larger sample, and goes on if that sample has none.
+// A thorough search uses the larger sample, and continues past it until it finds a Victim.
 enum class Search : std::uint8_t { kSample, kThorough };
 }  // namespace
 
@@ -506,8 +506,9 @@ bool Worker::close_stalled_connection() {
     return true;
 }
 
-// Returns true if slow clients must keep their minimum rates. Idle connections do not count, because they are
-// closed when a new client needs their place. Each worker judges by its equal share of max_connections.
+// Returns true if the minimum transfer rates must be enforced on slow clients. Idle connections do not count,
+// because they can be closed to admit a new client. Each worker compares its busy connections with an equal
+// share of max_connections.
 bool Worker::connections_scarce() {
     if (budget().in_shortage(loop_.now())) return true;
     const std::int64_t half = placement_.max.load(std::memory_order_relaxed) / 2;
@@ -530,8 +531,8 @@ std::optional<Duration> Worker::idle_limit_for_descriptors() const {
     const std::int64_t all = placement_.budget.sockets_max.load(std::memory_order_relaxed);
     const std::int64_t clients = placement_.budget.client_connections.load(std::memory_order_relaxed);
 
-    // Closing the last few would free almost nothing, and would let one client with many HTTP/2 streams
-    // disconnect all others.
+    // Closing the last few client connections would free almost no descriptors, and would let one client with
+    // many HTTP/2 streams disconnect all other clients.
     if (clients <= all / 16) return std::nullopt;
 
     std::int64_t upstream = 0;

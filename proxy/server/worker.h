@@ -187,10 +187,11 @@ class Worker final : public WorkerContext {
     Instant recount_busy_at_ = Instant::min();
 
     // After a search of all connections has found no idle one, the next full search waits until this time.
-    // The other workers read it.
+    // Other workers also read this value.
     std::atomic<Instant> none_idle_until_{Instant::min()};
 
-    std::atomic<bool> asked_for_descriptors_{false};  // a task is posted
+    // True while another worker's request to run free_descriptors() is queued on this worker's loop.
+    std::atomic<bool> asked_for_descriptors_{false};
     MemberTimer<&Worker::free_descriptors> descriptors_timer_{*this};
     MemberTimer<&Worker::close_unused_stores> unused_stores_timer_{*this};
     Evictor evictor_{loop_, [this] { return eviction_candidates(); }};

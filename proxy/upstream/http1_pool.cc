@@ -65,8 +65,8 @@ PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, co
     const bool too_old =
         options.idle_max == Duration(0) || context_.loop.now() - idle->idle_since() > options.idle_max;
 
-    // A small buffer costs CPU, so it is replaced once a large one fits. A pinned client would lose its
-    // login.
+    // A small buffer costs CPU, so its connection is replaced once a large buffer fits. A pinned client keeps
+    // its connection, because it would otherwise lose its login.
     const bool too_small = idle->has_small_receive_buffer() && allows_large_buffer(context_) &&
                            endpoint.may_connect() && (owner == nullptr || owner->pin_id() == 0);
     if (too_old || too_small) {

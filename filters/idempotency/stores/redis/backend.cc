@@ -150,7 +150,8 @@ void RedisBackend::check_format() {
     checking_format_ = true;
     check_redis_format(loop_, router_, shared_, [this] {
         checking_format_ = false;
-        // If the check timed out while the link reconnects, the claims fail instead of waiting for another.
+        // If the check timed out while the link was reconnecting, the claims fail instead of waiting for
+        // another check.
         const bool timed_out = !router_.tried() && !router_.names().sharded;
         send_deferred(std::exchange(behind_format_check_, {}),
                       shared_.format == RedisFormat::kCurrent && !timed_out);
