@@ -186,8 +186,6 @@ def test_three_replicas_replay_each_payment_after_each_step(images, cluster_name
         reader.database_url = database.url("app").replace("127.0.0.1", node)
         receipts = {}
         for title in IN_ORDER:
-            with open(tmp_path / "shop.toml", "a") as changes:
-                changes.writelines(re.findall(r"First add `(.*?)`", SECTIONS[title]))
             reader.run([*SCRIPTS[title], "outrider check deployment/shop"])
             reader.await_workloads()
             addresses = reader.addresses("shop")

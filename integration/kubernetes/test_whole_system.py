@@ -170,7 +170,7 @@ def test_two_control_planes_refuse_each_other_and_an_uninstall_leaves_nothing(tm
             host, port = Namespace(cluster, quorum).address("outrider-control-api", 2379)
             put = f"outrider ctl --endpoints {host}:{port} kv put a 1 --secret-file"
             operator.run(f"{put} {quorum}-secrets/control.secret")
-            assert "secret" in operator.run(f"! {put} {other}-secrets/control.secret 2>&1")
+            assert "secret is wrong" in operator.run(f"! {put} {other}-secrets/control.secret 2>&1")
 
         for title in "Remove the sidecars", "Remove the control plane":
             operator.run(*Section("kubernetes-uninstall", title).commands)
@@ -197,7 +197,8 @@ def prepare_tls(operator, recipe):
 @pytest.mark.whole_cluster
 def test_a_running_control_plane_moves_to_tls_under_traffic(tmp_path):
     recipe = Section("quorum-tls", "Enable mTLS on Kubernetes")
-    *first_steps, demand_tls, await_nodes, forward_port, export, fleet = recipe.commands
+    (accept_tls, await_optional, mount_identity, inject, await_shop,
+     demand_tls, await_nodes, forward_port, export, fleet) = recipe.commands
     in_sidecar = "kubectl exec deployment/shop -c outrider -- outrider ctl"
     with Cluster() as cluster:
         operator = Operator(cluster, tmp_path, helm_directory(4))
@@ -215,8 +216,8 @@ def test_a_running_control_plane_moves_to_tls_under_traffic(tmp_path):
             prepare_tls(operator, recipe)
             operator.run("cat guard.toml >>shop.toml")
             with Load(operator.shop, "shop", 80, copies=2) as payments, payments.step("the three steps"):
-                operator.run(*first_steps)
-                # The old pods speak plain text until their drain has ended.
+                operator.run(accept_tls, await_optional, mount_identity, inject, await_shop)
+                # The old pods have no certificate, and use the control plane until they finish draining.
                 wait_until(lambda: operator.run("kubectl get pods -l app=shop -o name").count("pod/") == 2,
                            TIMEOUT, "the end of the old pods", 1)
                 operator.run(demand_tls, await_nodes)
@@ -228,5 +229,6 @@ def test_a_running_control_plane_moves_to_tls_under_traffic(tmp_path):
             assert "permission denied" in operator.run(f"! {in_sidecar} {foreign_write} 2>&1")
             as_operator(fleet.replace("fleet", foreign_write))
             for pod in operator.quorum.pods():
+                # Without a secret or a certificate, `ctl` connects in plain text.
                 plain = f"! outrider ctl --endpoints {pod['status']['podIP']}:2379 kv get a 2>&1"
                 assert "expects TLS" in operator.run(plain)
