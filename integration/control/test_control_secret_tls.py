@@ -43,7 +43,7 @@ def ctl(ports, *words, secret=QUORUM_SECRET, **variables):
 
 
 def sidecar_at(*ports, **control):
-    """Returns a sidecar whose start does not wait for readiness."""
+    """Returns a sidecar that uses the nodes at `ports`. Starting it does not wait until it is ready."""
     control = {"endpoints": [f"127.0.0.1:{port}" for port in ports], "secret": QUORUM_SECRET, **control}
     sidecar = Sidecar(toml_table("[node]", {"name": "a", "service": f"shop-{free_port()}"})
                       + toml_table("[control]", control) + route(respond={"body": "local"}))
@@ -86,7 +86,10 @@ def derived(secret, label):
 
 
 def openssl_request(port, key, *options):
-    """Offers this key under the identity of QUORUM_SECRET, calls without a token, and returns all output."""
+    """Sends a request without a token, and returns OpenSSL's output.
+
+    The TLS handshake uses `key` as the pre-shared key, and the PSK identity of QUORUM_SECRET.
+    """
     request = "POST /v3/auth/status HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}"
     return subprocess.run(
         ["openssl", "s_client", "-connect", f"127.0.0.1:{port}", "-ign_eof", "-psk", key, "-psk_identity",
@@ -135,7 +138,7 @@ def test_a_copied_identity_or_token_does_not_replace_the_key(mode):
         assert "200 OK" in openssl_request(one.port, derived(QUORUM_SECRET, b"key"))
         for key in TOKEN, derived(QUORUM_SECRET, b"identity"):
             assert "200 OK" not in openssl_request(one.port, key)
-            # With this suite the node skips the key that it has found, and continues with certificates.
+            # With this cipher suite, the node ignores the pre-shared key and falls back to certificates.
             assert "200 OK" not in openssl_request(one.port, key, "-ciphersuites", "TLS_AES_256_GCM_SHA384",
                                                    "-cert", WEB.certificate, "-key", WEB.key)
 

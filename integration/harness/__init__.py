@@ -167,7 +167,7 @@ class Process:
             RUNNING.remove(self)
 
     def expected_exit_code(self):
-        """Returns the exit code that a SIGTERM sent now must lead to."""
+        """Returns the exit code to expect if the process receives SIGTERM now."""
         return 0
 
     def stop(self):

@@ -100,8 +100,8 @@ def events_with_headers(lines):
     return events
 
 
-# A key store holds at most 1,000 headers per response, and none that describes the connection or the framing.
-# STREAM_HEAD has two headers.
+# A key store holds at most 1,000 headers per response, and does not store hop-by-hop or framing headers.
+# STREAM_HEAD already has two headers, so 998 more reach the limit.
 @pytest.mark.parametrize("lines", [
     b"Trailer: X-Sum\r\n", b"Connection: keep-alive, Upgrade\r\nKeep-Alive: timeout=5\r\nUpgrade: h2\r\n",
     b"X-Empty:\r\nX-Text:\ta\t\xff \r\n", b"X-Many: 1\r\n" * 998,

@@ -1,4 +1,4 @@
-"""Elections survive a full disk, a silent name server, and the return of a replaced machine."""
+"""Elections survive a full disk, an unresponsive DNS server, and the return of a replaced machine."""
 import contextlib
 import re
 import select
@@ -89,7 +89,10 @@ def dns(tmp_path):
 
 
 def group_of_one(quorum, dns, address, **settings):
-    """Returns a group whose only member finds each node by a name, such as m0.test, which has `address`."""
+    """Returns a single-member group that finds the control-plane nodes through DNS.
+
+    Each node has a host name, such as m0.test, that resolves to `address`.
+    """
     group = Group(quorum=quorum, prefix=dns.prefix, **settings)
     del group.sidecars[1:]
     for node in quorum.members:
@@ -138,7 +141,7 @@ def test_last_known_address_is_not_dialed_while_dns_is_fast(dns):
           group_of_one(quorum, dns, "127.0.0.2", lease=6) as group):
         group.leader()
         dns.zone["m0.test", "A"] = (1, ["127.0.0.3"])
-        clock.sleep(1)  # lookups from before the change end
+        clock.sleep(1)  # wait for lookups that began before the change
         dialed = len(old)
         for connection in list(old):
             with contextlib.suppress(OSError):

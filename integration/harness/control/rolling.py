@@ -1,4 +1,4 @@
-"""Rolling restarts of a control plane and of the sidecars that it elects, under a steady stream of writes."""
+"""Rolling restarts of a control plane and the sidecars that use it for leader election, under write load."""
 import concurrent.futures
 import contextlib
 import itertools

@@ -9,7 +9,7 @@ CORE = ROOT.issue(f"{DOMAIN}/core", "localhost", "127.0.0.1")
 
 class TlsNode(ControlNode):
     own = CORE
-    caller = ADMIN  # of the test's calls
+    caller = ADMIN  # the client certificate for the test's own requests
 
     def command(self):
         command = super().command()

@@ -102,7 +102,7 @@ def test_a_timeout_blames_the_queue_only_for_a_request_that_waited_in_it():
 
 
 def test_a_request_without_a_total_timeout_leaves_the_queue_after_five_minutes():
-    """The default route timeout does not limit a call that was sent, but it limits the wait in the queue."""
+    """The default route timeout limits the wait in the queue, but not a call that is already in flight."""
     batch = {"format": "json-array", "max_items": 1, "max_in_flight": 1}
     text = route(cluster="app", batch=batch)
     with endpoints(gate := Gate()) as (app,), \

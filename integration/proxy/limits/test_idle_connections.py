@@ -67,7 +67,7 @@ def test_idle_connections_do_not_enable_the_minimum_rate(stack, workers):
 
 @pytest.mark.parametrize("workers, uploads", [pytest.param(1, 1100, marks=pytest.mark.slow), (4, 11)])
 def test_idle_connections_close_before_any_stalled_upload(stack, workers, uploads):
-    """The idle connection may belong to another worker, or come after a sample of 1,024 connections."""
+    """Outrider must find the idle connection on another worker, or beyond a sample of 1,024 connections."""
     sidecar = start(stack, workers=workers, runtime={"max_connections": uploads + 1},
                     inbound={"body_idle_timeout": "1h"})
     with clock.stopped():
