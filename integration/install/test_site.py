@@ -38,7 +38,9 @@ SEARCHES = {
     "Stripe": "reference/client-behavior",
     "graceful shutdown": "explanations/lifecycle",
     "zero downtime": "recipes/restart",
+    "high availability": "recipes/production",
     "guarantees": "explanations/promises",
+    "limitations": "project/overview",
     "troubleshooting": "recipes/troubleshooting",
     "glossary": "reference/glossary",
 }
