@@ -330,6 +330,21 @@ def test_another_machine_can_neither_be_a_wrapper_nor_keep_leadership():
             assert status("127.0.0.1", "POST", "/leader/ledger/exec", report) == 200
 
 
+def test_dns_rebinding_cannot_keep_leadership_through_the_status_port():
+    group = Group()
+    for member in group.sidecars:
+        member.admin_keys = {"status_listen": f"127.0.0.1:{member.status_port}"}
+    with group:
+        leader = group.leader()
+
+        def status(host, query):
+            fields = [("Outrider-Admin", "1")]
+            return leader.get(f"/leader/ledger{query}", host, fields, port=leader.status_port).status
+        assert status("evil.example", "?for=100ms") == 403, "a foreign host name may keep leadership"
+        wait_until(lambda: status("localhost", "?for=100ms") == 200, what="a reservation from localhost")
+        wait_until(lambda: status("evil.example", "") == 200, what="a probe with any host name")
+
+
 def test_the_time_that_a_job_was_granted_delays_a_drain():
     with ColdLedgers(routed=False, standby="hot") as group:
         old = group.leader()

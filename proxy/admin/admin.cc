@@ -96,7 +96,6 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
     }
 
     bool has_own_host() const {
-        if (pages_ != Pages::kAll) return true;
         for (const http::FieldRef& field : client_.request().all()) {
             if (field.id == http::FieldId::kHost && !admin_.is_own_name(client_.request().value(field)))
                 return false;
@@ -105,7 +104,8 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
     }
 
     void dispatch() {
-        if (!has_own_host()) {
+        // Probes and Prometheus may use any name, so the other ports check the host only for changes.
+        if (pages_ == Pages::kAll && !has_own_host()) {
             send(admin_problem(403,
                                "the Host header must be an IP address, localhost, or the node's name or "
                                "address; other names are rejected to prevent DNS rebinding"));
@@ -118,7 +118,7 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
                                          .query = std::string(head.query()),
                                          .accept = std::string(head.value_of(http::FieldId::kAccept)),
                                          .body = std::move(body_),
-                                         .from_operator = from_operator()};
+                                         .from_operator = from_operator() && has_own_host()};
         if (pages_ == Pages::kProbes && admin_request.path != "/ready" && admin_request.path != "/live") {
             send(admin_problem(404, "this port serves only /ready and /live"));
             return;

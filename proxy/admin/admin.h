@@ -10,8 +10,8 @@
 // Unix socket, the umask decides for both.
 //
 // A web page must not be able to drain a sidecar or read its configuration, so these requests are rejected:
-//   * a change with an Origin header
-//   * on `listen`, any request whose Host is not one of this node's names (DNS rebinding)
+//   * a change with an Origin header, or whose Host is not one of this node's names (DNS rebinding)
+//   * on `listen`, any request with such a Host
 //   * a change with a Via header, because its loopback peer is a proxy, possibly this very process
 //   * over TCP, a change with a forwarding header or without `Outrider-Admin: 1`, because the service may be
 //     calling a URL that an attacker chose (server-side request forgery)
