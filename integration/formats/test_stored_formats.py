@@ -2,7 +2,7 @@
 
 Each release has an archive beside this file, which never changes afterwards. This command writes a new one:
 
-  PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 0.8
+  PYTHONPATH=integration python3 integration/formats/test_stored_formats.py 0.9
 
 An archive has these parts:
 
@@ -36,7 +36,7 @@ from harness.sidecar import wait_until
 from harness.traffic.resilience import closes, endpoints, heads, status
 
 HERE = pathlib.Path(__file__).parent
-RELEASES = ["0.4", "0.5", "0.6", "0.7", "0.8"]
+RELEASES = ["0.4", "0.5", "0.6", "0.7", "0.8", "0.9"]
 STORES = ("log", "redis", "postgres")
 WRITTEN_AT = 4102444800  # 1 January 2100
 RECEIPT = b"receipt \x00\xff" * 100  # long enough to be compressed

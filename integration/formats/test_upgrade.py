@@ -7,11 +7,13 @@ import concurrent.futures
 import contextlib
 import itertools
 import os
+import pathlib
 import signal
 import subprocess
 import threading
 
 import pytest
+import yaml
 
 from harness import not_applicable
 from harness.built import PROGRAM
@@ -24,10 +26,11 @@ from harness.control.service import Service, says
 from harness.idempotency.keyed import SHARED, StoreKind, assert_replay, keyed_body, listed, post, store_page
 from harness.leadership.backends import MEMBERS, OUTRIDER_NODE
 from harness.leadership.ledger_group import Group, ctl, settle
-from harness.sidecar import Sidecar, app, wait_until
+from harness.sidecar import Sidecar, app, run, wait_until
 
 PREVIOUS = os.environ.get("OUTRIDER_PREVIOUS_BIN")
 CLIENTS = 8
+DEPLOYMENT = pathlib.Path(__file__).parents[1] / "kubernetes/deployment.yaml"
 pytestmark = [pytest.mark.nightly, pytest.mark.realtime,
               pytest.mark.skipif(not PREVIOUS, reason=not_applicable("OUTRIDER_PREVIOUS_BIN is not set"))]
 
@@ -181,3 +184,17 @@ def test_each_member_of_a_mixed_group_can_lead(backend):
                 for target in group.sidecars:
                     assert ctl(settle(group)[0], "transfer", "ledger", "--to", target.member).returncode == 0
                     assert [post(one).status for one in group.sidecars] == [200] * 3
+
+
+@pytest.mark.parametrize("flags", ["--no-keys", "--keys-secret keys", "--keys-secret keys --fence /pay",
+                                   "--no-keys --leader", "--no-keys --exec", "--no-keys --control outrider"])
+def test_a_manifest_from_the_previous_release_can_be_injected_again(flags):
+    def inject(program, image, manifest):
+        done = run("inject", "-f", "-", "--image", image, *flags.split(), input=manifest, executable=program)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    original = DEPLOYMENT.read_text()
+    upgraded = inject(PROGRAM, "outrider:new", inject(PREVIOUS, "outrider:old", original))
+    fresh = inject(PROGRAM, "outrider:new", original)
+    assert list(yaml.safe_load_all(upgraded)) == list(yaml.safe_load_all(fresh))
