@@ -163,6 +163,9 @@ def differences(case, server, sidecar):
     for outcomes in zip(direct, through):
         yield from compare(case, *outcomes)
     served = sum(outcome.end == "complete" and not is_refusal(outcome) for outcome in direct)
+    if b"Connection: close" in case.fields:
+        # The client is owed one response (RFC 9112 section 9.6). Puma 5 misses `close` among other options.
+        served = min(served, 1)
     if len(through) < served and not is_refusal(through[-1]):
         announced = through[-1].end == "complete" and through[-1].response.closes
         unusual_body = announced and case.size and case.method in (b"GET", b"HEAD")
