@@ -44,11 +44,11 @@ SEARCHES = {
     "troubleshooting": "recipes/troubleshooting",
     "glossary": "reference/glossary",
 }
+# The theme can drop a query while its index loads, and it ignores a repeated query. So clear the field first.
 SEARCH = """
 const input = document.querySelector('[data-md-component=search-query]');
 input.focus();
-input.value = arguments[0];
-input.dispatchEvent(new KeyboardEvent('keyup'));
+for (input.value of ['', arguments[0]]) input.dispatchEvent(new KeyboardEvent('keyup'));
 """
 RESULTS = "return [...document.querySelectorAll('.md-search-result__item > a:first-child')].map(a => a.href)"
 
@@ -83,11 +83,10 @@ def browser():
 def search(browser, url, words):
     """Returns the pages that the site's search lists, best first."""
     def results():
-        browser.run(SEARCH, words)
-        return browser.run(RESULTS)
+        return browser.run(RESULTS) or browser.run(SEARCH, words)
 
     browser.open(url)
-    wait_until(results, what=f"a result for {words}")
+    wait_until(results, what=f"a result for {words}", interval=2)
     return [re.sub(r"\.html.*", "", link.removeprefix(url)) for link in browser.run(RESULTS)]
 
 

@@ -285,7 +285,7 @@ class World(ColdGroup):
 
         starts = logged("starting sh")
         if self.signal_program(member, signal.SIGKILL):
-            wait_until(lambda: logged("sh ended") + logged("sh was killed") >= starts, what="its end")
+            wait_until(lambda: logged("sh exited") + logged("sh was killed") >= starts, what="its end")
 
     def freeze_program(self, member):
         self.signal_program(member, signal.SIGSTOP, signal.SIGCONT)
