@@ -451,8 +451,11 @@ def test_whatever_happens_no_sidecar_serves_a_refused_version(service):
             victim.start()
         if not service.quorum.members[node].alive():
             service.quorum.restart(node)
-        assert command.wait(DEADLINE) in (0, 1, -signal.SIGKILL,
-                                          -signal.SIGINT) and "Sanitizer" not in command.log(), command.log()
+        code, output = command.wait(DEADLINE), command.log()
+        # An interrupt between the commit and the last sidecar's switch ends the command with `partial`.
+        is_partial = code == 3 and "\npartial " in output
+        assert is_partial or code in (0, 1, -signal.SIGKILL, -signal.SIGINT), output
+        assert "Sanitizer" not in output, output
         if "next" in service.keys("rollouts"):
             service.ctl("undo").wait(DEADLINE)
         refused |= {number for number, record in service.keys("versions").items() if KEYED in record["text"]}

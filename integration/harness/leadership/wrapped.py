@@ -122,6 +122,10 @@ class ColdGroup:
                 stack.callback(process.stop if process.alive() and not failure[1] else process.kill)
         overlaps, tokens = self.numbers("overlaps"), self.numbers("tokens")
         shutil.rmtree(self.shared, ignore_errors=True)
+        if failure[1]:
+            # The test has already failed, and another assertion would hide the reason.
+            failure[1].add_note(f"tokens: {tokens}; overlapping programs: {overlaps}")
+            return
         assert not overlaps, f"these tokens' programs started while another was alive: {overlaps}"
         assert tokens == sorted(set(tokens))
 
