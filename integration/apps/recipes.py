@@ -38,8 +38,9 @@ class Terminal(Process):
         (self.directory / "bin" / "outrider").symlink_to(PROGRAM)
 
     def start(self):
+        # Python's bytecode cache misses an edit that keeps a file's size and happens within the same second.
         command = ["setpriv", "--pdeathsig", "KILL", "unshare", "--pid", "--kill-child", "--mount-proc",
-                   "env", f"PATH={self.directory}/bin:{PATH}", "bash"]
+                   "env", f"PATH={self.directory}/bin:{PATH}", "PYTHONDONTWRITEBYTECODE=1", "bash"]
         with open(self.log_path, "ab") as log:
             self.child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, text=True,
                                           cwd=self.directory, process_group=0)
