@@ -140,6 +140,11 @@ bool ServerConnection::has_room_for_request() const {
     return stream_count_ < std::min(limits_->pipelined_first + prompt_responses_, limits_->pipelined_max);
 }
 
+// Returns true if the parser is between two requests, and the next one must wait for the next turn.
+bool ServerConnection::must_postpone_request() {
+    return parser_.blank() && request_turn_ == loop().turn() && !has_time_left();
+}
+
 // Parses `input`, and calls the handlers. Input that cannot be parsed yet is buffered.
 void ServerConnection::process(std::string_view input) {
     parsing_ = Parsing::kAtEndOfInput;
@@ -151,6 +156,11 @@ void ServerConnection::process(std::string_view input) {
         }
         if (must_pause_parsing()) {
             buffer_input(input);
+            break;
+        }
+        if (!input.empty() && must_postpone_request()) {
+            buffer_input(input);
+            postpone();
             break;
         }
         const Step step = parser_.step(input);
@@ -244,6 +254,7 @@ void ServerConnection::release(Http1ServerStream& stream) {
 
 void ServerConnection::begin_stream() {
     has_had_request_ = true;
+    request_turn_ = loop().turn();
     Http1ServerStream& stream = add_stream();
     stream.request_ = parser_.request();
     stream.storage_.keep(stream.request_);
@@ -406,16 +417,18 @@ void ServerConnection::response_done(Http1ServerStream& stream) {
         stream.keep_alive_ = false;
     }
 
-    if (parsing_ == Parsing::kInactive) {
-        advance_queue();
-        if (closing()) return;
-        process_pending();
-        if (fin_received_ && input_ != Input::kTunnel && !closing()) input_ended();
-        if (!closing()) {
-            if (state_ != State::kLingering) update_reading();
-            schedule_deadline_check();
-        }
-    }
+    if (parsing_ == Parsing::kInactive) make_progress();
+}
+
+// Continues with the requests and the FIN that have waited for a response, or for this turn.
+void ServerConnection::make_progress() {
+    advance_queue();
+    if (closing()) return;
+    process_pending();
+    if (fin_received_ && input_ != Input::kTunnel && !closing()) input_ended();
+    if (closing()) return;
+    if (state_ != State::kLingering) update_reading();
+    schedule_deadline_check();
 }
 
 // Retires finished streams from the front, then lets the next stream write and start.

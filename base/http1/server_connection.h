@@ -9,6 +9,9 @@
 //     it reaches the front
 //   * a client that does not read its responses has few requests in flight (ServerLimits::pipelined_first)
 //   * requests after an unsafe one do not start before its response is complete (RFC 9112 section 9.3.2)
+//   * pipelined requests start only within the connection's share of a turn (base/uv/fair_share.h). The
+//   others
+//     are postponed, and the connection is not idle meanwhile
 //   * finish() before the request's end closes the connection; the rest is never parsed as a request
 //   * the connection is closed if the client is too slow to send headers, send a body or read (ServerLimits)
 #pragma once
@@ -193,8 +196,9 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     bool idle() const { return front_ == nullptr; }
     const uv::TcpStream& transport() const override { return *this; }
     std::optional<Instant> idle_since() const override {
-        return idle() && !closing() && state_ != State::kLingering && !blocked() ? std::optional(phase_began_)
-                                                                                 : std::nullopt;
+        const bool has_work = !idle() || blocked() || postponed();
+        return has_work || closing() || state_ == State::kLingering ? std::nullopt
+                                                                    : std::optional(phase_began_);
     }
     bool next_request_arrived() const override {
         return idle_since() && input_ != Input::kHead && input_arrived();
@@ -267,6 +271,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     void on_blocked() override;
     void on_drained() override;
     void on_closed() override;
+    void on_resumed() override { make_progress(); }
     std::size_t large_read_limit() override;
 
     // These functions read and parse requests.
@@ -285,6 +290,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     void buffer_input(std::string_view input);
     bool must_pause_parsing() const;
     bool has_room_for_request() const;
+    bool must_postpone_request();
 
     // Returns true if bytes of a further request have been read.
     bool has_next_request() const {
@@ -310,6 +316,7 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
 
     // These functions end streams and the connection.
     void response_done(Http1ServerStream& stream);
+    void make_progress();
     void advance_queue();
     void abort_stream(Http1ServerStream& stream, bool reset);
     void abort_all(AbortReason reason);
@@ -390,6 +397,9 @@ class ServerConnection final : public uv::TcpStream, public AcceptedConnection {
     std::uint64_t window_base_ = 0;
 
     std::uint64_t body_received_ = 0;
+
+    // The newest request began in this turn of the loop.
+    std::uint64_t request_turn_ = UINT64_MAX;
 
     // This is bytes_written() at the time when the client had last acknowledged everything.
     std::uint64_t acknowledged_bytes_ = 0;

@@ -86,6 +86,9 @@ Instant ServerConnection::phase_deadline(bool sending) const {
     }
     if (input_ == Input::kHead) return phase_began_ + limits_->header_timeout;
 
+    // The next request has arrived, however long the loop takes to get to it.
+    if (postponed()) return Instant::max();
+
     // A client that pauses before the end of its response is not idle.
     if (blocked() || (sending && window_base_ != kNotMeasured && !draining_)) return Instant::max();
 

@@ -38,8 +38,7 @@ void ServerConnection::add_eviction_candidates(std::vector<EvictionCandidate>& c
 std::optional<std::string> ServerConnection::evict(std::int32_t) {
     if (closing()) return std::nullopt;
     const bool has_output = unsent() != 0;
-    const bool has_request =
-        front_ != nullptr || input_ == Input::kHead || has_output || next_request_arrived();
+    const bool has_request = front_ != nullptr || has_next_request() || has_output || next_request_arrived();
     const std::string route(front_ != nullptr ? front_->holding().route : "");
 
     // If the newest request can still be refused, the requests before it keep their responses.

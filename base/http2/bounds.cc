@@ -38,6 +38,21 @@ std::optional<ErrorCode> FrameMonitor::read(std::string_view bytes, Instant now)
     }
 }
 
+std::size_t FrameMonitor::step_size(std::string_view bytes) const {
+    // The length in a frame's header is unknown while a part of that header is missing.
+    if (frame_header_size_ != 0) return std::min(bytes.size(), frame_header_.size() - frame_header_size_);
+
+    unsigned headers_frames = 0;
+    std::size_t offset = bytes_to_skip_;
+    while (offset + frame_header_.size() <= bytes.size()) {
+        const auto* const header = reinterpret_cast<const std::uint8_t*>(bytes.data() + offset);
+        if (header[3] == NGHTTP2_HEADERS) ++headers_frames;
+        if (headers_frames > kHeadersPerStep) return offset;
+        offset += frame_header_.size() + (big_endian(header) >> 8);
+    }
+    return bytes.size();
+}
+
 // Interprets a frame's header (RFC 9113 section 4.1). It has three bytes of length, one of type, one of
 // flags, and four of stream id.
 std::optional<ErrorCode> FrameMonitor::begin_frame(Instant now) {

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "base/check.h"
+
 namespace outrider::http2 {
 
 namespace {
@@ -9,7 +11,8 @@ constexpr Duration kPingWait = std::chrono::seconds(1);  // between the two GOAW
 // Closing with unread input sends a reset, which may destroy our last bytes. So we wait for the client's FIN.
 constexpr Duration kLingerMin = std::chrono::milliseconds(250);
 constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
-// A connection with streams may be evicted once its socket or an unfinished head has stopped them this long.
+// A connection with streams may be evicted once its socket, an unfinished head or one postponed read has
+// stopped them this long.
 constexpr Duration kStuckAfter = std::chrono::seconds(1);
 // A connection may use the budget's reserve if its requests' fixed bytes and the heads of this read take at
 // most this much. Earlier heads and bodies do not count here.
@@ -44,8 +47,44 @@ void ServerConnection::start(http::ServerConnection& from, std::string_view earl
 }
 
 void ServerConnection::on_read(std::string_view data) {
-    if (ended()) return;
-    if (const auto error = frames_.read(data, loop().now())) {
+    require(!postponed_input_, "no input overtakes postponed input");
+    const std::string_view rest = parse_steps(data);
+    if (rest.empty()) return;
+
+    postponed_input_ = std::make_unique<PostponedInput>();
+    postponed_input_->bytes = rest;
+    postponed_input_->unparsed = postponed_input_->bytes;
+    postponed_input_->since = loop().now();
+    postponed_input_->charge.set(loop().budget(), rest.size());
+
+    // This also keeps a FIN from ending the connection before its requests are parsed.
+    stop_reading();
+    postpone();
+}
+
+void ServerConnection::on_resumed() {
+    postponed_input_->unparsed = parse_steps(postponed_input_->unparsed);
+    if (!postponed_input_->unparsed.empty()) {
+        postpone();
+        return;
+    }
+    loop().flush();  // writes may point into the input
+    postponed_input_.reset();
+    start_reading();
+}
+
+std::string_view ServerConnection::parse_steps(std::string_view input) {
+    while (!ended()) {
+        const std::size_t size = frames_.step_size(input);
+        parse_step(input.substr(0, size));
+        input.remove_prefix(size);
+        if (input.empty() || !has_time_left()) break;
+    }
+    return ended() ? std::string_view() : input;
+}
+
+void ServerConnection::parse_step(std::string_view step) {
+    if (const auto error = frames_.read(step, loop().now())) {
         end_with(*error, Violation::kProtocol);
         return;
     }
@@ -53,7 +92,7 @@ void ServerConnection::on_read(std::string_view data) {
         owner_.on_violation(Violation::kRefusedStream);
         refuse_ignored_stream(id);
     }
-    Session::on_read(data);
+    Session::on_read(step);
 }
 
 void ServerConnection::on_parsed() {
@@ -175,18 +214,21 @@ void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandida
     }
 
     const bool output_waits = output_memory() != 0 && unsent() != 0;
-    const Duration stuck =
-        std::max(output_waits ? output_wait() : Duration(0), now - frames_.head_began().value_or(now));
-    const std::size_t buffered = head_charge_.bytes() + (output_waits ? output_memory() : 0);
+    const Instant input_began =
+        postponed_input_ ? postponed_input_->since : frames_.head_began().value_or(now);
+    const Duration stuck = std::max(output_waits ? output_wait() : Duration(0), now - input_began);
+    const std::size_t buffered = head_charge_.bytes() + (output_waits ? output_memory() : 0) +
+                                 (postponed_input_ ? postponed_input_->charge.bytes() : 0);
 
     // A front proxy carries customers beside slow readers, so the streams go first while they hold more.
     if (has_request && (stuck < kStuckAfter || evictable_bytes > buffered)) return;
 
     // A request that has arrived must not pay for the idle time before it.
-    const bool is_idle = open_streams() == 0 && (unread_memory() == 0 || !next_request_arrived());
+    const bool is_idle =
+        open_streams() == 0 && !postponed() && (unread_memory() == 0 || !next_request_arrived());
     candidates.push_back({.connection = this,
                           .fixed_bytes = fixed_charge_.bytes(),
-                          .buffered_bytes = buffered + unread_memory(),
+                          .buffered_bytes = buffered + input_memory(),
                           .has_unread_input = unread_memory() != 0,
                           .waited = is_idle ? std::max(stuck, now - idle_since_) : stuck});
 }
@@ -194,8 +236,10 @@ void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandida
 std::optional<std::string> ServerConnection::evict(std::int32_t id) {
     if (closing()) return std::nullopt;
     if (id == 0) {
-        const bool has_request = open_streams() != 0 || unsent() != 0 || next_request_arrived();
+        const bool has_request =
+            open_streams() != 0 || postponed() || unsent() != 0 || next_request_arrived();
         kill(has_request ? http::AbortReason::kReadTimeout : http::AbortReason::kShutdown);
+        if (postponed_input_) postponed_input_->charge.clear();
         fixed_charge_.clear();
         head_charge_.clear();
         return has_request ? std::optional(std::string()) : std::nullopt;
@@ -251,7 +295,7 @@ Instant ServerConnection::check_connection(Instant now) {
     if (const auto began = settings_received() ? frames_.head_began() : idle_since_) {
         next = *began + limits.header_timeout;
         if (now >= next) end_with(ErrorCode::kEnhanceYourCalm, Violation::kSlowHead);
-    } else if (open_streams() == 0 && !draining_) {
+    } else if (open_streams() == 0 && !draining_ && !postponed()) {
         next = idle_since_ + limits.idle_timeout;
         if (now >= next) drain();
     }
@@ -307,7 +351,8 @@ void ServerConnection::on_linger_timeout(Instant now) {
 // ---- ends -------------------------------------------------------------------------------------------------
 
 std::optional<Instant> ServerConnection::idle_since() const {
-    return open_streams() == 0 && !ended() && !blocked() ? std::optional(idle_since_) : std::nullopt;
+    const bool has_work = open_streams() != 0 || blocked() || postponed();
+    return has_work || ended() ? std::nullopt : std::optional(idle_since_);
 }
 
 bool ServerConnection::next_request_arrived() const {

@@ -4,10 +4,13 @@
 // Invariants:
 //   * REFUSED_STREAM, or an id above GOAWAY's last, means that no handler saw the request
 //     (RFC 9113 section 8.7)
-//   * a request never starts if its reset arrives in the same socket read as its headers
+//   * input is parsed in steps (FrameMonitor::step_size()), within the connection's share of a turn. Session
+//     treats each step as one socket read. The socket is not read while steps are postponed
+//   * a request never starts if its reset arrives in the same step as its headers
 //   * the owner's new limits apply at once, since the connection may never be idle
 //   * a memory shortage ends individual streams, but never stalls or closes a connection that is making
-//     progress, because that connection may carry all the clients of a front proxy
+//     progress, because that connection may carry all the clients of a front proxy. A connection
+//     whose latest read has been postponed for a second does not count as making progress
 #pragma once
 
 #include "base/http/accepted_connection.h"
@@ -102,6 +105,7 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     Stream* accept_stream() override;
     bool tolerates_reset(Stream* stream) override;
     void on_read(std::string_view data) override;
+    void on_resumed() override;
     void on_peer_expiring() override { drain(); }
     void on_parsed() override;
     void on_flushed() override;
@@ -110,6 +114,10 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     void on_error(int) override;
     void on_drained() override;
     void on_closed() override { owner_.on_connection_closed(*this); }
+
+    // Parses one step, and further ones while the connection has time left. Returns the input that must wait.
+    std::string_view parse_steps(std::string_view input);
+    void parse_step(std::string_view step);
 
     // Drains the connection if `action` says so. Returns false if the caller must end the connection.
     bool apply_flood_action(FloodAction action, Violation kind);
@@ -129,6 +137,16 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     std::string peer_ip_;
     FixedCharge fixed_charge_;
     Charge head_charge_;  // of an unfinished head
+
+    // Holds the part of one read that had to wait for later turns.
+    struct PostponedInput {
+        std::string bytes;
+        std::string_view unparsed;  // the end of `bytes`
+        Instant since;
+        Charge charge;
+    };
+    std::unique_ptr<PostponedInput> postponed_input_;
+
     FrameMonitor frames_;
     EarlyResets resets_;
     RateMonitor socket_rate_;

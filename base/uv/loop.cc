@@ -62,9 +62,12 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
     loop_.data = this;
     uv_timer_init(&loop_, &timer_);
     uv_prepare_init(&loop_, &prepare_);
-    require(uv_async_init(&loop_, &async_,
-                          [](uv_async_t* handle) { static_cast<Loop*>(handle->data)->run_tasks(); }) == 0,
-            "an async handle can be made");
+    const auto on_wakeup = [](uv_async_t* handle) {
+        auto& loop = *static_cast<Loop*>(handle->data);
+        loop.run_tasks();
+        loop.resume_postponed_streams();
+    };
+    require(uv_async_init(&loop_, &async_, on_wakeup) == 0, "an async handle can be made");
     timer_.data = this;
     prepare_.data = this;
     async_.data = this;
@@ -76,6 +79,7 @@ Loop::Loop() : timers_(read_clock()), read_buffer_(std::make_unique_for_overwrit
         // A stream that the hooks blocked or broke is notified afterwards, and may add hooks again.
         while (!loop.turn_ends_.empty() || !loop.outbox_.streams.empty() || !loop.to_delete_.empty())
             loop.run_turn_ends();
+        loop.schedule_postponed_streams();
         loop.arm_timer();
         ++loop.turn_;
         loop.now_valid_ = false;  // the next poll may sleep
@@ -99,8 +103,8 @@ Loop::~Loop() {
 }
 
 // Clients may send faster than this loop reads, and cgroup v2 charges the process for the input that waits.
-// A turn reads every ready socket, so input piles up only during a long turn. It is measured when it could
-// have filled the rest of the budget.
+// A turn reads every ready socket, and a stream that leaves input behind measures it (may_read()). So unknown
+// input piles up only during a long turn. It is measured when it could have filled the rest of the budget.
 bool Loop::measurement_is_due() {
     if (!evict_) return false;
     constexpr std::int64_t kInputBytesPerNanosecond = 4;  // 32 Gbit/s
@@ -127,7 +131,7 @@ void Loop::after_socket_event(bool may_run_tasks) {
 // CPU time, because input goes on arriving while the thread waits for a processor.
 void Loop::measure_unread_input() {
     const std::int64_t cpu_before = clock_nanos(CLOCK_THREAD_CPUTIME_ID);
-    for (Reader& reader : readers_)
+    for (StreamLink& reader : readers_)
         reader.stream.measure_unread_input();
     const Duration cost(clock_nanos(CLOCK_THREAD_CPUTIME_ID) - cpu_before);
     measured_at_ = read_clock();
@@ -227,6 +231,26 @@ void Loop::run_tasks() {
     for (auto& task : running_tasks_)
         task();
     running_tasks_.clear();
+}
+
+// The wakeup keeps the next poll from sleeping, and arrives among that poll's events.
+void Loop::schedule_postponed_streams() {
+    if (postponed_.empty()) return;
+    while (StreamLink* const link = postponed_.front())
+        resumable_.push_back(*link);
+    uv_async_send(&async_);
+}
+
+// Each stream gets an event of its own, as for a read, so that memory is freed and evicted between streams.
+void Loop::resume_postponed_streams() {
+    while (StreamLink* const link = resumable_.front()) {
+        link->leave_list();
+        {
+            const Event event(*this);
+            link->stream.on_resumed();
+        }
+        after_socket_event(/*may_run_tasks=*/true);
+    }
 }
 
 TurnEnd::~TurnEnd() {

@@ -16,6 +16,9 @@
 // warm, and a sleeping peer wakes less often. Any write that is not deferred sends the outbox first, so the
 // writes of a loop keep their order.
 //
+// A client's connection gets only a share of each turn (base/uv/fair_share.h). It postpones the rest of its
+// input, and the loop resumes it in the next turn without sleeping.
+//
 // An object that may be destroyed inside one of its own callbacks stops its work at once, and passes itself
 // to defer_delete(). The loop frees the object when the event ends, so no function on the stack can dangle.
 //
@@ -41,6 +44,7 @@
 #include "base/result.h"
 #include "base/time.h"
 #include "base/timer_wheel.h"
+#include "base/uv/fair_share.h"
 
 namespace outrider::uv {
 
@@ -240,6 +244,8 @@ class Loop {
     void forget(TcpStream& stream);
     void run_tasks();
     void run_turn_ends();
+    void schedule_postponed_streams();
+    void resume_postponed_streams();
     void arm_timer();
     void after_socket_event(bool may_run_tasks);
     bool measurement_is_due();
@@ -252,12 +258,18 @@ class Loop {
     Budget budget_;
     std::function<void()> evict_;
 
-    // Lists the streams whose sockets are polled for input.
-    struct Reader : Linked {
-        explicit Reader(TcpStream& of) : stream(of) {}
+    struct StreamLink : Linked {
+        explicit StreamLink(TcpStream& of) : stream(of) {}
         TcpStream& stream;
     };
-    List<Reader> readers_;
+
+    // Lists the streams whose sockets are polled for input.
+    List<StreamLink> readers_;
+
+    // A stream that calls postpone() waits in the first list until the turn ends, and then in the second.
+    List<StreamLink> postponed_;
+    List<StreamLink> resumable_;
+    FairShare fair_share_;
 
     // These two serve measurement_is_due().
     Instant measured_at_{};

@@ -251,14 +251,34 @@ void TcpStream::poll_input(bool on) {
             buffer->base = scratch.data();
             buffer->len = stream->receives_large_body_ ? stream->large_read_limit() : kRead;
             if (stream->tls_ && stream->tls_->holds_output()) buffer->len = Secure::kHandshakeRead;
+
+            // An empty buffer makes libuv report UV_ENOBUFS, and leave the socket until the next poll.
+            if (!stream->may_read()) buffer->len = 0;
         },
         [](uv_stream_t* handle, ssize_t size, const uv_buf_t* buffer) {
+            if (buffer->len == 0) return;
+
             // After a read that fills the buffer, libuv reads the same socket again.
             const bool is_drained = size < static_cast<ssize_t>(buffer->len);
             static_cast<TcpStream*>(handle->data)->release_unread_input(is_drained ? SIZE_MAX : buffer->len);
             read_done(handle, size, buffer);
             static_cast<Loop*>(handle->loop->data)->after_socket_event(/*may_run_tasks=*/is_drained);
         });
+}
+
+// libuv reads a socket up to 32 times in a row. An upstream's input is not limited here, because the limit on
+// its clients' requests also bounds the responses.
+bool TcpStream::may_read() {
+    const bool is_first_read = std::exchange(read_turn_, loop_.turn()) != loop_.turn();
+    if (is_first_read || is_client_ || has_time_left()) return true;
+
+    // The input that stays in the socket can pile up over many short turns, which the loop does not measure.
+    if (loop_.evict_) measure_unread_input();
+    return false;
+}
+
+bool TcpStream::has_time_left() {
+    return loop_.fair_share_.allows_step(share_, loop_.turn(), read_clock());
 }
 
 void TcpStream::release_unread_input(std::size_t bytes) {
@@ -592,6 +612,7 @@ void TcpStream::close(bool reset) {
     memory_.clear();
     unread_.clear();
     reader_.leave_list();
+    postponed_link_.leave_list();
     if (!has_handle_) {
         init_handle();  // on_closed() needs a handle
     }

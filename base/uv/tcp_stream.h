@@ -9,6 +9,7 @@
 //   * data handed to on_read() is valid until on_read()'s event ends
 //   * if the producer pauses at on_blocked(), a stream queues at most the output of one read
 //   * on_blocked() and on_drained() alternate
+//   * an accepted socket is read more than once in a turn only within its share (base/uv/fair_share.h)
 //   * queued writes and the kernel's buffers count in the loop's budget, until close()
 //   * after secure() the owner still reads and writes plain text, but the byte counts refer to ciphertext
 #pragma once
@@ -257,6 +258,16 @@ class TcpStream {
     // a large body.
     virtual std::size_t large_read_limit() { return kRead; }
 
+    // Returns whether the stream has time left in this turn (base/uv/fair_share.h). This reads the clock, so
+    // call it only before a step that is not the turn's first.
+    bool has_time_left();
+
+    // Asks for one call of on_resumed() in the next turn. close() cancels the call. The owner keeps the input
+    // that it has not processed, and decides whether reading goes on.
+    void postpone() { loop_.postponed_.push_back(postponed_link_); }
+    bool postponed() const { return postponed_link_.in_list(); }
+    virtual void on_resumed() {}
+
   private:
     friend class Loop;
     struct QueuedWrite;
@@ -276,6 +287,7 @@ class TcpStream {
 
     void socket_connected();
     void poll_input(bool on);
+    bool may_read();
     void notify_end(int error);
     const tls::Session* open_session() const;
     void push_piece(const char* data, std::size_t size);
@@ -319,7 +331,10 @@ class TcpStream {
     std::optional<Backlog> backlog_;
     Charge memory_;
     UnreadCharge unread_;
-    Loop::Reader reader_{*this};
+    Loop::StreamLink reader_{*this};
+    Loop::StreamLink postponed_link_{*this};
+    FairShare::Account share_;
+    std::uint64_t read_turn_ = UINT64_MAX;  // of the latest read
     MemberTimer<&TcpStream::measure_kernel_memory> measure_timer_{*this};
     std::uint64_t measured_at_ = 0;  // a value of bytes_written_
     std::uint32_t kernel_input_ = 0;

@@ -25,15 +25,42 @@ constexpr std::uint64_t kBodyMax = 64 * 1024;
 // Space reserved for a reply's header names and constant headers, in bytes.
 constexpr std::size_t kFixedAdminFieldBytes = 256;
 
+// The responses that a port's clients have not read may take this much memory. However large the page is, a
+// few scrapers must be able to read it at the same time.
+constexpr std::size_t kUnreadBytesMax = 16 << 20;
+constexpr std::size_t kSlowReadersMin = 4;
+
 }  // namespace
 
 // ---- connections ----
 
+class Admin::Port final : public http2::Server {
+  public:
+    Port(Admin& admin, Pages pages)
+        : http2::Server(admin.server_.loop(),
+                        pages != Pages::kAll ? http2::page_limits() : http2::page_limits(kAdminIdleTimeout),
+                        {.connections_max = http2::kPageConnectionsMax, .files = admin.server_.open_files()}),
+          admin_(admin),
+          pages_(pages) {}
+    ~Port() override { kill(); }
+
+    // Closes the connection that has left its response unread for the longest time, if such responses take
+    // too much memory. Returns false if no further page of metrics may be sent now.
+    bool make_room_for_metrics();
+
+  private:
+    http::RequestHandler& new_handler(http::AcceptedConnection& connection,
+                                      http::ServerStream& stream) override;
+
+    Admin& admin_;
+    const Pages pages_;
+};
+
 // Reads one admin request, and sends its reply. The loop frees the object after its stream has closed.
 class Admin::AdminExchange final : public http::RequestHandler, private uv::DeferredDeletable {
   public:
-    AdminExchange(Admin& admin, http::ServerStream& client, Pages pages)
-        : admin_(admin), client_(client), pages_(pages) {}
+    AdminExchange(Admin& admin, Port& port, http::ServerStream& client, Pages pages)
+        : admin_(admin), port_(port), client_(client), pages_(pages) {}
 
   private:
     void on_request() override {
@@ -128,9 +155,17 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
     }
 
     void send(const AdminReply& reply) {
+        const bool is_metrics = !reply.metrics_page.empty();
+        if (is_metrics && client_.request().method != http::Method::kHead && !port_.make_room_for_metrics()) {
+            send(
+                admin_problem(503, "too many clients of this port have not read their responses; try again"));
+            return;
+        }
+
+        const std::string_view body = is_metrics ? reply.metrics_page : reply.body;
         const std::size_t field_bytes = reply.content_type.size() + reply.allow.size() +
                                         reply.content_policy.size() + kFixedAdminFieldBytes;
-        client_.respond(reply.status, reply.body, field_bytes, [&](http::HeadWriter& out) {
+        const auto write_fields = [&](http::HeadWriter& out) {
             out.field("Content-Type", reply.content_type);
             if (!reply.allow.empty()) out.field("Allow", reply.allow);
             out.field("Content-Security-Policy", reply.content_policy.empty()
@@ -140,38 +175,50 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
             out.text(
                 "Server: outrider\r\nCache-Control: no-store\r\n"
                 "X-Content-Type-Options: nosniff\r\n");
-        });
+        };
+        client_.start_response(reply.status, http::reason_phrase(reply.status), http::Framing::kLength,
+                               body.size(), field_bytes, write_fields);
+        client_.write_body({&body, 1}, /*stable=*/is_metrics);
+        client_.finish();
     }
 
     Admin& admin_;
+    Port& port_;
     http::ServerStream& client_;
     const Pages pages_;
     std::string body_;
     CallbackScope replies_;
 };
 
-class Admin::Port final : public http2::Server {
-  public:
-    Port(Admin& admin, Pages pages)
-        : http2::Server(admin.server_.loop(),
-                        pages != Pages::kAll ? http2::page_limits() : http2::page_limits(kAdminIdleTimeout),
-                        {.connections_max = http2::kPageConnectionsMax, .files = admin.server_.open_files()}),
-          admin_(admin),
-          pages_(pages) {}
-    ~Port() override { kill(); }
+http::RequestHandler& Admin::Port::new_handler(http::AcceptedConnection& connection,
+                                               http::ServerStream& stream) {
+    mark_used(connection);
+    return *new AdminExchange(admin_, *this, stream, pages_);
+}
 
-  private:
-    http::RequestHandler& new_handler(http::AcceptedConnection& connection,
-                                      http::ServerStream& stream) override {
-        mark_used(connection);
-        return *new AdminExchange(admin_, stream, pages_);
+bool Admin::Port::make_room_for_metrics() {
+    std::size_t unread_bytes = 0;
+    std::size_t readers = 0;
+    http::AcceptedConnection* oldest = nullptr;
+    for (http::AcceptedConnection& connection : connections_) {
+        if (!connection.transport().blocked()) continue;
+        unread_bytes += connection.transport().queued();
+        ++readers;
+        if (oldest == nullptr) oldest = &connection;
     }
+    if (unread_bytes <= kUnreadBytesMax || readers < kSlowReadersMin) return true;
 
-    Admin& admin_;
-    const Pages pages_;
-};
+    // A closed connection frees its output only at the end of the turn. Closing another one for each scrape
+    // would therefore let one turn queue a page for every connection.
+    if (oldest->transport().closing()) return false;
+    oldest->kill(http::AbortReason::kShutdown);
+    return true;
+}
 
-Admin::Admin(Server& server) : server_(server), overview_(std::make_unique<Overview>(server)) {}
+Admin::Admin(Server& server)
+    : server_(server),
+      overview_(std::make_unique<Overview>(server)),
+      metrics_page_(server.loop(), server.metrics()) {}
 
 Admin::~Admin() = default;
 

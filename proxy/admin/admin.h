@@ -16,7 +16,8 @@
 //   * over TCP, a change with a forwarding header or without `Outrider-Admin: 1`, because the service may be
 //     calling a URL that an attacker chose (server-side request forgery)
 //
-// A port at its connection limit closes the longest-idle connection to admit a new one.
+// A port at its connection limit closes the longest-idle connection to admit a new one. A port whose
+// clients leave too many pages of metrics unread closes the oldest of those connections.
 #pragma once
 
 #include <cstdint>
@@ -26,6 +27,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/http/metrics_page.h"
 #include "base/http2/server.h"
 #include "base/result.h"
 #include "proxy/server/admin_interface.h"
@@ -43,6 +45,9 @@ struct AdminReply {
 
     // This is the Content-Security-Policy. If it is empty, a default applies that forbids scripts.
     std::string content_policy{};
+
+    // If this is set, it is sent instead of `body`. Many scrapes share this text (base/http/metrics_page.h).
+    std::string_view metrics_page{};
 };
 
 struct AdminRequest {
@@ -138,6 +143,7 @@ class Admin final : public AdminInterface {
 
     Server& server_;
     std::unique_ptr<Overview> overview_;
+    http::MetricsPage metrics_page_;
     // Holds the host part of admin.listen, for is_own_name().
     std::string host_;
     std::vector<std::unique_ptr<Port>> ports_;

@@ -41,7 +41,7 @@ AdminReply Admin::metrics(const AdminRequest& request) {
     server_.check_application();
     const Exposition wanted = negotiate(request.accept);
     return {.content_type = std::string(wanted.content_type),
-            .body = server_.metrics().render(wanted.format)};
+            .metrics_page = metrics_page_.text(wanted.format)};
 }
 
 namespace {

@@ -20,6 +20,7 @@
 #include <unordered_set>
 #include <vector>
 
+#include "base/http/metrics_page.h"
 #include "base/http2/server.h"
 #include "base/member_timer.h"
 #include "base/metrics/metrics.h"
@@ -87,6 +88,7 @@ class ApiServer final : private WatchSink {
     const uv::IdentityFiles& certificates() const { return certificates_; }
     const config::ControlSettings& settings() const { return settings_; }
     Registry& metrics() { return metrics_; }
+    http::MetricsPage& metrics_page() { return metrics_page_; }
 
     // Counts a finished call under its HTTP status.
     void count(int status) { responses_.add(status); }
@@ -162,6 +164,7 @@ class ApiServer final : private WatchSink {
     uv::Loop& loop_;
     Node& node_;
     Registry& metrics_;
+    http::MetricsPage metrics_page_{loop_, metrics_};
     StatusCounters& responses_;
     Counter& anonymous_;
     const config::ControlSettings& settings_;
