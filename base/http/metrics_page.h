@@ -17,14 +17,13 @@ namespace outrider::http {
 
 class MetricsPage final : private uv::TurnEnd {
   public:
-    // Both arguments must outlive this object.
-    MetricsPage(uv::Loop& loop, const Registry& metrics) : loop_(loop), metrics_(metrics) {}
+    explicit MetricsPage(uv::Loop& loop) : loop_(loop) {}
 
-    // Returns the page, which is valid until the current event ends.
-    std::string_view text(ExpositionFormat format) {
+    // Returns the page, which is valid until the current event ends. All calls must pass the same registry.
+    std::string_view text(const Registry& metrics, ExpositionFormat format) {
         Page& page = pages_.at(static_cast<std::size_t>(format));
         if (page.text.empty() || page.poll_id != loop_.poll_id()) {
-            page = {.text = metrics_.render(format), .poll_id = loop_.poll_id()};
+            page = {.text = metrics.render(format), .poll_id = loop_.poll_id()};
             loop_.add_turn_end(*this);
         }
         return page.text;
@@ -44,7 +43,6 @@ class MetricsPage final : private uv::TurnEnd {
     }
 
     uv::Loop& loop_;
-    const Registry& metrics_;
     std::array<Page, 2> pages_;  // one for each format
 };
 

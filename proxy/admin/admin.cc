@@ -216,9 +216,7 @@ bool Admin::Port::make_room_for_metrics() {
 }
 
 Admin::Admin(Server& server)
-    : server_(server),
-      overview_(std::make_unique<Overview>(server)),
-      metrics_page_(server.loop(), server.metrics()) {}
+    : server_(server), overview_(std::make_unique<Overview>(server)), metrics_page_(server.loop()) {}
 
 Admin::~Admin() = default;
 

@@ -41,7 +41,7 @@ AdminReply Admin::metrics(const AdminRequest& request) {
     server_.check_application();
     const Exposition wanted = negotiate(request.accept);
     return {.content_type = std::string(wanted.content_type),
-            .metrics_page = metrics_page_.text(wanted.format)};
+            .metrics_page = metrics_page_.text(server_.metrics(), wanted.format)};
 }
 
 namespace {

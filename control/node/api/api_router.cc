@@ -46,7 +46,8 @@ api::HttpResponse version_page(ApiServer& server, const http::RequestHead&) {
 
 api::HttpResponse metrics_page(ApiServer& server, const http::RequestHead& head) {
     const Exposition format = negotiate(head.value_of(http::FieldId::kAccept));
-    return {200, format.content_type, std::string(server.metrics_page().text(format.format))};
+    const std::string_view text = server.metrics_page().text(server.metrics(), format.format);
+    return {200, format.content_type, std::string(text)};
 }
 
 // Returns null if the request is not for a page.

@@ -164,7 +164,7 @@ class ApiServer final : private WatchSink {
     uv::Loop& loop_;
     Node& node_;
     Registry& metrics_;
-    http::MetricsPage metrics_page_{loop_, metrics_};
+    http::MetricsPage metrics_page_{loop_};
     StatusCounters& responses_;
     Counter& anonymous_;
     const config::ControlSettings& settings_;

@@ -1,7 +1,5 @@
 """A worker that finds much input at once stays within its memory, and ends the right connections."""
 import contextlib
-import os
-import signal
 import socket
 
 import pytest
@@ -15,6 +13,7 @@ from harness.protocols.frames import FrameClient
 from harness.sidecar import Sidecar, app, cluster, is_closed, request_bytes, route
 from harness.traffic.resilience import echo
 from harness.traffic.resources import memory_limit, raise_open_files
+from harness.traffic.turns import in_one_turn
 
 PAGE = b"HTTP/1.1 200 OK\r\nContent-Length: 60000\r\n\r\n" + bytes(60_000)
 
@@ -45,17 +44,6 @@ def start(stack, pages):
             + cluster("app", stack.enter_context(app(script=echo)).port) + '[store.keys]\nkind = "memory"\n')
     return lambda **options: stack.enter_context(
         Sidecar(body, drain={"timeout": "100ms"}, inbound={"header_timeout": "10m"}, **options))
-
-
-@contextlib.contextmanager
-def in_one_turn(sidecar):
-    """The worker finds all input of the block at once, in the order in which it was sent."""
-    sidecar.signal(signal.SIGSTOP)
-    os.waitid(os.P_PID, sidecar.child.pid, os.WSTOPPED | os.WNOWAIT)
-    try:
-        yield
-    finally:
-        sidecar.signal(signal.SIGCONT)
 
 
 def connect(stack, sidecar, count):

@@ -39,6 +39,30 @@ TEST(FrameMonitor, AllowsAThousandThen33ASecondAndTenForEachUsefulFrame) {
     EXPECT_EQ(frames_allowed(watch, kStart), 100'000);
 }
 
+TEST(FrameMonitor, AStepEndsBeforeTheNinthHeadersFrameWhereverTheReadsAreCut) {
+    // The payload of this DATA frame looks like the header of a HEADERS frame.
+    const std::string request(
+        "\0\0\1\1\4\0\0\0\2x"
+        "\0\0\x09\0\0\0\0\0\2"
+        "\0\0\0\1\0\0\0\0\0"sv);
+    std::string frames;
+    for (int i = 0; i < 10; ++i)
+        frames += request;
+    EXPECT_EQ(behind_preface().step_size(frames), 8 * request.size());
+
+    for (std::size_t cut = 1; cut < request.size(); ++cut) {
+        FrameMonitor monitor = behind_preface();
+        monitor.read(frames.substr(0, cut), kStart);
+        std::size_t end = cut + monitor.step_size(frames.substr(cut));
+        if (end < request.size()) {  // the step only completed a frame's header
+            ASSERT_GT(end, cut);
+            monitor.read(frames.substr(cut, end - cut), kStart);
+            end += monitor.step_size(frames.substr(end));
+        }
+        EXPECT_EQ(end, 9 * request.size()) << "cut at " << cut;
+    }
+}
+
 TEST(FrameMonitor, HeaderBlockLastsUntilItsLastByte) {
     FrameMonitor watch = behind_preface();
     watch.read("\0\0\1\1\0\0\0\0\1x"sv, kStart);

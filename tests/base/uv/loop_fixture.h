@@ -32,6 +32,13 @@ inline int listen_on_loopback() {
     return *fd;
 }
 
+// Keeps the loop's thread from doing anything else for at least this long, as an expensive request would.
+inline void stay_busy_for(Duration time) {
+    const Instant end = uv::read_clock() + time;
+    while (uv::read_clock() < end) {
+    }
+}
+
 // LoopRun::until() gives up after this time, so that a failing test does not hang.
 inline constexpr std::uint64_t kTimeoutMs = 20'000;
 

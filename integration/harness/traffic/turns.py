@@ -1,0 +1,15 @@
+"""Controls what a process finds in one iteration of its event loops."""
+import contextlib
+import os
+import signal
+
+
+@contextlib.contextmanager
+def in_one_turn(process):
+    """The process finds all input of the block at once, in the order in which it was sent."""
+    process.signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, process.child.pid, os.WSTOPPED | os.WNOWAIT)
+    try:
+        yield
+    finally:
+        process.signal(signal.SIGCONT)
