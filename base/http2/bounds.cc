@@ -42,12 +42,19 @@ std::size_t FrameMonitor::step_size(std::string_view bytes) const {
     // The length in a frame's header is unknown while a part of that header is missing.
     if (frame_header_size_ != 0) return std::min(bytes.size(), frame_header_.size() - frame_header_size_);
 
-    unsigned headers_frames = 0;
+    unsigned streams = 0;
+    std::uint32_t previous_id = 0;
     std::size_t offset = bytes_to_skip_;
     while (offset + frame_header_.size() <= bytes.size()) {
         const auto* const header = reinterpret_cast<const std::uint8_t*>(bytes.data() + offset);
-        if (header[3] == NGHTTP2_HEADERS) ++headers_frames;
-        if (headers_frames > kHeadersPerStep) return offset;
+
+        // A request and its trailers stay in one step, so that invalid trailers keep the request from
+        // starting.
+        if (header[3] == NGHTTP2_HEADERS) {
+            const std::uint32_t id = big_endian(header + 5);
+            if (std::exchange(previous_id, id) != id) ++streams;
+            if (streams > kRequestsPerStep) return offset;
+        }
         offset += frame_header_.size() + (big_endian(header) >> 8);
     }
     return bytes.size();

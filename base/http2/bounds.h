@@ -31,9 +31,9 @@ class FrameMonitor {
     std::optional<ErrorCode> read(std::string_view bytes, Instant now);
 
     // Returns how many of the connection's next `bytes` to read() as one step (base/uv/fair_share.h). A step
-    // ends right before the HEADERS frame that would exceed kHeadersPerStep. It is empty only if `bytes` is.
+    // ends right before the request that would exceed kRequestsPerStep. It is empty only if `bytes` is.
     std::size_t step_size(std::string_view bytes) const;
-    static constexpr unsigned kHeadersPerStep = 8;
+    static constexpr unsigned kRequestsPerStep = 8;
 
     // Returns the streams that the client has opened out of order since the last call. nghttp2 ignores them,
     // so the caller must refuse them.

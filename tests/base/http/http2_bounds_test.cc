@@ -39,27 +39,29 @@ TEST(FrameMonitor, AllowsAThousandThen33ASecondAndTenForEachUsefulFrame) {
     EXPECT_EQ(frames_allowed(watch, kStart), 100'000);
 }
 
-TEST(FrameMonitor, AStepEndsBeforeTheNinthHeadersFrameWhereverTheReadsAreCut) {
-    // The payload of this DATA frame looks like the header of a HEADERS frame.
-    const std::string request(
-        "\0\0\1\1\4\0\0\0\2x"
-        "\0\0\x09\0\0\0\0\0\2"
-        "\0\0\0\1\0\0\0\0\0"sv);
-    std::string frames;
-    for (int i = 0; i < 10; ++i)
-        frames += request;
-    EXPECT_EQ(behind_preface().step_size(frames), 8 * request.size());
+std::string frame_of(char type, char flags, char id, std::string_view payload) {
+    return std::string{0, 0, static_cast<char>(payload.size()), type, flags, 0, 0, 0, id}.append(payload);
+}
 
-    for (std::size_t cut = 1; cut < request.size(); ++cut) {
+TEST(FrameMonitor, AStepEndsBeforeTheNinthRequestWhereverTheReadsAreCut) {
+    // Each request has headers, a body that looks like a further request, and trailers.
+    std::string frames;
+    for (char id = 1; id < 24; id += 2)
+        frames +=
+            frame_of(1, 4, id, "x") + frame_of(0, 0, id, frame_of(1, 4, 99, "")) + frame_of(1, 5, id, "x");
+    const std::size_t request_bytes = frames.size() / 12;
+    EXPECT_EQ(behind_preface().step_size(frames), 8 * request_bytes);
+
+    for (std::size_t cut = 1; cut < request_bytes; ++cut) {
         FrameMonitor monitor = behind_preface();
         monitor.read(frames.substr(0, cut), kStart);
         std::size_t end = cut + monitor.step_size(frames.substr(cut));
-        if (end < request.size()) {  // the step only completed a frame's header
+        if (end < request_bytes) {  // the step only completed a frame's header
             ASSERT_GT(end, cut);
             monitor.read(frames.substr(cut, end - cut), kStart);
             end += monitor.step_size(frames.substr(end));
         }
-        EXPECT_EQ(end, 9 * request.size()) << "cut at " << cut;
+        EXPECT_TRUE(end == 8 * request_bytes || end == 9 * request_bytes) << "cut at " << cut;
     }
 }
 

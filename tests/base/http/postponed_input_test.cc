@@ -79,7 +79,7 @@ TEST_F(PostponedRequests, NeverStartAfterAnEviction) {
 
 // ---- HTTP/2 -----------------------------------------------------------------------------------------------
 
-constexpr int kStepStreams = http2::FrameMonitor::kHeadersPerStep;
+constexpr int kStepStreams = http2::FrameMonitor::kRequestsPerStep;
 
 // Answers each request with 204. One step of requests takes a whole share.
 class SlowServer final : public http2::Server, private RequestHandler {
