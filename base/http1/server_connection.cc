@@ -424,7 +424,9 @@ void ServerConnection::response_done(Http1ServerStream& stream) {
 void ServerConnection::make_progress() {
     advance_queue();
     if (closing()) return;
-    process_pending();
+
+    // Trying postponed input again after each response would only copy it.
+    if (!postponed()) process_pending();
     if (fin_received_ && input_ != Input::kTunnel && !closing()) input_ended();
     if (closing()) return;
     if (state_ != State::kLingering) update_reading();

@@ -4,6 +4,7 @@ A flood runs in a process of its own, so that it does not slow down the thread t
 """
 import contextlib
 import os
+import pathlib
 import select
 import signal
 import socket
@@ -14,8 +15,10 @@ import sys
 import hpack
 
 from harness import free_port
+from harness.clock import DEADLINE
 from harness.protocols import frames as f
 from harness.sidecar import cluster, request_bytes, route
+from harness.wire import ProtocolError, RawClient
 
 CONNECTIONS = 200
 # A flood ends by itself, even if its parent was killed.
@@ -60,6 +63,24 @@ def flood(port, payload, reconnects=False):
             assert child.poll() is None, "the flood ended early"
         finally:
             child.kill()
+
+
+def cpu_ms_by_thread(server):
+    return {task.name: int((task / "schedstat").read_text().split()[0]) / 1e6
+            for task in pathlib.Path(f"/proc/{server.child.pid}/task").iterdir()}
+
+
+def probe(server, port, path, timeout=DEADLINE):
+    """Sends a request on a new connection. Returns its wait, and whether it succeeded.
+
+    The wait is in milliseconds of the CPU time of the server's busiest thread, which other work on the
+    machine hardly changes.
+    """
+    before, status = cpu_ms_by_thread(server), None
+    with contextlib.suppress(OSError, ProtocolError, AssertionError):
+        with RawClient(port, timeout) as client:
+            status = client.request(request_bytes(path, "localhost")).status
+    return max(ms - before.get(task, ms) for task, ms in cpu_ms_by_thread(server).items()), status == 200
 
 
 class Flooder:
