@@ -48,6 +48,7 @@ void ServerConnection::start(http::ServerConnection& from, std::string_view earl
 
 void ServerConnection::on_read(std::string_view data) {
     require(!postponed_input_, "no input overtakes postponed input");
+    earlier_decoded_bytes_ = 0;
     const std::string_view rest = parse_steps(data);
     if (rest.empty()) return;
 
@@ -78,7 +79,9 @@ std::string_view ServerConnection::parse_steps(std::string_view input) {
         const std::size_t size = frames_.step_size(input);
         parse_step(input.substr(0, size));
         input.remove_prefix(size);
-        if (input.empty() || !has_time_left()) break;
+        if (input.empty()) break;
+        earlier_decoded_bytes_ += decoded_bytes();
+        if (!has_time_left()) break;
     }
     return ended() ? std::string_view() : input;
 }
@@ -135,7 +138,8 @@ bool ServerConnection::admits_parallel_stream(std::size_t more_bytes) {
 
     // One read of a flood can use all the memory below kNearlyFull before anything is evicted. So half of the
     // remaining memory is reserved for connections with few requests.
-    const bool is_light = active_requests() * http::kStreamBytes + decoded_bytes() <= kLightConnectionBytes;
+    const std::size_t head_bytes = earlier_decoded_bytes_ + decoded_bytes();
+    const bool is_light = active_requests() * http::kStreamBytes + head_bytes <= kLightConnectionBytes;
     const auto unreserved = static_cast<std::size_t>(budget.bytes_max() / 16);
     return is_light && !budget.above(Budget::Level::kFull, more_bytes + unreserved) &&
            !budget.sockets_scarce();

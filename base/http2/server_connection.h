@@ -147,6 +147,9 @@ class ServerConnection final : public Session, public http::AcceptedConnection {
     };
     std::unique_ptr<PostponedInput> postponed_input_;
 
+    // The earlier steps of the current read have decoded this many bytes of fields.
+    std::size_t earlier_decoded_bytes_ = 0;
+
     FrameMonitor frames_;
     EarlyResets resets_;
     RateMonitor socket_rate_;
