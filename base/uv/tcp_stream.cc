@@ -256,7 +256,8 @@ void TcpStream::poll_input(bool on) {
             if (!stream->may_read()) buffer->len = 0;
         },
         [](uv_stream_t* handle, ssize_t size, const uv_buf_t* buffer) {
-            if (buffer->len == 0) return;
+            // A hang-up also comes with an empty buffer, and must reach the owner.
+            if (size == UV_ENOBUFS && buffer->len == 0) return;
 
             // After a read that fills the buffer, libuv reads the same socket again.
             const bool is_drained = size < static_cast<ssize_t>(buffer->len);

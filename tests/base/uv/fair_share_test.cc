@@ -76,14 +76,15 @@ struct SlowStream final : TcpStream {
         http::test::stay_busy_for(FairShare::kPerTurn);
     }
     void on_eof() override { close(); }
-    void on_error(int error) override {
-        ADD_FAILURE() << error_text(error);
+    void on_error(int uv_error) override {
+        error = uv_error;
         close();
     }
     void on_closed() override { closed = true; }
 
     std::map<std::uint64_t, int> reads_by_turn;
     std::size_t received = 0;
+    int error = 0;
     bool closed = false;
 };
 
@@ -100,8 +101,23 @@ TEST(FairReads, AFullSocketIsReadWithinItsShareAndToItsEnd) {
     EXPECT_TRUE(run.until([&] { return stream.closed; }));
 
     EXPECT_EQ(stream.received, kBytes);
+    EXPECT_EQ(stream.error, 0);
     for (const auto& [turn, reads] : stream.reads_by_turn)
         EXPECT_LE(reads, 2) << "too many reads in turn " << turn;
+}
+
+// libuv reports both this hang-up and a skipped read with an empty buffer.
+TEST(FairReads, AResetBehindInputIsNotMistakenForASkippedRead) {
+    http::test::LoopRun run;
+    const http::test::TcpPair sockets = http::test::tcp_pair();
+    SlowStream stream(run.loop());
+    ASSERT_TRUE(stream.adopt(sockets.ours));
+    http::test::Peer peer(run.loop(), sockets.theirs);
+    peer.send("x");
+    peer.reset();
+    run.in_event([&] { stream.start_reading(); });
+    EXPECT_TRUE(run.until([&] { return stream.closed; }));
+    EXPECT_EQ(stream.error, UV_ECONNRESET);
 }
 
 }  // namespace
