@@ -45,8 +45,8 @@ class Admin::Port final : public http2::Server {
     ~Port() override { kill(); }
 
     // Closes the connection that has left its response unread for the longest time, if such responses take
-    // too much memory. Returns false if no further page of metrics may be sent now.
-    bool make_room_for_metrics();
+    // too much memory. Returns false if `client` may not get a page of metrics now. It never closes `client`.
+    bool make_room_for_metrics(const uv::TcpStream& client);
 
   private:
     http::RequestHandler& new_handler(http::AcceptedConnection& connection,
@@ -156,7 +156,8 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
 
     void send(const AdminReply& reply) {
         const bool is_metrics = !reply.metrics_page.empty();
-        if (is_metrics && client_.request().method != http::Method::kHead && !port_.make_room_for_metrics()) {
+        const bool sends_page = is_metrics && client_.request().method != http::Method::kHead;
+        if (sends_page && !port_.make_room_for_metrics(client_.transport())) {
             send(
                 admin_problem(503, "too many clients of this port have not read their responses; try again"));
             return;
@@ -179,6 +180,10 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
         client_.start_response(reply.status, http::reason_phrase(reply.status), http::Framing::kLength,
                                body.size(), field_bytes, write_fields);
         client_.write_body({&body, 1}, /*stable=*/is_metrics);
+
+        // Only a write shows that the client does not read. Without it, one connection's pipelined scrapes
+        // would all get their pages.
+        if (sends_page) admin_.server_.loop().flush();
         client_.finish();
     }
 
@@ -196,7 +201,7 @@ http::RequestHandler& Admin::Port::new_handler(http::AcceptedConnection& connect
     return *new AdminExchange(admin_, *this, stream, pages_);
 }
 
-bool Admin::Port::make_room_for_metrics() {
+bool Admin::Port::make_room_for_metrics(const uv::TcpStream& client) {
     std::size_t unread_bytes = 0;
     std::size_t readers = 0;
     http::AcceptedConnection* oldest = nullptr;
@@ -207,6 +212,9 @@ bool Admin::Port::make_room_for_metrics() {
         if (oldest == nullptr) oldest = &connection;
     }
     if (unread_bytes <= kUnreadBytesMax || readers < kSlowReadersMin) return true;
+
+    // Closing the client's own connection would end the stream on which the caller is about to respond.
+    if (&oldest->transport() == &client) return false;
 
     // A closed connection frees its output only at the end of the turn. Closing another one for each scrape
     // would therefore let one turn queue a page for every connection.

@@ -13,7 +13,7 @@ from harness.protocols.frames import FrameClient
 from harness.protocols.pki import TlsClient, TlsSidecar, client_context
 from harness.sidecar import Sidecar, ask, request_bytes, route, wait_until
 from harness.traffic.floods import idempotent_routes
-from harness.traffic.resources import MIB
+from harness.traffic.resources import MIB, peak_memory
 from harness.traffic.turns import in_one_turn
 from harness.wire import RawClient
 
@@ -92,9 +92,9 @@ def with_large_metrics(stack, routes):
     return sidecar, len(sidecar.admin("/metrics").body)
 
 
-def unread_scrape(stack, sidecar):
+def unread_scrape(stack, sidecar, requests=request_bytes("/metrics")):
     client = stack.enter_context(RawClient(sidecar.status_port, receive_buffer=4096))
-    client.send(request_bytes("/metrics"))
+    client.send(requests)
     assert select.select([client.sock], [], [], DEADLINE)[0]
     return client
 
@@ -143,6 +143,32 @@ def test_four_scrapers_may_pause_however_large_the_page_is(stack):
     with clock.stopped():
         scrapers = [unread_scrape(stack, sidecar) for _ in range(4)]
         assert not any(map(was_reset, scrapers)), "a scraper was closed"
+
+
+@pytest.mark.unsanitized
+def test_pipelined_scrapes_that_are_not_read_queue_one_page(stack):
+    sidecar, page_bytes = with_large_metrics(stack, routes=300)
+    before = peak_memory(sidecar)
+    with clock.stopped():
+        unread_scrape(stack, sidecar, request_bytes("/metrics") * 32)
+        assert sidecar.admin("/live").status == 200
+    assert peak_memory(sidecar) - before < 8 * page_bytes, "pipelined pages pile up"
+
+
+@pytest.mark.slow
+def test_a_scrape_from_the_oldest_slow_reader_gets_503_and_keeps_its_connection(stack):
+    """Small responses fill the socket after the headers of the scrape are parsed. Its body comes later."""
+    sidecar, _ = with_large_metrics(stack, routes=2500)
+    probes = 250
+    scrape_bytes = request_bytes("/metrics", body=b"x")
+    with clock.stopped():
+        oldest = unread_scrape(stack, sidecar, request_bytes("/live") * probes + scrape_bytes[:-1])
+        for _ in range(3):
+            unread_scrape(stack, sidecar)
+        oldest.send(scrape_bytes[-1:])
+        clock.settle()
+        assert not was_reset(oldest), "the scrape closed its own connection"
+        assert [oldest.response().status for _ in range(probes + 1)] == [200] * probes + [503]
 
 
 def test_a_scrape_counts_every_request_that_was_answered_before_it(stack):

@@ -118,6 +118,10 @@ TEST(FairReads, AResetBehindInputIsNotMistakenForASkippedRead) {
     run.in_event([&] { stream.start_reading(); });
     EXPECT_TRUE(run.until([&] { return stream.closed; }));
     EXPECT_EQ(stream.error, UV_ECONNRESET);
+
+    // After a failure the stream is still open, and would abort the whole program.
+    run.in_event([&] { stream.close(); });
+    run.settle();
 }
 
 }  // namespace
