@@ -3,6 +3,20 @@
 #include <algorithm>
 
 namespace outrider::http {
+namespace {
+
+constexpr std::size_t kSparedBufferMax = 4096;
+
+// A load balancer is about to reuse a connection that has been idle for less than this, and a request fails
+// if it crosses the close. Sparing older connections too would cut downloads for clients that have left.
+constexpr Duration kSparedIdleMax = std::chrono::seconds(5);
+
+bool may_be_spared(const EvictionCandidate& candidate) {
+    if (candidate.is_idle && candidate.waited >= kSparedIdleMax) return false;
+    return candidate.buffered_bytes <= kSparedBufferMax;
+}
+
+}  // namespace
 
 std::size_t bytes_to_spare(const std::vector<EvictionCandidate>& candidates, std::size_t used_bytes,
                            std::size_t share_bytes) {
@@ -16,12 +30,11 @@ std::size_t bytes_to_spare(const std::vector<EvictionCandidate>& candidates, std
 }
 
 void rank_for_eviction(std::vector<EvictionCandidate>& candidates, std::size_t spared_bytes) {
-    constexpr std::size_t kSparedBufferMax = 4096;
     std::ranges::sort(candidates, {}, &EvictionCandidate::cost);
 
     std::vector<EvictionCandidate> ranked;
     for (const EvictionCandidate& candidate : candidates) {
-        if (candidate.buffered_bytes <= kSparedBufferMax && candidate.bytes() <= spared_bytes) {
+        if (may_be_spared(candidate) && candidate.bytes() <= spared_bytes) {
             spared_bytes -= candidate.bytes();
         } else {
             ranked.push_back(candidate);

@@ -30,6 +30,9 @@ struct EvictionCandidate {
     // True if some of `buffered_bytes` wait in the kernel for a busy worker.
     bool has_unread_input = false;
 
+    // True for a connection between requests: no part of a request has been read, and no output waits.
+    bool is_idle = false;
+
     Duration waited{};
 
     std::size_t bytes() const { return fixed_bytes + buffered_bytes; }
@@ -49,7 +52,8 @@ std::size_t bytes_to_spare(const std::vector<EvictionCandidate>& candidates, std
                            std::size_t share_bytes);
 
 // Sorts the candidates, costliest first. Those that buffer next to nothing are removed, cheapest first, up to
-// a total of `spared_bytes`. So idle connections, silent streams and small requests are not ended for others.
+// a total of `spared_bytes`. So silent streams, small requests and recently used connections are not ended
+// for others. A connection that has been idle for 5 s or longer is never removed.
 void rank_for_eviction(std::vector<EvictionCandidate>& candidates, std::size_t spared_bytes);
 
 }  // namespace outrider::http

@@ -32,6 +32,7 @@ void ServerConnection::add_eviction_candidates(std::vector<EvictionCandidate>& c
                           .fixed_bytes = fixed_charge_.bytes() + stream_count_ * kStreamBytes,
                           .buffered_bytes = buffered,
                           .has_unread_input = unread_memory() != 0,
+                          .is_idle = idle_since() && input_ != Input::kHead && !output_waits,
                           .waited = *waited});
 }
 

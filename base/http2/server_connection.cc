@@ -188,6 +188,7 @@ void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandida
                           .fixed_bytes = fixed_charge_.bytes(),
                           .buffered_bytes = buffered + unread_memory(),
                           .has_unread_input = unread_memory() != 0,
+                          .is_idle = idle_since() && !frames_.head_began() && !output_waits,
                           .waited = is_idle ? std::max(stuck, now - idle_since_) : stuck});
 }
 

@@ -156,7 +156,11 @@ void TcpStream::Secure::collect_hello(std::string_view data) {
         return std::size_t{static_cast<std::uint8_t>(waiting_input_[at])};
     };
     const std::size_t record_length = byte(3) << 8 | byte(4);
-    if (waiting_input_.size() < std::min(kRecordHead + record_length, kHandshakeRead)) return;
+
+    // With Mode::kSecret, the first step must see the whole ClientHello, however large it is.
+    const std::size_t collected_max =
+        options_.mode == tls::Mode::kSecret ? kRecordHead + tls::Session::kRecordMax : kHandshakeRead;
+    if (waiting_input_.size() < std::min(kRecordHead + record_length, collected_max)) return;
     request_handshake_step(std::exchange(waiting_input_, {}));
 }
 
@@ -182,13 +186,23 @@ void TcpStream::Secure::resume() {
 
 void TcpStream::Secure::continue_handshake(std::string_view data) {
     const Instant began = read_clock();
+    const bool needs_whole_hello =
+        !session_ && end_ == tls::End::kServer && options_.mode == tls::Mode::kSecret;
     if (!session_)
         session_ = std::make_unique<tls::Session>(std::move(options_), end_, stream_->loop_.wall());
     const std::string_view rest = session_->continue_handshake(data, loop_state_.ciphertext);
+    const bool responded = !loop_state_.ciphertext.empty();
     send_ciphertext();
     loop_state_.admission.spent(read_clock() - began);
     if (session_->failure()) {
         fail(session_->failure());
+        return;
+    }
+
+    // A server without certificates rejects a whole ClientHello at once unless it was made with the secret.
+    // Waiting for the rest of a partial one would let any client hold a slot, and lock out the sidecars.
+    if (needs_whole_hello && !responded) {
+        fail({tls::FailureKind::kProtocol, "the client's first record is not a whole ClientHello"});
         return;
     }
     if (session_->established()) finish_handshake(rest);

@@ -18,7 +18,8 @@ namespace outrider::uv {
 class TcpStream::Secure final : private Timer {
   public:
     // Limits each read during the handshake. A handshake may have to wait for admission to its next step
-    // (base/tls/admission.h), and then buffers at most two reads.
+    // (base/tls/admission.h), and then buffers at most two reads. A server with Mode::kSecret buffers up to
+    // one record and one read.
     static constexpr std::size_t kHandshakeRead = 4096;
 
     Secure(TcpStream& stream, const tls::Options& options, tls::End end);
@@ -103,7 +104,7 @@ class TcpStream::Secure final : private Timer {
     tls::Admission<Secure>::Ticket ticket_;
     tls::Failure failure_;
 
-    // The peer's address is saved for the log, because the kernel no longer reports it after a reset.
+    // Holds the peer's address for the log.
     std::string peer_;
 
     // Holds handshake bytes while the first record is incomplete, or while the handshake awaits admission.

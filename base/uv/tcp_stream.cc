@@ -32,7 +32,10 @@ constexpr Duration kMeasureRarely = std::chrono::seconds(1);
 // The kernel grows a receive buffer to megabytes, which fill whenever the stream pauses. Only a distant peer
 // needs so much. The kernel doubles each value of SO_RCVBUF, and its default is 128 KiB.
 constexpr Duration kNearRoundTrip = std::chrono::milliseconds(2);
-constexpr int kNearClientBuffer = 128 * 1024;
+
+// Every client can fill this buffer before the budget counts the input, so twice this size let a flood exceed
+// the memory limit. The price is that one upload carries less per round trip.
+constexpr int kNearClientBuffer = 64 * 1024;
 
 // A large response costs up to twice the CPU with this buffer.
 constexpr int kSmallBuffer = 16 * 1024;
@@ -655,7 +658,12 @@ int TcpStream::fd() const {
 SocketAddress TcpStream::peer() const {
     SocketAddress out;
     int size = sizeof out.storage;
-    uv_tcp_getpeername(&tcp_, reinterpret_cast<sockaddr*>(&out.storage), &size);
+    if (uv_tcp_getpeername(&tcp_, reinterpret_cast<sockaddr*>(&out.storage), &size) == 0) return out;
+
+    // getpeername() fails once the peer has reset the connection, although its input can still be read.
+    // SO_PEERNAME still works then, but it rejects a buffer that is larger than the address.
+    socklen_t exact_size = local().size();
+    ::getsockopt(fd(), SOL_SOCKET, SO_PEERNAME, &out.storage, &exact_size);
     return out;
 }
 

@@ -1,6 +1,7 @@
 """Sidecars and `outrider ctl` encrypt control-plane traffic with a key that they derive from the secret."""
 import contextlib
 import hmac
+import itertools
 import os
 import socket
 import subprocess
@@ -19,6 +20,7 @@ from harness.sidecar import Sidecar, route, run, wait_until
 
 NEW, UNKNOWN = "the next secret, of at least 32 characters", "a secret that no control-plane node knows"
 PLAIN_REQUESTS = 'outrider_plaintext_requests_total{listener="api"}'
+PROTOCOL_FAILURES = 'outrider_tls_handshakes_total{listener="api",outcome="protocol"}'
 TOKEN = token_field(QUORUM_SECRET)["Authorization"]
 
 
@@ -78,6 +80,22 @@ class Eavesdropper(FarLink):
 
     def saw(self, text):
         return any(text.encode() in stream for stream in self.streams)
+
+
+class SegmentingRelay(FarLink):
+    """Relays connections, and delivers a ClientHello in many TCP segments, even within its header."""
+
+    def __init__(self, to):
+        super().__init__(to, round_trip=0, rate=0)
+
+    def _carry(self, source, sink):
+        sizes = itertools.chain([1, 3, 1, 4, 100], itertools.repeat(1400))
+        with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while piece := source.recv(next(sizes)):
+                sink.sendall(piece)
+                clock.sleep(0.005)
+            sink.shutdown(socket.SHUT_WR)
 
 
 def derived(secret, label):
@@ -246,6 +264,43 @@ def test_a_node_without_certificates_explains_why_it_rejects_other_tls_clients(n
     with socket.create_connection(("127.0.0.1", node.port), DEADLINE) as connection, pytest.raises(OSError):
         client_context(WEB).wrap_socket(connection)
     node.wait_for_log('the client expects a certificate, but this node has tls = "off"')
+
+
+@pytest.mark.parametrize("fragment", [b"", b"\x01\x00\x02\x00", b"\x01\x00\x80\x00".ljust(16384, b"\x00")],
+                         ids=["empty", "header", "largest"])
+def test_partial_client_hellos_hold_no_handshake_slot(fragment):
+    """A node has 256 slots. A handshake that loses its slot or times out is counted with another outcome."""
+    record = b"\x16\x03\x01" + len(fragment).to_bytes(2, "big") + fragment
+    with one_node(secret=QUORUM_SECRET) as one, contextlib.ExitStack() as stack:
+        for _ in range(300):
+            stack.enter_context(socket.create_connection(("127.0.0.1", one.port), DEADLINE)).sendall(record)
+        wait_until(lambda: one.metric(PROTOCOL_FAILURES) == 300, what="the end of the partial handshakes")
+        assert "200 OK" in openssl_request(one.port, derived(QUORUM_SECRET, b"key"))
+        one.wait_for_log("the client's first record is not a whole ClientHello")
+
+
+def padding_options(size):
+    """Returns options of `openssl s_client` that enlarge its ClientHello by about `size` bytes."""
+    return "-alpn", ",".join(["x" * 99] * (size // 100) + ["http/1.1"])
+
+
+@pytest.mark.parametrize("padding", [0, 5_000, 14_000])
+def test_a_client_hello_may_arrive_in_several_segments(node, padding):
+    with SegmentingRelay(node.port) as relay:
+        said = openssl_request(relay.port, derived(QUORUM_SECRET, b"key"), *padding_options(padding))
+    assert "200 OK" in said, "a whole ClientHello was rejected"
+
+
+def test_ctl_connects_over_a_link_with_small_segments(node):
+    with SegmentingRelay(node.port) as relay:
+        done = ctl([relay.port], "--timeout", "30s", "kv", "put", "a", "b")
+    assert done.returncode == 0 and "TLS" not in done.stderr, done
+
+
+def test_a_node_with_certificates_accepts_a_client_hello_in_several_records():
+    with one_node(TlsNode, tls="optional", secret=QUORUM_SECRET) as one, SegmentingRelay(one.port) as relay:
+        assert "200 OK" in openssl_request(relay.port, derived(QUORUM_SECRET, b"key"),
+                                           "-max_send_frag", "512", *padding_options(5_000))
 
 
 @pytest.mark.slow

@@ -20,7 +20,8 @@ std::int64_t held_bytes(const Budget& budget) {
 
 }  // namespace
 
-Evictor::Evictor(uv::Loop& loop, std::function<Candidates()> list) : loop_(loop), list_(std::move(list)) {
+Evictor::Evictor(uv::Loop& loop, IdleEvictions& idle_evictions, std::function<Candidates()> list)
+    : loop_(loop), idle_evictions_(idle_evictions), list_(std::move(list)) {
     loop_.set_evictor([this] { make_room(); });
 }
 
@@ -110,7 +111,10 @@ void Evictor::evict(const http::EvictionCandidate& candidate) {
     const uv::Loop::Event event(loop_);
     const std::string client = candidate.connection->transport().peer().ip();
     const std::optional<std::string> route = candidate.connection->evict(candidate.stream);
-    if (!route) return;
+    if (!route) {
+        if (candidate.is_idle) idle_evictions_.record(IdleEvictions::Reason::kMemory, loop_.now());
+        return;
+    }
 
     ++evicted_;
     recent_.record({.client = client, .route = *route}, loop_.now());

@@ -14,6 +14,7 @@
 
 #include "base/http/eviction.h"
 #include "base/uv/loop.h"
+#include "proxy/server/idle_evictions.h"
 #include "proxy/telemetry/eviction_counts.h"
 
 namespace outrider::proxy {
@@ -24,8 +25,8 @@ class Evictor final : private Timer {
     using Candidates = std::vector<http::EvictionCandidate>;
 
     // `list` returns the candidates of all client connections of `loop`, which must not run after this
-    // object's end.
-    Evictor(uv::Loop& loop, std::function<Candidates()> list);
+    // object's end. `idle_evictions` must outlive this object.
+    Evictor(uv::Loop& loop, IdleEvictions& idle_evictions, std::function<Candidates()> list);
 
     // Call this for each other worker's evictor, before any of the loops runs.
     void add_peer(Evictor& peer) { peers_.push_back(&peer); }
@@ -43,6 +44,7 @@ class Evictor final : private Timer {
     void evict(const http::EvictionCandidate& candidate);
 
     uv::Loop& loop_;
+    IdleEvictions& idle_evictions_;
     const std::function<Candidates()> list_;
     std::vector<Evictor*> peers_;
     std::int64_t bytes_at_pause_ = 0;

@@ -115,6 +115,7 @@ void Server::collect_budget(Samples& samples) const {
     samples.counter("stalled_requests_evicted_total",
                     "Requests from slow clients that were aborted to free memory or file descriptors.",
                     evicted);
+    placement_->idle_evictions.collect(samples);
 }
 
 void Server::collect_health(Samples& samples) const {

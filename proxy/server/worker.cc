@@ -473,7 +473,7 @@ void Worker::drain_connections(const std::string& name) {
 
 // Closes a connection that has been idle for at least `idle_min`: the oldest of a sample. Returns false if
 // there is none.
-bool Worker::close_idle_connection(Duration idle_min) {
+bool Worker::close_idle_connection(Duration idle_min, IdleEvictions::Reason reason) {
     // Without this pause, each new connection of a flood would cost a search of all busy connections.
     const bool searches_all = loop_.now() >= none_idle_until_.load(std::memory_order_relaxed);
     Victim oldest;
@@ -492,6 +492,7 @@ bool Worker::close_idle_connection(Duration idle_min) {
     oldest.connection->kill(http::AbortReason::kShutdown);
     placement_.budget.client_connections.fetch_sub(1, std::memory_order_relaxed);
     ++released_early_;
+    placement_.idle_evictions.record(reason, loop_.now());
     return true;
 }
 
@@ -560,7 +561,7 @@ void Worker::on_descriptor_needed() {
 // Closes idle connections until there are enough file descriptors. If that fails, the timer tries again.
 void Worker::free_descriptors() {
     std::optional<Duration> idle_limit = stopped_ ? std::nullopt : idle_limit_for_descriptors();
-    while (idle_limit && close_idle_connection(*idle_limit))
+    while (idle_limit && close_idle_connection(*idle_limit, IdleEvictions::Reason::kDescriptors))
         idle_limit = idle_limit_for_descriptors();
     if (idle_limit) {
         loop_.schedule(descriptors_timer_, kIdleMin);
@@ -582,8 +583,8 @@ void Worker::on_accept(Listener& listener, int fd) {
     on_descriptor_needed();
     const std::int64_t total =
         placement_.budget.client_connections.fetch_add(1, std::memory_order_relaxed) + 1;
-    const bool full =
-        total > placement_.max.load(std::memory_order_relaxed) && !close_idle_connection(kIdleMin);
+    const bool full = total > placement_.max.load(std::memory_order_relaxed) &&
+                      !close_idle_connection(kIdleMin, IdleEvictions::Reason::kConnections);
     if (draining_ || stopped_) {
         place(listener.name(), fd, index_, full);
     } else if (full) {
@@ -608,7 +609,8 @@ void Worker::place_at_limit(const std::string& name, int fd, std::size_t accepto
         Worker* const peer = peers_[i];
         if (loop_.now() < peer->none_idle_until_.load(std::memory_order_relaxed)) continue;
         peer->loop_.post([peer, name, fd, acceptor] {
-            if (peer->stopped_ || peer->close_idle_connection(kIdleMin)) {
+            if (peer->stopped_ ||
+                peer->close_idle_connection(kIdleMin, IdleEvictions::Reason::kConnections)) {
                 peer->place(name, fd, peer->index_, /*full=*/false);
             } else {
                 peer->place_at_limit(name, fd, acceptor);
@@ -640,7 +642,8 @@ void Worker::serve(const std::string& name, int fd, bool full) {
         placement_.budget.client_connections.fetch_sub(1, std::memory_order_relaxed);
         return;
     }
-    it->second->serve(fd, full && !close_idle_connection(kIdleMin) && !close_stalled_connection());
+    it->second->serve(fd, full && !close_idle_connection(kIdleMin, IdleEvictions::Reason::kConnections) &&
+                              !close_stalled_connection());
 }
 
 // ---- ends -------------------------------------------------------------------------------------------------

@@ -3,7 +3,7 @@
 //
 // The main thread and a worker communicate by posting to each other's loop. These are the main objects that
 // several workers change:
-//   * Placement: the counts of open connections and the budget (base/budget.h)
+//   * Placement: the counts of open and evicted connections, and the budget (base/budget.h)
 //   * ClusterHealth: which endpoints of a cluster are usable
 //   * filters::RateLimiter and filters::RetryFloor: the limits of a route that hold for the whole process
 //   * SharedCount: a cluster's requests in flight and pending, for max_requests and max_pending
@@ -42,6 +42,7 @@ struct Placement {
     std::atomic<std::size_t> reserved_idle_max{SIZE_MAX};
 
     Budget::Shared budget;  // also counts all connections
+    IdleEvictions idle_evictions;
 };
 
 struct WorkerReport {
@@ -153,7 +154,7 @@ class Worker final : public WorkerContext {
     void place_at_limit(const std::string& listener, int fd, std::size_t acceptor);
     void place(const std::string& listener, int fd, std::size_t target, bool full);
     void serve(const std::string& listener, int fd, bool full);
-    bool close_idle_connection(Duration idle_min);
+    bool close_idle_connection(Duration idle_min, IdleEvictions::Reason reason);
     bool close_stalled_connection();
     bool connections_scarce();
     std::optional<Duration> idle_limit_for_descriptors() const;
@@ -194,7 +195,7 @@ class Worker final : public WorkerContext {
     std::atomic<bool> asked_for_descriptors_{false};
     MemberTimer<&Worker::free_descriptors> descriptors_timer_{*this};
     MemberTimer<&Worker::close_unused_stores> unused_stores_timer_{*this};
-    Evictor evictor_{loop_, [this] { return eviction_candidates(); }};
+    Evictor evictor_{loop_, placement_.idle_evictions, [this] { return eviction_candidates(); }};
     std::thread thread_;
 };
 

@@ -56,12 +56,24 @@ def limited_sidecar(shop, tls=False, limit=LIMIT_MIB, store=MEMORY_STORE):
 
 
 def memory_of(proxy, shop):
-    """Returns the proxy's resident bytes, plus the kernel's buffers of its sockets."""
-    sockets = subprocess.check_output(["ss", "-tmnH", f"sport = {proxy.port} or dport = {shop.port}"],
+    """Returns the bytes that count against the proxy's memory limit and that the kernel cannot reclaim.
+
+    Mapped files are left out, because the kernel drops their pages instead of killing the process.
+    """
+    sockets = subprocess.check_output(["ss", "-tmneHO", f"sport = {proxy.port} or dport = {shop.port}"],
                                       text=True)
+    charged = "\n".join(line for line in sockets.splitlines() if not awaits_accept(line))
     status = pathlib.Path(f"/proc/{proxy.child.pid}/status").read_text()
-    return (int(re.search(r"VmRSS:\s*(\d+)", status)[1]) * 1024
-            + sum(map(int, re.findall(r"[(,][rfw](\d+)", sockets))))
+    return (sum(map(int, re.findall(r"Rss(?:Anon|Shmem):\s*(\d+)", status))) * 1024
+            + sum(map(int, re.findall(r"[(,][rfw](\d+)", charged))))
+
+
+def awaits_accept(socket_line):
+    """Returns whether a line of `ss -e` shows a socket in the accept queue, which no cgroup pays for yet.
+
+    A socket that the proxy has closed has no inode either, but it is in another state, and is still charged.
+    """
+    return socket_line.startswith(("ESTAB", "CLOSE-WAIT")) and " ino:0 " in socket_line
 
 
 @contextlib.contextmanager

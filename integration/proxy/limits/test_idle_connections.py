@@ -6,9 +6,10 @@ import pytest
 from harness import clock
 from harness.monitoring.exposition import scrape
 from harness.protocols.frames import FrameClient
+from harness.protocols.pki import TlsSidecar
 from harness.sidecar import Sidecar, app, ask, cluster, is_closed, request_bytes, route, wait_until
 from harness.traffic.resilience import Gate
-from harness.traffic.resources import open_files
+from harness.traffic.resources import memory_limit, open_files
 
 HELLO = route("hello", match={"path_prefix": "/hello"}, respond={"body": "hello"})
 
@@ -42,6 +43,20 @@ def wait_for_requests(sidecar, count):
     wait_until(lambda: sidecar.json("/server_info")["in_flight"] == count, what=f"{count} requests in flight")
 
 
+def idle_evictions(sidecar):
+    """Maps each reason to the number of idle connections that were closed for it. Omits zeros."""
+    metrics = scrape(sidecar)
+    counts = {reason: metrics.value("outrider_idle_connections_evicted_total", reason=reason)
+              for reason in ("connections", "descriptors", "memory")}
+    return {reason: count for reason, count in counts.items() if count}
+
+
+def assert_logged_once(sidecar, cause):
+    line = "closing idle client connections before their idle_timeout because " + cause
+    sidecar.wait_for_log(line)
+    assert sidecar.log(None).count(line) == 1
+
+
 def test_an_idle_connection_stays_open_for_620_seconds_by_default(stack):
     sidecar = start(stack)
     with clock.stopped():
@@ -50,6 +65,7 @@ def test_an_idle_connection_stays_open_for_620_seconds_by_default(stack):
         assert ask(client, "/hello").status == 200
         clock.advance(621)
         client.assert_closed()
+    assert not idle_evictions(sidecar)
 
 
 @pytest.mark.parametrize("workers", [1, 2])
@@ -85,6 +101,8 @@ def test_idle_connections_close_before_any_stalled_upload(stack, workers, upload
             idle = newer
             clock.advance(0.2)
         assert scrape(sidecar).value("outrider_stalled_requests_evicted_total") == 0
+        assert idle_evictions(sidecar) == {"connections": 6}
+        assert_logged_once(sidecar, "the connection limit was reached")
         for client in stalled:
             client.send(b"x")
         assert {client.response().status for client in stalled} == {200}
@@ -127,6 +145,8 @@ def test_idle_connections_do_not_cause_refused_http2_streams(stack):
         wait_until(lambda: gate.waiting == 90, what="all streams at the service")
         gate.open()
         assert {balancer.response(stream).status for stream in streams} == {200}
+        assert idle_evictions(sidecar).keys() == {"descriptors"}
+        assert_logged_once(sidecar, "file descriptors are running out")
 
 
 def test_idle_http2_connections_give_way_too(stack):
@@ -141,3 +161,45 @@ def test_idle_http2_connections_give_way_too(stack):
         wait_until(lambda: gate.waiting == 100, what="the whole burst at the service")
         gate.open()
         assert {client.response().status for client in burst} == {200}
+
+
+def fill_budget(stack, tmp_path, http2, idle_seconds):
+    """Opens 80 connections, leaves them idle, and adds slow clients until the sidecar evicts something.
+
+    The idle connections take 2.2 MiB of the allowance of 3 MiB. Returns the sidecar and the number of
+    evicted requests.
+    """
+    sidecar = stack.enter_context(TlsSidecar(HELLO, tls="optional", prefix=memory_limit(tmp_path, 8),
+                                             drain={"timeout": "100ms"}))
+    stack.enter_context(clock.stopped())
+    if http2:
+        for _ in range(80):
+            assert stack.enter_context(FrameClient(sidecar.port)).get("/hello").status == 200
+    else:
+        idle_clients(stack, sidecar, 80)
+    clock.advance(idle_seconds)
+
+    for _ in range(100):
+        stack.enter_context(sidecar.client()).send(b"GET / HTTP/1.1\r\nCookie: " + b"a" * 31_000)
+        clock.settle()
+        evicted_requests = scrape(sidecar).value("outrider_stalled_requests_evicted_total")
+        if evicted_requests or idle_evictions(sidecar):
+            return sidecar, evicted_requests
+    pytest.fail("the budget never filled")
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("http2", [False, True], ids=["http1", "http2"])
+def test_long_idle_connections_give_their_memory_to_requests(stack, tmp_path, http2):
+    sidecar, evicted_requests = fill_budget(stack, tmp_path, http2, idle_seconds=6)
+    assert evicted_requests == 0, "a request was evicted before the idle connections"
+    assert idle_evictions(sidecar).keys() == {"memory"}
+    assert_logged_once(sidecar, "the memory budget is nearly full")
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("http2", [False, True], ids=["http1", "http2"])
+def test_recently_used_connections_survive_a_memory_shortage(stack, tmp_path, http2):
+    """A load balancer may be sending its next request on such a connection."""
+    sidecar, _ = fill_budget(stack, tmp_path, http2, idle_seconds=4)
+    assert not idle_evictions(sidecar), "a recently used connection was closed"

@@ -105,6 +105,23 @@ def test_without_memory_an_idle_connection_stays_if_its_request_has_arrived(star
 
 
 @pytest.mark.needs("namespaces")
+def test_the_eviction_warning_names_a_client_that_has_reset_its_connection(start, stack, tmp_path):
+    sidecar = start(prefix=memory_limit(tmp_path, 5))
+    unfinished = b"GET / HTTP/1.1\r\nCookie: " + b"a" * 31_000
+    slowest, *crowd = connect(stack, sidecar, 150)
+    with clock.stopped():
+        slowest.send(unfinished)
+        clock.settle()
+        clock.advance(2)
+        with in_one_turn(sidecar):
+            for client in crowd:
+                client.send(unfinished)
+            slowest.reset()
+        sidecar.wait_for_log("memory is running out")
+    assert "such as one from 127.0.0.1;" in sidecar.log(None), "the warning names no client"
+
+
+@pytest.mark.needs("namespaces")
 @pytest.mark.realtime
 def test_unread_input_ends_its_connections_but_no_small_request(start, stack, tmp_path):
     """A pipelined request that has been read gets 503, so only unread input causes a reset."""

@@ -1,9 +1,12 @@
 """Near peers get fixed receive buffers, so a sidecar holds as many transfers as limits.md says."""
 import contextlib
 import http.client
+import os
 import re
 import shutil
+import signal
 import socket
+import struct
 import subprocess
 import sys
 
@@ -23,7 +26,7 @@ from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.needs("ss"), pytest.mark.realtime]
 
-CLIENT_BUFFER, UPSTREAM_BUFFER, SMALL_BUFFER = 256 * 1024, 192 * 1024, 32 * 1024  # twice SO_RCVBUF
+CLIENT_BUFFER, UPSTREAM_BUFFER, SMALL_BUFFER = 128 * 1024, 192 * 1024, 32 * 1024  # twice SO_RCVBUF
 
 
 def buffers_of(sockets):
@@ -56,6 +59,27 @@ def buffers_after_transfer(place=lambda node: None, addresses=("127.0.0.1", "127
 
 def test_the_buffers_of_near_peers_are_fixed():
     assert buffers_after_transfer() == [CLIENT_BUFFER, UPSTREAM_BUFFER]
+
+
+def send_window(sock):
+    """Returns how many bytes the peer lets this socket send in one round trip (tcpi_snd_wnd)."""
+    offset = 228
+    return struct.unpack_from("I", sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 256), offset)[0]
+
+
+def test_a_nearby_upload_may_send_70_kb_per_round_trip():
+    if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (6, 6):
+        pytest.skip("before Linux 6.6, the window is always half of the receive buffer")
+    pieces, piece, windows = 64, bytes(64 * 1024), []
+    with ScriptedUpstream(lambda exchange: exchange.reply(body=exchange.read_body()[:1])) as upstream, \
+            Sidecar(route(cluster="app", timeout="10m") + cluster("app", upstream.port)) as sidecar, \
+            sidecar.client() as client:
+        client.send(request_bytes(method="POST", fields=[("Content-Length", pieces * len(piece))]))
+        for _ in range(pieces):
+            client.send(piece)
+            windows.append(send_window(client.sock))
+        assert client.response().status == 200
+        assert max(*windows, send_window(client.sock)) >= 70_000
 
 
 @contextlib.contextmanager
@@ -129,6 +153,25 @@ def transfer_over_a_long_link():
             lambda node: links.libc_call("setns", network.ports[node].namespace, links.CLONE_NEWNET),
             (links.address(1), links.address(2)))
     assert client > CLIENT_BUFFER and upstream > UPSTREAM_BUFFER, (client, upstream)
+
+
+def test_the_memory_measurement_counts_a_socket_only_once_it_is_accepted():
+    """The overload soak relies on this. The sidecar is frozen, so all input stays in its sockets."""
+    with app() as upstream, Sidecar(route(respond={"body": "ok"})) as sidecar, \
+            contextlib.ExitStack() as stack:
+        def growth_from_input(clients):
+            before = overload.memory_of(sidecar, upstream)
+            for client in clients:
+                client.send(bytes(30_000))
+            return overload.memory_of(sidecar, upstream) - before
+
+        accepted = [stack.enter_context(sidecar.client()) for _ in range(50)]
+        assert accepted[-1].request(request_bytes()).status == 200
+        sidecar.signal(signal.SIGSTOP)
+        stack.callback(sidecar.signal, signal.SIGCONT)
+        os.waitid(os.P_PID, sidecar.child.pid, os.WSTOPPED | os.WNOWAIT)
+        assert growth_from_input(accepted) > MIB
+        assert growth_from_input([stack.enter_context(sidecar.client()) for _ in range(50)]) < MIB / 4
 
 
 TRANSFERS = {

@@ -7,7 +7,15 @@ namespace {
 
 using namespace std::chrono_literals;
 
-enum Name : std::int32_t { kPayment, kWebSocket, kSilentUpload, kMobileUpload, kNewReader, kOldReader };
+enum Name : std::int32_t {
+    kPayment,
+    kWebSocket,
+    kSilentUpload,
+    kMobileUpload,
+    kNewReader,
+    kOldReader,
+    kIdleConnection
+};
 
 std::vector<std::int32_t> ranked(std::size_t spared_bytes) {
     std::vector<EvictionCandidate> candidates = {
@@ -32,6 +40,26 @@ TEST(Eviction, RanksByBytesTimesWaitAndSparesRequestsWithoutBuffers) {
 TEST(Eviction, EvictsTheOldestWhenTooManyRequestsBufferNothing) {
     EXPECT_EQ(ranked(16'000),
               (std::vector<std::int32_t>{kOldReader, kSilentUpload, kNewReader, kMobileUpload}));
+}
+
+TEST(Eviction, IdleConnectionIsSparedForFiveSeconds) {
+    const auto is_spared = [](bool is_idle, Duration waited) {
+        std::vector<EvictionCandidate> one = {{.fixed_bytes = 28'000, .is_idle = is_idle, .waited = waited}};
+        rank_for_eviction(one, /*spared_bytes=*/1'000'000);
+        return one.empty();
+    };
+    EXPECT_TRUE(is_spared(/*is_idle=*/true, 4999ms));
+    EXPECT_FALSE(is_spared(/*is_idle=*/true, 5s));
+    EXPECT_TRUE(is_spared(/*is_idle=*/false, 1h));
+}
+
+TEST(Eviction, LongIdleConnectionLeavesTheAllowanceToOthers) {
+    std::vector<EvictionCandidate> candidates = {
+        {.stream = kSilentUpload, .fixed_bytes = 8'000, .waited = 1min},
+        {.stream = kIdleConnection, .fixed_bytes = 8'000, .is_idle = true, .waited = 10s}};
+    rank_for_eviction(candidates, /*spared_bytes=*/8'000);
+    ASSERT_EQ(candidates.size(), 1U);
+    EXPECT_EQ(candidates.front().stream, kIdleConnection);
 }
 
 TEST(Eviction, LessIsSparedBesideMemoryThatCannotBeEvicted) {
