@@ -146,9 +146,8 @@ void add_store_alerts(std::vector<Alert>& out, const StoreReport& store) {
         out.push_back(
             {.id = {"schema", name},
              .what = "Store " + name + " has the schema of an earlier release",
-             .action =
-                 "Apply `outrider schema postgres` to the store's database. Until then, a route with "
-                 "\"reexecute\" and upstream_deduplicates rejects retries of keys with an unknown outcome."});
+             .action = "Apply `outrider schema postgres` to the store's database. Until then, a corrected "
+                       "request gets 422, and an exactly-once route can commit a changed retry twice."});
     }
     if (!status.cleanup_problem.empty()) {
         out.push_back(

@@ -32,17 +32,20 @@ bool speaks_grpc(const Request& request) {
     return request.context.grpc || grpc::is_web_type(request.head().value_of(http::FieldId::kContentType));
 }
 
-idempotency::KeyLabel key_label_of(const Request& request) {
+idempotency::KeyLabel key_label_of(const Request& request, bool exclusive) {
     const filters::Context& context = request.context;
     const std::string& service = context.node->service;
+    // The store compares the paths of exclusive keys, so these must be complete and spelled alike.
+    const bool respelled = exclusive && !context.route_spelling.empty();
     return {.route = request.route->settings->name,
             .key = std::string(context.key->text),
             .request = idempotency::to_text(
                 {.id = context.request_id,
                  .grpc = speaks_grpc(request),
                  .method = request.head().method_text(),
-                 .path = request.head().path(),
-                 .service = service.empty() ? context.idempotency_settings()->key_namespace : service})};
+                 .path = respelled ? context.route_spelling : request.head().path(),
+                 .service = service.empty() ? context.idempotency_settings()->key_namespace : service},
+                exclusive ? idempotency::LongPath::kCutWithDigest : idempotency::LongPath::kCut)};
 }
 
 // A header that a filter has removed counts too: the fingerprint covers what the client sent.
@@ -189,11 +192,13 @@ void IdempotentRequest::claim() {
     const filters::IdempotencyKey& key = *request_->context.key;
     const idempotency::Digest fingerprint =
         fingerprint_of(request_->context, spelling_, identity.range_key, request_->body.text());
+    const bool exclusive = policy_ == KeyPolicy::kFence && idempotency::is_random_uuid(key.text);
     keyed_ = {.key = key.digest,
               .fingerprint = fingerprint,
               .operation = idempotency::operation_digest(key.shared, fingerprint, identity.partition_key),
-              .shared_key = key.shared,
-              .label = key_label_of(*request_)};
+              .label = key_label_of(*request_, exclusive)};
+    if (exclusive)
+        keyed_.exclusive_template = idempotency::operation_template(key.shared, identity.partition_key);
     advance(ClaimEvent::kAsk);
 }
 

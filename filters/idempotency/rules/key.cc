@@ -211,6 +211,18 @@ std::string join_key(std::span<const std::string> values) {
     return key;
 }
 
+bool is_random_uuid(std::string_view key) {
+    // V is the version, and N holds the variant, without which a UUID has no version.
+    constexpr std::string_view kLayout = "xxxxxxxx-xxxx-Vxxx-Nxxx-xxxxxxxxxxxx";
+    return std::ranges::equal(kLayout, key, [](char place, char c) {
+        std::string_view allowed = "0123456789abcdef";
+        if (place == '-') allowed = "-";
+        if (place == 'V') allowed = "47";
+        if (place == 'N') allowed = "89ab";
+        return allowed.find(ascii_lower(c)) != std::string_view::npos;
+    });
+}
+
 // ---- Digests ----------------------------------------------------------------------------------------------
 
 bool operator==(const Digest& a, const Digest& b) {
@@ -250,6 +262,8 @@ std::size_t DigestHash::operator()(const Digest& digest) const noexcept {
 }
 
 namespace {
+
+constexpr std::string_view kOperationKind = "outrider operation 2";
 
 // Computes SHA-256 over length-prefixed parts.
 class DigestWriter {
@@ -335,11 +349,20 @@ Digest sender_key_digest(const Sender& sender, std::string_view key_namespace, s
 }
 
 Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition) {
-    DigestWriter writer("outrider operation 2");
+    DigestWriter writer(kOperationKind);
     writer.raw(shared_key.raw());
     writer.raw(fingerprint.raw());
     writer.part(partition);
     return writer.finish();
+}
+
+std::string operation_template(const Digest& shared_key, std::string_view partition) {
+    const auto part = [](std::string_view bytes) {
+        std::string length(sizeof(std::uint64_t), '\0');
+        store_little(length.data(), std::uint64_t{bytes.size()});
+        return length.append(bytes);
+    };
+    return part(kOperationKind).append(shared_key.raw()).append(Digest::kSize, '\0').append(part(partition));
 }
 
 Digest request_fingerprint(std::string_view method, std::string_view path_and_query,

@@ -73,6 +73,10 @@ std::string join_key(std::span<const std::string> values);
 // Returns the key in one header value, without quotes and escapes. The error is a sentence for the client.
 Result<std::string> parse_idempotency_key(std::string_view value);
 
+// Returns true if the whole key is a UUID of version 4 or 7 (RFC 9562), in either case. Such a key is random,
+// so two callers do not choose it independently.
+bool is_random_uuid(std::string_view key);
+
 // Holds a SHA-256 digest.
 struct Digest {
     static constexpr std::size_t kSize = 32;
@@ -128,8 +132,13 @@ Digest sender_key_digest(const Sender& sender, std::string_view key_namespace, s
 // omits the credentials. `partition` is the value of the partition_by header.
 Digest operation_digest(const Digest& shared_key, const Digest& fingerprint, std::string_view partition);
 
-// Holds what an operator needs to find a request in the service's records. A label contains no credentials,
-// and no rule depends on it.
+// Returns the bytes that operation_digest() hashes, with zeros in place of the fingerprint, which begins at
+// offset 60. A store can insert the fingerprint of a stored key, and compare the hash with that key's
+// operation. They are equal if that key has the same `shared_key` and `partition`.
+std::string operation_template(const Digest& shared_key, std::string_view partition);
+
+// Holds what an operator needs to find a request in the service's records. A label contains no credentials.
+// Only the rule for exclusive keys (KeyedRequest) depends on a label, for the request's method and path.
 struct KeyLabel {
     std::string route;
     std::string key;      // as sent; see join_key()
@@ -143,9 +152,10 @@ struct KeyedRequest {
     Digest fingerprint;
     Digest operation;
 
-    // This is the `shared_key` of operation_digest().
-    // Requests that can affect each other have the same value.
-    Digest shared_key{};
+    // This is the operation_template() of an exclusive key, and empty for any other key. A key is "exclusive"
+    // if it is a random UUID on an exactly-once route. All requests with that key, method and path then count
+    // as one operation, because a retry may differ in both its credentials and its bytes.
+    std::string exclusive_template{};
 
     KeyLabel label{};
 

@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "base/bytes.h"
+#include "base/sha256.h"
 
 namespace outrider::idempotency {
 namespace {
@@ -28,10 +29,16 @@ std::size_t sum_of_first(const PartSizes& sizes, std::size_t count) {
 
 }  // namespace
 
-std::string to_text(const RequestName& name) {
+std::string to_text(const RequestName& name, LongPath long_path) {
     std::string text(name.id);
     text.append(name.grpc ? " gRPC " : " HTTP ").append(name.method).append(" ");
-    text.append(name.path.substr(0, RequestName::kPathMax)).append(" ").append(name.service);
+    text.append(name.path.substr(0, RequestName::kPathMax));
+    if (long_path == LongPath::kCutWithDigest && name.path.size() >= RequestName::kPathMax) {
+        Sha256 hash;
+        hash.add(name.path);
+        text.append("#").append(Digest{hash.finish()}.hex());
+    }
+    text.append(" ").append(name.service);
     return text;
 }
 
@@ -39,7 +46,7 @@ RequestName parse_request_name(std::string_view text) {
     return {.id = take_until(text, ' '),
             .grpc = take_until(text, ' ') == "gRPC",
             .method = take_until(text, ' '),
-            .path = take_until(text, ' '),
+            .path = take_until(text, ' ').substr(0, RequestName::kPathMax),
             .service = text};
 }
 

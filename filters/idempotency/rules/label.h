@@ -23,10 +23,17 @@ struct RequestName {
     friend bool operator==(const RequestName&, const RequestName&) = default;
 };
 
-// Returns the text for KeyLabel::request. The path is cut at kPathMax bytes.
-std::string to_text(const RequestName& name);
+// Says what to_text() does with a path of kPathMax bytes or more.
+enum class LongPath : bool {
+    kCut,
+    // A digest of the whole path follows the cut, so that different paths have different texts.
+    kCutWithDigest,
+};
 
-// Returns views into `text`. Each text is valid, and a missing part is empty.
+// Returns the text for KeyLabel::request.
+std::string to_text(const RequestName& name, LongPath long_path = LongPath::kCut);
+
+// Returns views into `text`, without a path's digest. Each text is valid, and a missing part is empty.
 RequestName parse_request_name(std::string_view text);
 
 class PackedLabel {

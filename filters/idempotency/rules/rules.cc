@@ -98,6 +98,7 @@ bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPoli
 bool would_forward(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
     const KeyPhase phase = phase_at(key, arrival.now);
     if (phase == KeyPhase::kAbsent) return true;
+    if (key.rejected) return !same_request(key, arrival.request);
     if (phase != KeyPhase::kUnknown || !same_request(key, arrival.request)) return false;
     return policy.on_lost_owner == OnLostOwner::kDeduplicated ||
            (policy.on_lost_owner == OnLostOwner::kReexecute && arrival.now >= key.attempt_end);

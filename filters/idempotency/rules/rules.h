@@ -11,6 +11,7 @@
 //                                --resolved as not executed---------> absent
 //   unknown --arrives, kDeduplicated--------------------------------> in flight (next generation)
 //   done --resolved as not executed, by force--> absent
+//   done, with a rejection --a different request arrives--> in flight (next generation)
 //   done, unknown --expires--> absent
 //
 // The first request claims the key, gets Forward, and is then the key's owner. A claim has three times, each
@@ -32,6 +33,11 @@
 // claimed key "holds" its operation, and no other key can be claimed for an operation that is held. The key
 // releases the operation when it becomes absent, or when its stored response is a rejection.
 //
+// A rejection says that the request took no effect, so its sender may correct the request and send it with
+// the same key. Such a "correction" is handled like the first request with a new key, and its claim replaces
+// the rejection. Until then an identical retry is replayed, because the service may have done a part of its
+// work before it rejected the request.
+//
 // With content-based deduplication, clients send no key. The key is derived from the request and from its
 // sender, who is called a "person". The person takes the place of the operation, so that a store can find the
 // key when the same person sends another write. That write "overtakes" the key: from then on, an equal
@@ -39,12 +45,12 @@
 //
 // Invariants
 //   * At most one owner can record an outcome: the one whose token and generation the key holds.
-//   * Only an absent or expired key yields Forward, or, with kReexecute or kDeduplicated, a key with an
-//     unknown outcome. A caller that makes each claim durable first forwards a key at most once in its
-//     window.
-//   * Before attempt_end, only its owner's release, an operator's force or kDeduplicated lets a key be
-//     executed again.
-//   * A different fingerprint or operation is a mismatch in every state.
+//   * Forward needs an absent or expired key, a rejection of a different request, or, with kReexecute or
+//     kDeduplicated, a key with an unknown outcome. Otherwise, a caller that makes each claim durable first
+//     forwards a key at most once in its window, not counting the requests that were rejected.
+//   * Before attempt_end, only its owner's release or rejection, an operator's force or kDeduplicated lets a
+//     key be executed again.
+//   * A different fingerprint or operation is a mismatch in every state, except after a rejection.
 //   * A result depends on `now` only through the claim's three times and wait_timeout. It does not matter
 //     whether lapse() was called in time.
 #pragma once
@@ -372,7 +378,7 @@ struct Completion {
     std::shared_ptr<const StoredResponse> response;
 
     // The service rejected the request, and no attempt took effect. The key then releases its operation, so a
-    // retry with other credentials is executed.
+    // retry with other credentials is executed. So is a different request with the same key.
     bool rejected = false;
 };
 

@@ -82,6 +82,7 @@ ArrivalEffects IdempotencyTable::arrive(const Arrival& arrival, const Idempotenc
         bytes_ += key_bytes();
         due_.add(*entry, Instant::max());
     }
+    note_dead_response(entry->second);
     untrack(*entry);
     const ArrivalStep step = outrider::idempotency::arrive(entry->second.state, arrival, policy, next);
     reinsert(*entry);
@@ -312,6 +313,7 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
         bytes_ += key_bytes();
         due_.add(*entry, Instant::max());
     }
+    if (entry->second.state.owner.generation != state.owner.generation) note_dead_response(entry->second);
     untrack(*entry);
     entry->second.state = std::move(state);
     reinsert(*entry);

@@ -22,7 +22,8 @@
 //   * A new key that still does not fit gets StoreFull. A new response displaces older ones even below
 //     responses_min, or is not stored. Each key in flight sets `reserve` aside for its response.
 //   * Apart from forget_after, archived() and a person's next write, a key is dropped only when it has
-//     expired, or when its owner or an operator says that it was not executed.
+//     expired, or when its owner or an operator says that it was not executed. A rejection is replaced only
+//     when the correction gets Forward.
 //   * A key is in the index of operations exactly while it holds an operation, and in the index of unknown
 //     outcomes exactly while its outcome is unknown.
 //   * A step takes O(log keys), and so does each step of advance().
@@ -82,8 +83,8 @@ struct EarlyLoss {
     }
 };
 
-// Returns true if only its expiry, or a forced resolution, can still change the key.
-// Only final keys are archived.
+// Returns true if the key's outcome cannot change any more. The key can still expire or be resolved by force,
+// and a correction (rules.h) can replace it if it is a rejection. Only final keys are archived.
 inline bool is_final(const KeyState& key) {
     return key.phase == KeyPhase::kDone && key.status != 0 && !key.of_person;
 }
@@ -209,7 +210,8 @@ class IdempotencyTable {
         return accepts_keys_ && (!request.person || people_bytes_ < people_bytes_max_);
     }
 
-    // Returns the highest log position of a response whose key has left the table, or 0 if there is none.
+    // Returns the highest log position of a response whose key has left the table or was claimed again, or 0
+    // if there is none.
     std::uint64_t newest_dead_response() const { return newest_dead_response_; }
 
     // No key outlives this time.
@@ -384,7 +386,7 @@ class IdempotencyTable {
 
     void erase(Entry& entry);
 
-    // Updates newest_dead_response() for a key that is about to leave the table.
+    // Updates newest_dead_response() for a key that is about to leave the table, or to be replaced.
     void note_dead_response(const Node& node);
 
     void link_newest(Entry& entry, std::uint64_t position);

@@ -3,9 +3,16 @@
 // filter in memory says which packs may have a key (local/pack_filter.h). All calls run on the store's
 // thread, and block on the disk.
 //
-// Only final keys are archived: those that no request can change any more (is_final()). So no entry replaces
-// another, and packs need no compaction. A pack is deleted when its last key has expired. When the store is
-// full, it deletes only a pack's response file, and keeps its keys.
+// Only final keys are archived: those whose outcome cannot change any more (is_final()). So packs need no
+// compaction. A pack is deleted when its last key has expired. When the store is full, it deletes only a
+// pack's response file, and keeps its keys.
+//
+// A rejection stays in its pack after a correction (rules/rules.h) has claimed its key.
+//
+// Invariants
+//   * A key's entry in the table hides its archived rejections, and so does a later entry in the archive. If
+//     the correction is released, the rejection counts again, which is safe because neither took effect.
+//   * An entry that is not a rejection is never hidden by a rejection, whatever their times say.
 //
 // The archive has its own clock, which never jumps. A jump of the wall clock changes only the offset between
 // the two.
@@ -129,15 +136,17 @@ class Archive {
     std::size_t room_for_packs() const { return filter_.free_slots(); }
 
     // Returns the result for a request whose key or operation (rules/key.h) is archived. That result is never
-    // Forward. Returns nullopt if the archive has neither, and StoreFailed until the archive is loaded.
-    std::optional<ClaimResult> result_for(const Arrival& arrival, const IdempotencyPolicy& policy);
+    // Forward. Returns nullopt if the archive does not forbid a claim, and StoreFailed until the archive is
+    // loaded. `key_in_table` says that the table has a live entry for the request's key.
+    std::optional<ClaimResult> result_for(const Arrival& arrival, const IdempotencyPolicy& policy,
+                                          bool key_in_table);
 
     // Returns true if result_for() would read the disk.
     bool may_have(const KeyedRequest& request) const;
 
-    // Returns the live entries of a key, or with kByOperation those of an operation. Entries with a response
-    // come first; a key has several entries only after a failure. Fails if the archive is not loaded, or a
-    // pack cannot be read.
+    // Returns the live entries of a key, or with kByOperation those of an operation. A key has several
+    // entries after a correction or a failure, and the first one is its current state. Fails if the archive
+    // is not loaded, or a pack cannot be read.
     Result<std::vector<ArchivedKey>> find(const Digest& digest, Instant now, PackSection section = kByKey);
 
     // Returns the cursor with which list() begins, or an empty string if there is nothing to list.

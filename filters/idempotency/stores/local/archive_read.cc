@@ -38,9 +38,18 @@ std::optional<PackCursor> parse_pack_cursor(std::string_view text) {
     return cursor;
 }
 
+// Returns true if `other` is a rejection that a later request with the same key has replaced with `entry`.
+// Generations may start again after a restart, so they only break ties.
+bool replaces_rejection(const ArchivedKey& entry, const ArchivedKey& other) {
+    if (!other.state.rejected) return false;
+    return !entry.state.rejected || std::pair(entry.state.claimed, entry.state.owner.generation) >
+                                        std::pair(other.state.claimed, other.state.owner.generation);
+}
+
 }  // namespace
 
-std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const IdempotencyPolicy& policy) {
+std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const IdempotencyPolicy& policy,
+                                               bool key_in_table) {
     const auto unreadable = [&](const Error& error) -> ClaimResult {
         // The index proves an earlier request, but its outcome is lost. UnknownReason has no value for
         // damage, so kRestart stands in.
@@ -59,7 +68,10 @@ std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const Ide
 
     auto own = find(arrival.request.key, arrival.now);
     if (!own) return unreadable(own.error());
-    if (own->empty()) {
+    const auto yields = [&](const KeyState& archived) {
+        return archived.rejected && (key_in_table || would_forward(archived, arrival, policy));
+    };
+    if (own->empty() || yields(own->front().state)) {
         // The same request may have come with other credentials. It then has another key, but the same
         // operation (rules/key.h).
         const auto holders = find(arrival.request.operation, arrival.now, kByOperation);
@@ -79,7 +91,8 @@ std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const Ide
             return unreadable(response.error());
         }
     }
-    // An archived key is done, so arrive() claims nothing. It needs no generation, and asks for no write.
+    // The request is no correction, so arrive() claims nothing. It needs no generation, and asks for no
+    // write.
     return arrive(key.state, arrival, policy, Generation{}).result;
 }
 
@@ -111,6 +124,7 @@ Result<std::vector<ArchivedKey>> Archive::find(const Digest& digest, Instant now
             found.insert(place, std::move(*key));
         }
     }
+    std::ranges::stable_sort(found, replaces_rejection);
     return found;
 }
 

@@ -1,5 +1,5 @@
 // Moves the final keys of a log store from its table in memory (rules/table.h) into its archive on disk
-// (local/archive.h). A key is final if no request can change it any more. The archiver also keeps the store
+// (local/archive.h). A key is final if its outcome cannot change any more. The archiver also keeps the store
 // within max_disk and max_memory. It runs on the store's thread, between two rounds of commands. Another
 // thread writes the archive's files, which are called packs.
 //

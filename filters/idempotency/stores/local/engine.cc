@@ -108,8 +108,8 @@ Result<std::unique_ptr<LocalEngine>> LocalEngine::open(const config::StoreSettin
 void LocalEngine::make_rounds() {
     LocalRounds::AskArchive ask_archive;
     if (settings_.kind == config::StoreKind::kLog) {
-        ask_archive = [this](const Arrival& arrival, const IdempotencyPolicy& policy) {
-            return archive_->result_for(arrival, policy);
+        ask_archive = [this](const Arrival& arrival, const IdempotencyPolicy& policy, bool key_in_table) {
+            return archive_->result_for(arrival, policy, key_in_table);
         };
     }
     rounds_ = std::make_unique<LocalRounds>(limits_of(settings_), ClockAnchor{started_, env_.wall()},
@@ -247,8 +247,10 @@ std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& 
 
 bool LocalEngine::reads_archive(const Command& command) const {
     const auto* const claim = std::get_if<ClaimCommand>(&command.what);
-    return archive_ && claim != nullptr && !claim->request.person && archive_->may_have(claim->request) &&
-           rounds_->table().find(claim->request.key) == nullptr;
+    if (!archive_ || claim == nullptr || claim->request.person || !archive_->may_have(claim->request))
+        return false;
+    const KeyState* const own = rounds_->table().find(claim->request.key);
+    return own == nullptr || own->rejected;
 }
 
 void LocalEngine::rewrite_if_due(Instant now) {
@@ -385,8 +387,15 @@ Result<KeyPage> LocalEngine::list(const KeyQuery& query) {
     const Result<Archive::Page> archived = archive_->list(query, now);
     if (!archived) return archived.error();
     KeyPage page{.keys = {}, .cursor = archived->cursor};
-    for (const ArchivedKey& key : archived->keys)
-        page.keys.push_back(view_of(key, now));
+    for (const ArchivedKey& key : archived->keys) {
+        // A correction may have replaced a rejection. A key may be listed twice, but only in its current
+        // state.
+        Result<KeyView> view = key.state.rejected ? inspect(key.id) : view_of(key, now);
+        if (!view && is_damage(view.error())) continue;
+        if (!view) return view.error();
+        if (view->phase != KeyPhase::kAbsent && query.phase.value_or(view->phase) == view->phase)
+            page.keys.push_back(std::move(*view));
+    }
     return page;
 }
 

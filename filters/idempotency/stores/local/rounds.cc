@@ -146,7 +146,7 @@ std::optional<ClaimResult> LocalRounds::archived_result(const Arrival& arrival,
     if (!ask_archive_ || arrival.request.person) return std::nullopt;
     const KeyState* const own = table_.find(arrival.request.key);
     if (own != nullptr && !would_forward(*own, arrival, policy)) return std::nullopt;
-    return ask_archive_(arrival, policy);
+    return ask_archive_(arrival, policy, own != nullptr && !own->expired(arrival.now));
 }
 
 void LocalRounds::cancel_request(Ticket ticket) {

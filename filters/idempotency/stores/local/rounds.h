@@ -121,8 +121,10 @@ class LocalRounds {
     // set_wall() ignores smaller steps of the wall clock.
     static constexpr Duration kClockStep = std::chrono::seconds(1);
 
-    // Returns the result for a request whose key or operation has left the table, or else nullopt.
-    using AskArchive = std::function<std::optional<ClaimResult>(const Arrival&, const IdempotencyPolicy&)>;
+    // Returns the result for a request whose key or operation has left the table, or else nullopt. See
+    // Archive::result_for().
+    using AskArchive = std::function<std::optional<ClaimResult>(const Arrival&, const IdempotencyPolicy&,
+                                                                bool key_in_table)>;
 
     // `anchor` and `secret` go to the IdempotencyTable.
     // `ask_archive` is empty for a store without an archive.

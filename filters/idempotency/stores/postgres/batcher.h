@@ -22,7 +22,8 @@ class Batcher final : private Connection::Listener, private uv::TurnEnd {
     static constexpr std::size_t kQueuedMax = 10'000;
     static constexpr std::size_t kQueuedBytesMax = std::size_t{64} << 20;
 
-    // These bound one batch. A claim holds two slots of the server's lock table, which the service needs too.
+    // These bound one batch. A claim holds up to three slots of the server's lock table, which the service
+    // needs too.
     static constexpr std::size_t kBatchMax = 64;
     static constexpr std::size_t kBatchBytesMax = std::size_t{1} << 20;
 
@@ -32,6 +33,7 @@ class Batcher final : private Connection::Listener, private uv::TurnEnd {
       public:
         virtual void on_connected() = 0;
         virtual void on_connect_failed() {}
+        virtual void on_connection_lost() {}
         virtual void on_committed() {}
         virtual void on_unreplicated_commit() {}
         virtual void on_problem(const Problem& /*problem*/) {}
@@ -65,6 +67,7 @@ class Batcher final : private Connection::Listener, private uv::TurnEnd {
 
     void on_connected() override;
     void on_connect_failed(const Problem& problem) override;
+    void on_connection_lost() override { listener_.on_connection_lost(); }
     void on_committed() override;
     void on_unreplicated_commit() override { listener_.on_unreplicated_commit(); }
     void on_problem(const Problem& problem) override;

@@ -164,6 +164,7 @@ void Connection::disconnect(const Problem& problem, bool in_doubt) {
         return;
     }
     tested_ = false;
+    listener_.on_connection_lost();
 
     // Servers and poolers close idle connections. That is a problem only if the next attempt fails.
     if (!batch) return;

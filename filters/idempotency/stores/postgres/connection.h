@@ -70,6 +70,9 @@ class Connection final : private uv::Poll::Handler {
         // attempt fails.
         virtual void on_connect_failed(const Problem& problem) = 0;
 
+        // A connection that had passed its test has ended, even if it was idle.
+        virtual void on_connection_lost() = 0;
+
         // A batch has committed, perhaps after its statements have timed out.
         virtual void on_committed() = 0;
 

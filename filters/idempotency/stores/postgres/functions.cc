@@ -62,6 +62,13 @@ enum : std::uint8_t { kUnknown, kFsync, kSchemaIsOld, kIdentity, kCreated, kData
 constexpr const char* kClaimSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
     "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
+// The template of an exclusive key travels in a setting, so that this statement also works with the schema of
+// 0.9. The setting lasts for the whole batch, so each claim on an exactly-once route must overwrite it.
+constexpr const char* kClaimFencedSql =
+    "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
+    "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, "
+    "CASE WHEN set_config('outrider.exclusive_template', encode($13, 'hex'), true) IS NOT NULL "
+    "THEN $8::text END, $9, $10, $11, $12)";
 constexpr const char* kClaimContentSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
     "FROM outrider.claim_content($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
@@ -135,14 +142,16 @@ Statement call_claim(const Claim& claim) {
     const KeyedRequest& request = claim.request;
     // With kFence, a claim needs no flush. If a crash loses the claim, the service's call of outrider.mark()
     // fails, and so does its transaction. If that transaction commits, it flushes the claim too.
-    Statement statement(request.person ? kClaimContentSql : kClaimSql,
-                        claim.policy.on_lost_owner == OnLostOwner::kFence ? Flush::kNo : Flush::kYes);
+    const bool fenced = claim.policy.on_lost_owner == OnLostOwner::kFence;
+    Statement statement = fenced ? Statement(kClaimFencedSql, Flush::kNo)
+                                 : Statement(request.person ? kClaimContentSql : kClaimSql, Flush::kYes);
     statement.bytes(request.key.raw()).bytes(request.fingerprint.raw()).bytes(request.operation.raw());
     statement.bigint(claim.token.value).about(request.label.key);
     statement.bytes(request.label.route).bytes(request.label.key).bytes(request.label.request);
     statement.bytes(sql_name_of(claim.policy.on_lost_owner));
     statement.micros(claim.policy.lease).micros(claim.policy.attempt).micros(claim.policy.window);
     statement.boolean(claim.policy.window_from_response).go_last();
+    if (fenced) statement.bytes(request.exclusive_template);
     if (request.person) statement.boolean(request.saw_in_flight).micros(claim.policy.stale_after);
     return statement;
 }
@@ -310,12 +319,11 @@ Result<Resolved> read_resolve(const Rows& rows) {
     return Error{"an open transaction is changing this key; check the key again"};
 }
 
-// The schemas of 0.5 and 0.6 have the same version, but only the latter has this form of settle().
+// The schemas since 0.5 have the same version, so the newest function identifies the current one.
 Statement call_survey() {
     return Statement(
         "SELECT outrider.count_unknown(), current_setting('fsync') = 'on', "
-        "to_regprocedure('outrider.settle(bytea, bigint, bigint, varchar, integer, bytea, bytea, boolean, "
-        "bytea, bytea, bytea, bytea, bytea, text, bigint)') IS NULL, "
+        "to_regprocedure('outrider.target_of(bytea)') IS NULL, "
         "store.identity, store.created, current_database()::text, "
         "(date_part('epoch', started) * 1000000)::bigint "
         "FROM pg_postmaster_start_time() started LEFT JOIN outrider.identity() store ON true");

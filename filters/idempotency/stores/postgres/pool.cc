@@ -17,14 +17,14 @@ Pool::~Pool() {
     thread_.join();
 }
 
-void Pool::add_client(std::function<void(bool)> on_connect) {
-    loop_.post([this, client = std::move(on_connect)] {
+void Pool::add_client(std::function<void(PoolEvent)> on_event) {
+    loop_.post([this, client = std::move(on_event)] {
         Batcher::Listener& listener = *this;
         if (!batcher_)
             batcher_.emplace(loop_, state_.settings, state_.password, state_.settings.max_connections - 1,
                              listener);
         clients_.push_back(client);
-        if (connected_.has_value()) client(*connected_);
+        if (connect_result_) client(*connect_result_);
     });
 }
 
@@ -39,11 +39,11 @@ void Pool::submit(Statement statement, std::function<void(Reply)> done) {
     });
 }
 
-void Pool::tell_clients(bool connected) {
-    connected_ = connected;
-    if (connected) state_.has_worked = true;
-    for (const auto& on_connect : clients_)
-        on_connect(connected);
+void Pool::tell_clients(PoolEvent event) {
+    if (event != PoolEvent::kConnectionLost) connect_result_ = event;
+    if (event == PoolEvent::kConnected) state_.has_worked = true;
+    for (const auto& on_event : clients_)
+        on_event(event);
 }
 
 void Pool::on_unreplicated_commit() {

@@ -8,6 +8,7 @@
 
 #include <atomic>
 #include <cstddef>
+#include <cstdint>
 #include <functional>
 #include <optional>
 #include <thread>
@@ -42,6 +43,12 @@ struct StoreState {
     std::atomic<Instant> unreplicated_commit_at = Instant::min();
 };
 
+enum class PoolEvent : std::uint8_t {
+    kConnected,       // a connection has opened
+    kConnectionLost,  // a working connection has ended
+    kAllFailed,       // no connection can be opened
+};
+
 // Any thread may call a pool. The callbacks run on the pool's thread, and the destructor drops them.
 class Pool final : private Batcher::Listener {
   public:
@@ -49,19 +56,19 @@ class Pool final : private Batcher::Listener {
     explicit Pool(StoreState& state);
     ~Pool();
 
-    // `on_connect` gets true when a connection has opened, and false when all have failed. It also gets the
-    // latest earlier result, if there was one.
-    void add_client(std::function<void(bool)> on_connect);
+    // `on_event` gets each later event, and first the latest result of connecting, if there was one.
+    void add_client(std::function<void(PoolEvent)> on_event);
 
     // Runs a statement for a client. `done` gets the rows or a Failure, also if the server is down or the
     // queue is full.
     void submit(Statement statement, std::function<void(Reply)> done);
 
   private:
-    void tell_clients(bool connected);
+    void tell_clients(PoolEvent event);
 
-    void on_connected() override { tell_clients(/*connected=*/true); }
-    void on_connect_failed() override { tell_clients(/*connected=*/false); }
+    void on_connected() override { tell_clients(PoolEvent::kConnected); }
+    void on_connection_lost() override { tell_clients(PoolEvent::kConnectionLost); }
+    void on_connect_failed() override { tell_clients(PoolEvent::kAllFailed); }
     void on_committed() override { state_.succeeded(/*stored_new_key=*/false); }
     void on_unreplicated_commit() override;
     void on_problem(const Problem& problem) override { state_.problems.on_problem(problem, loop_.now()); }
@@ -70,9 +77,9 @@ class Pool final : private Batcher::Listener {
     uv::Loop loop_;
 
     // Only the pool's thread uses the members of this group.
-    std::vector<std::function<void(bool)>> clients_;
-    std::optional<bool> connected_;   // unset during the first attempt
-    std::optional<Batcher> batcher_;  // unset until a client comes
+    std::vector<std::function<void(PoolEvent)>> clients_;
+    std::optional<PoolEvent> connect_result_;  // unset during the first attempt
+    std::optional<Batcher> batcher_;           // unset until a client comes
     LogThrottle commit_warnings_;
 
     // The thread is declared last, because it uses the other members from its start.

@@ -36,7 +36,7 @@ class PostgresBackend final : public Backend {
   public:
     PostgresBackend(uv::Loop& loop, StoreState& state, Pool& pool, Backend::Listener& listener)
         : loop_(loop), state_(state), listener_(listener), pool_(pool), mailbox_(loop) {
-        pool.add_client(mailbox_.wrap<bool>([this](bool connected) { on_connect(connected); }));
+        pool.add_client(mailbox_.wrap<PoolEvent>([this](PoolEvent event) { on_pool_event(event); }));
     }
 
     bool ready() const override { return up_; }
@@ -91,7 +91,13 @@ class PostgresBackend final : public Backend {
         return true;
     }
 
-    void on_connect(bool connected) {
+    void on_pool_event(PoolEvent event) {
+        if (event == PoolEvent::kConnectionLost) {
+            listener_.on_connection_lost();
+            return;
+        }
+
+        const bool connected = event == PoolEvent::kConnected;
         const bool was_up = std::exchange(up_, connected);
         if (connected && !was_up) listener_.on_backend_up();
         if (!connected && was_up) listener_.on_backend_down();

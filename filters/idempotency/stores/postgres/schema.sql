@@ -14,10 +14,12 @@
 -- Invariants
 --   * Whoever writes a key's row holds the key's advisory lock until the end of the transaction. Whoever
 --     inserts a row also holds the lock of its operation, and has read the operation's rows under that lock.
+--     The claim of an exclusive key does the same for all requests with that key, method and path.
 --   * Only mark() waits for a lock. A sidecar pipelines its statements, so one wait would stall them all.
 --   * No sidecar writes the row of a claim before its report. Above READ COMMITTED that would fail the mark.
 --   * Only an operator deletes a marked claim, and a deleted claim cannot be marked. So at most one attempt
---     commits within a key's window, whatever the leases say.
+--     commits within a key's window, whatever the leases say. For an exclusive key, that holds across all
+--     credentials, because its claim first deletes each other claim that could still be marked.
 --   * A row that is done stays done. A new claim of its key is a new row, with a higher generation.
 --   * No state outlives a transaction, so PgBouncer's transaction mode works.
 --   * Sidecars since 0.5 work with this text, so no function changes its arguments or gains a result.
@@ -225,6 +227,25 @@ LANGUAGE sql STABLE AS $$
            coalesce(length(k.headers)::bigint + length(k.body), 0)
 $$;
 
+-- Returns the method and the path in a key's request_id.
+CREATE OR REPLACE FUNCTION outrider.target_of(request_id bytea) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT split_part(encode(request_id, 'escape'), ' ', 3) || ' '
+           || split_part(encode(request_id, 'escape'), ' ', 4)
+$$;
+
+-- Deletes a key that is in the way of a claim, and returns NULL. Unless that key is absent, it returns the
+-- key's state instead. A busy lock counts as in_flight.
+CREATE OR REPLACE FUNCTION outrider.displace(holder outrider.keys) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    holder_state constant text := outrider.state_of(holder);
+BEGIN
+    IF holder_state <> 'absent' THEN RETURN holder_state; END IF;
+    -- The row must go, or its attempt could still mark it.
+    IF NOT outrider.try_lock(holder.id) THEN RETURN 'in_flight'; END IF;
+    DELETE FROM outrider.keys k WHERE k.id = holder.id AND outrider.state_of(k) = 'absent';
+    RETURN CASE WHEN NOT FOUND THEN 'in_flight' END;
+END $$;
+
 -- Locks an operation for the key `id`, and returns NULL. If another key holds the operation, it returns that
 -- key's state instead. A busy lock counts as in_flight.
 CREATE OR REPLACE FUNCTION outrider.take_operation(id bytea, client_key bytea, operation bytea) RETURNS text
@@ -232,6 +253,7 @@ LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
     holder outrider.keys;
+    state text;
 BEGIN
     IF NOT outrider.try_lock(operation) THEN RETURN 'in_flight'; END IF;
     FOR holder IN
@@ -239,11 +261,8 @@ BEGIN
             WHERE outrider.tag_of(k.client_key, k.operation) = outrider.tag_of(client_key, operation)
               AND k.operation = operation AND k.id <> id AND NOT k.rejected
     LOOP
-        IF outrider.state_of(holder) <> 'absent' THEN RETURN outrider.state_of(holder); END IF;
-        -- The row must go, or its attempt could still mark it.
-        IF NOT outrider.try_lock(holder.id) THEN RETURN 'in_flight'; END IF;
-        DELETE FROM outrider.keys k WHERE k.id = holder.id AND outrider.state_of(k) = 'absent';
-        IF NOT FOUND THEN RETURN 'in_flight'; END IF;
+        state := outrider.displace(holder);
+        IF state IS NOT NULL THEN RETURN state; END IF;
     END LOOP;
     RETURN NULL;
 END $$;
@@ -262,6 +281,14 @@ END $$;
 --   mismatch
 --   other_credentials, with the id of the original request's key in cause
 -- The cause of unknown or done is "unreported" if only the lease has passed, so that a response may yet come.
+--
+-- A different request with the key of a rejection is a correction, and is claimed like a new key.
+--
+-- A random UUID on an exactly-once route is an exclusive key: all requests with that key, method and path
+-- count as one operation, unless a namespace, a scope or a partition separates them. For such a key, the
+-- setting outrider.exclusive_template has the input of the operation's digest, in hex. Bytes 61 to 92 are the
+-- place of the fingerprint. With another row's fingerprint there, the digest equals that row's operation
+-- exactly if nothing separates the two requests.
 CREATE OR REPLACE FUNCTION outrider.claim(
     id bytea, fingerprint bytea, operation bytea, token bigint, route bytea, client_key bytea,
     request_id bytea, on_unknown text, lease bigint, attempt bigint, key_window bigint, from_response boolean,
@@ -279,16 +306,32 @@ DECLARE
         CASE WHEN on_unknown = 'release' OR from_response THEN attempt_end ELSE now + span END;
     secret constant uuid := CASE WHEN on_unknown = 'fence' THEN gen_random_uuid() END;
     tag constant bigint := outrider.tag_of(client_key, operation);
+    template bytea;
+    exclusive_lock bytea;
+    contested boolean := false;
+    rival outrider.keys;
     old outrider.keys;
     state text;
     locked boolean := false;
     cleared boolean := false;
 BEGIN
     reexecution := false;
+    IF on_unknown = 'fence' AND current_setting('outrider.exclusive_template', true) <> '' THEN
+        template := decode(current_setting('outrider.exclusive_template'), 'hex');
+        exclusive_lock := sha256(template || convert_to(outrider.target_of(request_id), 'UTF8'));
+        -- The query is a statement of its own, so that it sees what the lock's last holder committed.
+        contested := NOT outrider.try_lock(exclusive_lock);
+        contested := contested OR EXISTS (
+            SELECT FROM outrider.keys k
+                WHERE outrider.tag_of(k.client_key, k.operation) BETWEEN outrider.tag_of(client_key, '')
+                      AND outrider.tag_of(client_key, decode('ffffffffff', 'hex'))
+                  AND k.client_key = client_key);
+    END IF;
+
     -- A new key takes one statement. A duplicate never takes the key's lock, which the owner needs.
     -- Any other claim inserts in a second round, after the rows in its way are cleared.
     LOOP
-        IF outrider.try_lock(operation) THEN
+        IF (CASE WHEN contested AND NOT cleared THEN false ELSE outrider.try_lock(operation) END) THEN
             INSERT INTO outrider.keys (id, fingerprint, operation, token, route, client_key, request_id,
                                        state, fence, reexecution, cause, claimed, lease_end, attempt_end,
                                        expires, key_window, from_response)
@@ -309,7 +352,8 @@ BEGIN
             state := outrider.state_of(old);
             IF state <> 'absent' THEN
                 result := CASE
-                    WHEN old.fingerprint <> fingerprint OR old.operation <> operation THEN 'mismatch'
+                    WHEN old.fingerprint <> fingerprint OR old.operation <> operation
+                        THEN CASE WHEN NOT old.rejected THEN 'mismatch' END
                     WHEN state = 'done' AND old.headers IS NOT NULL THEN 'replay'
                     WHEN state <> 'unknown' OR on_unknown NOT IN ('reexecute', 'deduplicated') THEN state
                     WHEN on_unknown = 'reexecute' AND now < old.attempt_end THEN 'in_flight' END;
@@ -328,7 +372,9 @@ BEGIN
             END IF;
             EXIT WHEN locked;
             -- With another order than above, two claims could take one lock each, and both fail.
-            locked := CASE WHEN outrider.try_lock(operation) THEN outrider.try_lock(id) ELSE false END;
+            locked := CASE WHEN NOT outrider.try_lock(coalesce(exclusive_lock, operation)) THEN false
+                           WHEN NOT outrider.try_lock(operation) THEN false
+                           ELSE outrider.try_lock(id) END;
             IF NOT locked THEN result := 'in_flight'; RETURN; END IF;
         END LOOP;
 
@@ -340,6 +386,25 @@ BEGIN
                   AND k.id <> id AND NOT k.rejected AND outrider.state_of(k) <> 'absent';
         END IF;
         IF result IS NOT NULL THEN RETURN; END IF;
+
+        IF contested THEN
+            FOR rival IN
+                SELECT * FROM outrider.keys k
+                    WHERE outrider.tag_of(k.client_key, k.operation) BETWEEN outrider.tag_of(client_key, '')
+                          AND outrider.tag_of(client_key, decode('ffffffffff', 'hex'))
+                      AND k.id <> id AND NOT k.rejected
+                      AND k.operation = sha256(overlay(template PLACING k.fingerprint FROM 61))
+                      AND outrider.target_of(k.request_id) = outrider.target_of(request_id)
+            LOOP
+                result := outrider.displace(rival);
+                IF result <> 'in_flight' THEN
+                    result := 'other_credentials';
+                    cause := encode(rival.id, 'hex');
+                END IF;
+                IF result IS NOT NULL THEN RETURN; END IF;
+            END LOOP;
+        END IF;
+
         -- This revokes a fenced claim: its mark will fail.
         DELETE FROM outrider.keys k WHERE k.id = id;
         reexecution := state = 'unknown';
@@ -484,7 +549,11 @@ BEGIN
         -- If a fenced claim has vanished, so has its booking, and the retry must be executed. A handler that
         -- succeeded all the same may have ignored the error of its mark, and booked a second time.
         IF on_unknown = 'fence' THEN RETURN CASE WHEN succeeded THEN 'unmarked' ELSE 'lost' END; END IF;
-        IF report <> 'completed' OR on_unknown IS NULL OR outrider.state_of(old) <> 'absent' THEN
+        IF report <> 'completed' OR on_unknown IS NULL THEN RETURN 'lost'; END IF;
+        -- If the database loses the claim of a correction, the rejection that this claim has replaced comes
+        -- back. But a rejection that is sent again must not replace a later one.
+        IF outrider.state_of(old) <> 'absent'
+           AND NOT (old.rejected AND (NOT rejected OR old.generation < generation)) THEN
             RETURN 'lost';
         END IF;
         IF NOT outrider.try_lock(operation) THEN RETURN 'busy'; END IF;

@@ -63,6 +63,7 @@ class RedisBackend final : public Backend, private RedisRouter::Listener {
 
     void on_links_changed() override;
     void on_master_up() override;
+    void on_master_lost() override { listener_.on_connection_lost(); }
 
     uv::Loop& loop_;
     RedisShared& shared_;

@@ -142,6 +142,7 @@ void RedisLink::become_ready() {
     replicas_missing_ = false;
     tried_ = true;
     was_ready_ = true;
+    lost_connection_ = false;
 
     log_in_again();
     changed_(*this);
@@ -166,6 +167,7 @@ void RedisLink::disconnect() {
     // Only a connection that has lasted resets the backoff. A server that refuses all writes passes the
     // handshake, but its connections end at once.
     if (ready() && loop_.now() - ready_since_ >= kBackoffMax) failures_ = 0;
+    lost_connection_ = ready();
     state_ = State::kBackoff;
 
     const Duration backoff_cap =

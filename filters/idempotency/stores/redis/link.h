@@ -68,6 +68,9 @@ class RedisLink final : private RedisConnection::Listener {
     // connection. Requests should wait for the result of these attempts.
     bool tried() const { return tried_; }
 
+    // Returns true if the link's latest change has ended a connection that was ready.
+    bool lost_connection() const { return lost_connection_; }
+
     // Returns true if the link has ever been ready.
     bool was_ready() const { return was_ready_; }
 
@@ -200,6 +203,7 @@ class RedisLink final : private RedisConnection::Listener {
 
     bool tried_ = false;
     bool was_ready_ = false;
+    bool lost_connection_ = false;
     std::uint64_t connection_id_ = 0;
     Instant ready_since_{};
 

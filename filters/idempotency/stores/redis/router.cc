@@ -99,6 +99,7 @@ void RedisRouter::on_link_changed(RedisLink& link) {
         find_shards();
     }
 
+    if (link.lost_connection() && contains(masters_, &link)) listener_.on_master_lost();
     if (link.tried() && !waiting_.empty()) loop_.schedule(resend_timer_, Duration(0));
     listener_.on_links_changed();
     if (link.ready() && contains(masters_, &link)) listener_.on_master_up();
@@ -143,6 +144,11 @@ void RedisRouter::find_shards() {
     }
 
     if (std::ranges::is_permutation(masters_, before)) return;
+    // The entry link only stands in for masters that are not known yet.
+    const auto was_replaced = [&](const RedisLink* link) {
+        return link != entry_.get() && !contains(masters_, link);
+    };
+    if (std::ranges::any_of(before, was_replaced)) listener_.on_master_lost();
     listener_.on_links_changed();
     if (ready()) listener_.on_master_up();
 }

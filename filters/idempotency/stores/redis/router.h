@@ -52,6 +52,9 @@ class RedisRouter {
         // A master is new or has come back, and may have lost writes. This follows on_links_changed().
         virtual void on_master_up() = 0;
 
+        // The connection to a master has ended, or another node has taken over all of that master's slots.
+        virtual void on_master_lost() {}
+
       protected:
         ~Listener() = default;
     };

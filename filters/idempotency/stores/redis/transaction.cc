@@ -94,7 +94,8 @@ RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Durat
 
     // A script can read only the entries that it declares, so a newly found holder needs another read.
     const KeyPhase phase = phase_at(key_, kRedisNow);
-    const bool may_take_operation = phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown;
+    const bool may_take_operation =
+        phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown || key_.rejected;
     if (may_take_operation && named_holder() != holder_id_) return read();
     return decide();
 }
@@ -204,11 +205,13 @@ RedisTransaction::Step RedisTransaction::claim() {
         }
     }
 
-    if (would_forward(key_, arrival, policy) && operation_is_held())
+    const bool forwards = would_forward(key_, arrival, policy);
+    if (forwards && operation_is_held())
         return reply_to_duplicate(result_for_held_operation(*holder_id_, holder_, arrival, policy),
                                   *holder_id_, holder_);
 
-    if (key_is_absent()) key_ = KeyState{};
+    // A correction starts at the first generation, because claimed_key() takes any other for a re-execution.
+    if (key_is_absent() || (forwards && key_.rejected)) key_ = KeyState{};
     const ArrivalStep step = arrive(key_, arrival, policy, Generation{key_.owner.generation.value + 1});
     if (step.write == Write::kNothing) return reply_to_duplicate(step.result, request.key, key_);
 
@@ -224,8 +227,11 @@ RedisTransaction::Step RedisTransaction::renew() {
 }
 
 RedisTransaction::Step RedisTransaction::complete(const Completion& completion) {
+    // A rejection that is sent again may have been stored and corrected meanwhile.
+    const bool outdated =
+        input_.again && completion.rejected && key_.rejected && key_.claimed > kRedisNow - age_;
     // A response proves an execution, so it also restores a claim that was removed.
-    if (entries_[kVoid].found != kVoidDiscarded) restore(&KeyState::window_end);
+    if (entries_[kVoid].found != kVoidDiscarded && !outdated) restore(&KeyState::window_end);
     const Settled settled = completed(key_, owner(), completion, kRedisNow).settled;
     if (settled != Settled::kTooLate) return write_key(SettleReply(settled));
     if (!input_.again || key_is_absent() || key_.owner != owner()) return SettleReply(settled);
@@ -298,7 +304,9 @@ bool RedisTransaction::operation_is_held() const {
 }
 
 void RedisTransaction::restore(Instant KeyState::* limit) {
-    if (!key_is_absent() || person()) return;
+    // If Redis loses the claim of a correction, the rejection that this claim has replaced comes back.
+    const bool is_free = key_is_absent() || (key_.rejected && key_.owner != owner());
+    if (!is_free || person()) return;
     const KeyState lost = claimed_key();
     if (lost.*limit <= kRedisNow) return;
 

@@ -10,12 +10,12 @@
 // the entry keeps its expiry. Redis counts a new claim from its swap, while the owner counts from before the
 // first command. So the owner stops before Redis admits another owner.
 //
-// The token alone identifies an owner. A generation counts the executions of one key.
+// The token alone identifies an owner. A generation counts the executions of one request.
 //
-// Unlike a local store, Redis can lose a claim whose owner is still alive. If the key is still free, the
-// owner's next renewal, completion or abort restores the claim. A claim that was removed on purpose is
-// "void", and only a completion can restore it. With content-based deduplication, a claim is never restored,
-// because its sender may have sent another write meanwhile.
+// Unlike a local store, Redis can lose a claim whose owner is still alive. If the key is absent, or has only
+// another claim's rejection, the owner's next renewal, completion or abort restores the claim. A claim that
+// was removed on purpose is "void", and only a completion can restore it. With content-based deduplication, a
+// claim is never restored, because its sender may have sent another write meanwhile.
 #pragma once
 
 #include <array>

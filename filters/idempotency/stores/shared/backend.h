@@ -129,6 +129,10 @@ class Backend {
         virtual void on_backend_up() = 0;
         virtual void on_backend_down() = 0;
 
+        // A working connection has ended, perhaps while ready() stays true. The next one may reach a server
+        // that has lost writes. This call precedes all replies that come over that next connection.
+        virtual void on_connection_lost() = 0;
+
         // Reports, once, that the first attempt to connect has succeeded or failed.
         virtual void on_backend_tried() = 0;
 
@@ -156,8 +160,8 @@ class Backend {
                        std::function<void(RenewReply)> done) = 0;
 
     // Records a report. Settled::kTooLate means that the key does not hold this claim, and nothing changed.
-    // A completion for a claim that the server has lost is stored if the key is free, except under kFence
-    // and for a person's key.
+    // A completion for a claim that the server has lost is stored if the key is absent or has only another
+    // claim's rejection, except under kFence and for a person's key.
     virtual bool settle(const Settlement& settlement, std::function<void(SettleReply)> done) = 0;
 
     // Records that `person`, a sender under content-based deduplication, sent a write that claims no key; see

@@ -51,8 +51,13 @@ void SharedClient::on_backend_up() {
 
 void SharedClient::on_backend_down() {
     connected_ = false;
-    disconnected_at_ = loop_.now();
     --counts_->connected;
+    on_connection_lost();
+}
+
+void SharedClient::on_connection_lost() {
+    disconnected_at_ = loop_.now();
+    ++disconnections_;
 }
 
 // ---- Claims -----------------------------------------------------------------------------------------------
@@ -63,20 +68,21 @@ void SharedClient::arrive(Claimant& claimant, const KeyedRequest& request, const
 
     const auto pending = std::make_shared<PendingClaim>(
         PendingClaim{.claimant = &claimant, .request = request, .policy = policy, .arrived = arrived});
-    if (disconnected_at_)
-        pending->policy.stale_after = std::min(policy.stale_after, loop_.now() - *disconnected_at_);
-
     claimant.store_slot = pending.get();
     pending_.emplace(pending.get(), pending);
     if (!send(pending, /*is_poll=*/false)) run_later([this, pending] { deliver(*pending, StoreFailed{}); });
 }
 
 bool SharedClient::send(const PendingClaimRef& pending, bool is_poll) {
+    if (disconnected_at_)
+        pending->policy.stale_after = std::min(pending->policy.stale_after, loop_.now() - *disconnected_at_);
+
     const auto command = std::make_shared<Command>(
         Command{.pending = pending,
                 .claim = {.request = pending->request, .policy = pending->policy, .token = {random_.next()}},
                 .sent = loop_.now(),
-                .is_poll = is_poll});
+                .is_poll = is_poll,
+                .disconnections = disconnections_});
     return backend_->claim(command->claim,
                            [this, command](const ClaimReply& reply) { on_reply(*command, reply); });
 }
@@ -103,6 +109,9 @@ void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
         duplicates_->on_poll_reply(pending, reply);
     } else if (found != nullptr) {
         on_in_flight(pending, *found);
+    } else if (pending->request.person && command.disconnections != disconnections_) {
+        // The command may have waited for a new connection, with a stale_after from before the loss.
+        if (!send(pending, /*is_poll=*/false)) deliver(*pending, StoreFailed{});
     } else {
         // Mismatch is the only remaining reply that shared_result() does not translate.
         deliver(*pending, shared_result(reply, loop_.now()).value_or(Mismatch{}));

@@ -12,8 +12,9 @@
 //
 // With content-based deduplication, overtake() tells the store that a person has sent another write, which
 // ends that person's replays. A failed overtake() is sent again, so that the other sidecars learn of the
-// write. Those sidecars may have failed to report writes in the same outage. This client therefore never
-// replays a content-based key that was stored before its own last disconnection.
+// write. Those sidecars may have failed to report writes in the same outage, and a failover may lose writes
+// that were reported. This client therefore never replays a content-based key that was stored before it last
+// lost a connection, even if it reconnected at once.
 //
 // A Claimant's callback may call any function but close().
 #pragma once
@@ -68,6 +69,9 @@ class SharedClient final : public StoreClient,
 
         // This is true if the command checks the key again on behalf of a queue of parked duplicates.
         bool is_poll = false;
+
+        // This is the value of disconnections_ when the command was sent.
+        std::uint64_t disconnections = 0;
     };
 
     // Sends a claim with a new token. Returns false if the backend does not accept the command.
@@ -86,6 +90,7 @@ class SharedClient final : public StoreClient,
 
     void on_backend_up() override;
     void on_backend_down() override;
+    void on_connection_lost() override;
     void on_backend_tried() override { ++counts_->tried; }
     void on_shard_up() override { claims_->resume(); }
     bool poll(const PendingClaimRef& pending) override { return send(pending, /*is_poll=*/true); }
@@ -97,6 +102,7 @@ class SharedClient final : public StoreClient,
     Random random_;
     bool connected_ = false;
     std::optional<Instant> disconnected_at_;
+    std::uint64_t disconnections_ = 0;
     std::deque<Digest> failed_overtakes_;  // the newest is last
 
     // True while a resend is scheduled or outstanding.
