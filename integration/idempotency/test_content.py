@@ -9,6 +9,7 @@ from harness import clock
 from harness.idempotency.keyed import (ALL_KINDS, SHARED, KeyedSubject, StoreKind, assert_replay, fresh_key,
                                        keyed_body, post, posted, problem_of, sidecar_with, store_page,
                                        wait_for_store, waiting)
+from harness.idempotency.postgres_store import SESSIONS
 from harness.leadership.ledger_group import Group
 from harness.monitoring.exposition import scrape
 from harness.sidecar import route, wait_until
@@ -145,6 +146,25 @@ def test_postgres_writes_only_for_a_user_with_a_live_record(subject):
         subject.store.pass_time(3600)
         sql("SELECT outrider.delete_expired(200)")
         wait_until(lambda: not sql("SELECT FROM outrider.last_writes WHERE person = %s", newest))
+
+
+@pytest.mark.parametrize("kind", SHARED)
+def test_no_response_is_replayed_from_before_a_reconnect(kind):
+    """The new connection may lead to a replica that has missed the user's later writes."""
+    with StoreKind(kind, operation_timeout="10s") as store, endpoints(ORDERS) as (app,), \
+            sidecar_with(store, keyed_body(app.port, CONTENT, match=PAY) + REST) as sidecar:
+        alice = person()
+        assert [executed(post(sidecar, fields=alice)) for _ in range(2)] == [True, False]
+        clock.sleep(0.1)
+        if store.redis:
+            store.redis.ask("CLIENT", "KILL", "TYPE", "normal")
+        else:
+            ended = set(store.postgres.sql(f"SELECT pid {SESSIONS}"))
+            store.postgres.sql(f"SELECT pg_terminate_backend(pid) {SESSIONS}")
+            wait_until(lambda: ended.isdisjoint(store.postgres.sql(f"SELECT pid {SESSIONS}")))
+        wait_for_store(sidecar)
+        clock.sleep(0.1)
+        assert [executed(post(sidecar, fields=alice)) for _ in range(2)] == [True, False]
 
 
 def test_a_failing_store_fails_no_request_without_a_key_and_loses_no_write():

@@ -6,6 +6,7 @@ import pathlib
 import re
 import subprocess
 import sys
+import uuid
 
 import psycopg2
 import pytest
@@ -14,13 +15,13 @@ from harness import Process, accepts, clock, free_port, node_environment, toml_t
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.idempotency.key_schema import Key
-from harness.idempotency.keyed import assert_replay, fresh_key, post, posted, problem_of
+from harness.idempotency.keyed import assert_replay, fresh_key, look, post, posted, problem_of, store_page
 from harness.idempotency.postgres import MISSING, SCHEMA, Postgres, query
 from harness.idempotency.postgres_store import sidecar_on
 from harness.monitoring.exposition import scrape
 from harness.protocols.grpc_peers import GrpcServer, call, fails
 from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
-from harness.traffic.resilience import Turns, closes, status
+from harness.traffic.resilience import Gate, Turns, closes, status
 from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=MISSING)
@@ -374,3 +375,44 @@ def test_the_lease_of_an_exactly_once_claim_is_five_seconds(postgres, serve):
         post(serve(app.port), key := fresh_key())
     assert postgres.sql("SELECT (lease_end - claimed)::text FROM outrider.keys WHERE client_key = %s",
                         key.encode()) == [("00:00:05",)]
+
+
+def changed_request(number):
+    """Returns the arguments for post() of a request with its own token and body."""
+    return {"fields": [("Authorization", f"Bearer {number}")], "body": b'{"sent": %d}' % number}
+
+
+@pytest.mark.parametrize("path", ["/pay", "/" + "x" * 200], ids=["short", "long"])
+def test_a_changed_retry_with_a_uuid_is_committed_once(postgres, serve, path):
+    key, gate = str(uuid.uuid4()), Gate(books(postgres, status(201)))
+    with ScriptedUpstream(gate) as upstream:
+        sidecar = serve(upstream.port)
+        with posted(sidecar, key, path, **changed_request(1)) as first:
+            wait_until(lambda: gate.waiting == 1)
+            with posted(sidecar, key, path + "?again", **changed_request(2)) as retry:
+                wait_until(lambda: store_page(sidecar, "db")["waiting"] == 1 or len(upstream.heads) > 1)
+                gate.open()
+                assert first.response().status == 201
+                problem_of(retry.response(), 409, "other-credentials")
+        assert bookings(postgres) == 1
+        assert look(sidecar, key)["path"] == path[:128]
+        assert post(sidecar, key, path + "/other", **changed_request(3)).status == 201
+
+
+def test_a_changed_retry_is_recognized_in_another_spelling_of_its_path(postgres, serve):
+    key = str(uuid.uuid4())
+    with ScriptedUpstream(books(postgres, status(201))) as upstream:
+        sidecar = serve(upstream.port, match={"path": "/pay"})
+        assert post(sidecar, key, "/Pay/", **changed_request(1)).status == 201
+        problem_of(post(sidecar, key, "/pay", **changed_request(2)), 409, "other-credentials")
+
+
+def test_callers_may_share_a_uuid_with_a_suffix_or_in_another_scope(postgres, serve):
+    key, statuses = str(uuid.uuid4()), []
+    with ScriptedUpstream(books(postgres, status(201))) as upstream:
+        sidecar = serve(upstream.port, idempotency={**FENCE, "scope": ["credentials", "header:X-Shop"]})
+        for number, (suffix, shop) in enumerate([("", "a"), ("-1", "a"), ("-1", "a"), ("", "b"), ("", "b")]):
+            request = changed_request(number)
+            request["fields"].append(("X-Shop", shop))
+            statuses.append(post(sidecar, key + suffix, **request).status)
+    assert statuses == [201, 201, 201, 201, 409]

@@ -19,9 +19,10 @@ BENCH = pathlib.Path(__file__).resolve().parents[2] / "bench"
 
 @pytest.mark.parametrize("reports", [False, True])
 @pytest.mark.parametrize("pooled", [False, True], ids=["direct", "pgbouncer"])
-def test_two_attempts_commit_once_in_every_interleaving(pooled, reports):
+@pytest.mark.parametrize("exclusive", [False, True], ids=["same request", "uuid and changed request"])
+def test_two_attempts_commit_once_in_every_interleaving(exclusive, pooled, reports):
     with Postgres() as postgres, PgBouncer(postgres) as pgbouncer:
-        assert_one_booking_each(pgbouncer if pooled else postgres, reports)
+        assert_one_booking_each(pgbouncer if pooled else postgres, reports, exclusive=exclusive)
 
 
 def test_the_leaders_claim_reaches_its_service_through_any_member():

@@ -1,5 +1,6 @@
 """Requests with different values of partition_by never get each other's response."""
-import pytest
+import contextlib
+import uuid
 
 from harness import toml_table
 from harness.control.coordination import KINDS
@@ -18,14 +19,14 @@ def of(account):
     return [("X-Ledger", account)]
 
 
-@pytest.fixture(scope="module")
-def sidecar():
-    with KINDS["outrider"]() as quorum, StoreKind("redis") as store, ScriptedUpstream(tells_account) as app:
+@contextlib.contextmanager
+def partitioned(kind, **idempotency):
+    with KINDS["outrider"]() as quorum, StoreKind(kind) as store, ScriptedUpstream(tells_account) as app:
         group = {"secret": SECRET, "backend": "control", "hold": "20s", "partitions": 2,
                  "partition_by": "header:X-Ledger"}
         body = (toml_table("[control]", {"endpoints": quorum.endpoints.split(",")})
                 + toml_table("[leadership.g]", group) + warm_up_body()
-                + route(cluster="app", leader_guard="g", idempotency={"store": "keys"})
+                + route(cluster="app", leader_guard="g", idempotency={"store": "keys", **idempotency})
                 + cluster("app", app.port, health={"path": "/healthz", "interval": "200ms",
                                                    "timeout": "200ms", "healthy_after": 1,
                                                    "unhealthy_after": 50})
@@ -36,9 +37,21 @@ def sidecar():
             yield made
 
 
-def test_a_key_with_another_account_is_another_request(sidecar):
-    first = post(sidecar, "invoice-1", fields=of("first"))
-    assert first.body == b"first"
-    for account in "abcdef":
-        problem_of(post(sidecar, "invoice-1", fields=of(account)), 422, "reused")
-    assert_replay(post(sidecar, "invoice-1", fields=of("first")), first)
+def test_a_key_with_another_account_is_another_request():
+    with partitioned("redis") as sidecar:
+        first = post(sidecar, "invoice-1", fields=of("first"))
+        assert first.body == b"first"
+        for account in "abcdef":
+            problem_of(post(sidecar, "invoice-1", fields=of(account)), 422, "reused")
+        assert_replay(post(sidecar, "invoice-1", fields=of("first")), first)
+
+
+def test_a_uuid_on_an_exactly_once_route_blocks_changed_retries_only_in_its_partition():
+    def send(account, token):
+        return post(sidecar, key, fields=[*of(account), ("Authorization", token)], body=token.encode())
+
+    key = str(uuid.uuid4())
+    with partitioned("postgres", on_unknown="fence") as sidecar:
+        assert send("first", "old").body == b"first"
+        problem_of(send("first", "new"), 409, "other-credentials")
+        assert send("second", "new").body == b"second"

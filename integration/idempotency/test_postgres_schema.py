@@ -257,6 +257,35 @@ def test_the_response_of_a_lost_claim_is_stored_if_the_key_is_free(sidecar, owne
     assert (free.claim().result, fenced.claim().result) == ("replay", "claimed")
 
 
+def test_a_correction_replaces_a_rejection_unless_another_key_holds_its_operation(sidecar):
+    typo = Key(sidecar, request="typo")
+    typo.complete(typo.claim(), 400)
+    corrected = typo.but(request="pay 1")
+    other = corrected.but(caller="bob")
+    held = other.claim()
+    assert (corrected.claim().result, typo.claim().result) == ("in_flight", "replay")
+    other.settle(held, "released")
+    claim = corrected.claim()
+    assert (claim.result, claim.reexecution, typo.claim().result) == ("claimed", False, "mismatch")
+    corrected.complete(claim)
+    assert [key.claim().result for key in (corrected, typo, other)] == [
+        "replay", "mismatch", "other_credentials"]
+
+
+@pytest.mark.parametrize("status", [201, 402])
+def test_the_response_of_a_lost_correction_replaces_the_rejection_that_came_back(sidecar, owner, status):
+    typo = Key(sidecar, request="typo")
+    first = typo.claim()
+    typo.complete(first, 400)
+    query(owner, "CREATE TEMP TABLE replica AS TABLE outrider.keys")
+    corrected = typo.but(request="pay 1")
+    claim = corrected.claim()
+    query(owner, "DELETE FROM outrider.keys; INSERT INTO outrider.keys TABLE replica; DROP TABLE replica")
+    assert corrected.complete(claim, status) == "stored"
+    assert typo.complete(first, 400) == "lost", "a report that is sent again is outdated"
+    assert result_and(corrected, "status") == ("replay", status)
+
+
 # ---- fence -------------------------------------------------------------------------------------------------
 
 
@@ -476,6 +505,88 @@ def test_a_missing_or_forged_claim_fails_the_mark(sidecar, app):
     mark(app, claim)
 
 
+# ---- exclusive keys ----------------------------------------------------------------------------------------
+
+
+def exclusive_pair(sidecar):
+    """Returns a request with a UUID, and a retry whose credentials and body have both changed."""
+    key = Key(sidecar, "fence", exclusive=True)
+    return key, key.but(caller="new token", request="pay 1 again")
+
+
+def test_two_changed_attempts_commit_once_in_every_interleaving(server, sidecar):
+    assert_one_booking_each(server, report=False, isolations=["READ COMMITTED"], exclusive=True)
+
+
+@pytest.mark.parametrize("marked, status, result", [
+    (True, 201, "other_credentials"), (True, 402, "other_credentials"), (True, None, "other_credentials"),
+    (False, 201, "other_credentials"), (False, 402, "claimed"), (False, 500, "claimed"),
+    (False, None, "claimed")])
+def test_a_changed_retry_runs_only_if_the_first_cannot_commit(sidecar, app, later, marked, status, result):
+    key, changed = exclusive_pair(sidecar)
+    claim = key.claim()
+    assert changed.claim().result == "in_flight"
+    assert key.but(request="pay 2").claim().result == "mismatch"
+    if marked:
+        mark(app, claim)
+    if status:
+        key.complete(claim, status)
+    later(LEASE)
+    retry = changed.claim()
+    assert retry.result == result
+    if result == "claimed":
+        assert "OR001" in refused_mark(app, claim)
+        mark(app, retry)
+        changed.complete(retry)
+        assert key.but(request="pay 2").claim().result == "other_credentials"
+    else:
+        assert retry.cause == key.id.hex()
+    later(WINDOW)
+    assert key.but(caller="eve", request="pay 3").claim().result == "claimed"
+
+
+@pytest.mark.parametrize("change", [{"target": "POST /refund"}, {"target": "PATCH /pay"}, {"scope": "other"},
+                                    {"partition": "other"}, {"exclusive": False}, {"on_unknown": "reject"}],
+                         ids=str)
+def test_an_exclusive_key_does_not_block_a_separate_operation(sidecar, change):
+    key, changed = (one.but(partition="first") for one in exclusive_pair(sidecar))
+    key.claim()
+    assert changed.but(caller="bob", **change).claim().result == "claimed"
+    assert changed.but(request="pay 2").claim().result == "in_flight"
+
+
+def test_a_key_that_an_earlier_release_has_claimed_blocks_a_changed_retry(sidecar):
+    key, changed = exclusive_pair(sidecar)
+    key.but(exclusive=False).claim()
+    assert changed.claim().result == "in_flight"
+
+
+@pytest.mark.parametrize("before", ["nothing", "rejected", "lapsed"])
+def test_a_changed_retry_does_not_pass_a_claim_in_an_open_batch(server, sidecar, before):
+    key, changed = exclusive_pair(sidecar)
+    for one in key, changed:
+        if before == "rejected":
+            typo = one.but(request="typo")
+            typo.complete(typo.claim(), 400)
+        elif before == "lapsed":
+            one.claim(lease=0)
+    with contextlib.closing(server.connect("sidecar", autocommit=False)) as batch:
+        assert key.but(connection=batch).claim().result == "claimed"
+        assert changed.claim().result == changed.but(connection=batch).claim().result == "in_flight"
+        batch.rollback()
+    assert changed.claim().result == "claimed"
+
+
+def test_a_duplicate_of_an_exclusive_key_is_replayed_while_another_batch_is_open(server, sidecar, app):
+    key, changed = exclusive_pair(sidecar)
+    claim = key.claim()
+    mark(app, claim)
+    with contextlib.closing(server.connect("sidecar", autocommit=False)) as batch:
+        assert changed.but(connection=batch).claim().result == "in_flight"
+        assert key.complete(claim) == "stored"
+        assert key.claim().result == "replay"
+
+
 # ---- grants and upkeep -------------------------------------------------------------------------------------
 
 
@@ -576,9 +687,10 @@ def test_no_plan_reads_more_rows_as_the_table_grows(server):
         """Calls each function once, and counts the rows and index entries that they read."""
         counter = ("SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class "
                    "WHERE relnamespace = 'outrider'::regnamespace")
-        key = Key(session, "fence")
+        key = Key(session, "fence", exclusive=True)
         (before,), = query(session, f"BEGIN; {counter}")
         claim = key.claim()
+        key.but(caller="bob", request="pay 2").claim()
         key.renew(claim)
         key.call("mark", claim.fence)
         key.complete(claim)

@@ -7,16 +7,17 @@ import contextlib
 import pathlib
 import tarfile
 import threading
+import uuid
 
 import pytest
 
 from harness.clock import DEADLINE
-from harness.idempotency.keyed import assert_replay, fresh_key, post, posted, problem_of, store_page
+from harness.idempotency.keyed import assert_replay, fresh_key, post, post_as, posted, problem_of, store_page
 from harness.idempotency.postgres import MISSING, PASSWORD, SCHEMA, PgBouncer, Postgres, query
 from harness.idempotency.postgres_store import (SESSIONS, assert_refuses, assert_works, post_all, rows_of,
                                                 sidecar_on)
 from harness.sidecar import wait_until
-from harness.traffic.resilience import Gate, echo, resets
+from harness.traffic.resilience import Gate, echo, resets, status
 
 SET_VERSION = "CREATE OR REPLACE FUNCTION outrider.version() RETURNS integer LANGUAGE sql AS 'SELECT %s'"
 NOTE_COMMIT_LEVEL = "INSERT INTO outrider.seen VALUES (TG_OP, current_setting('synchronous_commit'))"
@@ -153,8 +154,8 @@ def marks(server, then=echo):
     return script
 
 
-def install_schema_of_0_5(server):
-    with tarfile.open(pathlib.Path(__file__).parents[1] / "formats/0.5.tar.gz") as archive:
+def install_schema_of(release, server):
+    with tarfile.open(pathlib.Path(__file__).parents[1] / f"formats/{release}.tar.gz") as archive:
         server.sql("DROP SCHEMA outrider CASCADE;" + archive.extractfile("./postgres").read().decode())
 
 
@@ -168,7 +169,7 @@ def note_level_of_report(server, key):
     (False, "on.bare", "on"), (True, "on.response", "on")])
 def test_a_report_is_flushed_unless_its_mark_has_flushed_a_response(server, old_schema, mark, level):
     if old_schema:
-        install_schema_of_0_5(server)
+        install_schema_of("0.5", server)
     note_level_of_report(server, f"{mark}.a")
     with sidecar_on(server.url(), marks(server), {"on_unknown": "fence"}) as sidecar:
         assert post(sidecar, f"{mark}.a").status == 200
@@ -252,7 +253,7 @@ def test_a_change_of_the_claims_result_under_load_fails_no_payment(server, colum
 
 
 def test_an_upgrade_of_the_schema_under_load_fails_no_payment_and_takes_effect(server):
-    install_schema_of_0_5(server)
+    install_schema_of("0.5", server)
     note_level_of_report(server, "on.response.last")
     with sidecar_on(server.url(), marks(server), {"on_unknown": "fence"}) as sidecar:
         statuses = statuses_around(lambda: server.sql(SCHEMA.read_text()), sidecar)
@@ -260,6 +261,27 @@ def test_an_upgrade_of_the_schema_under_load_fails_no_payment_and_takes_effect(s
         assert post(sidecar, "on.response.last").status == 200
         assert "SQLSTATE" not in sidecar.log(None)
     assert server.sql("SELECT value FROM outrider.seen") == [("off",)], "only the new schema saves this flush"
+
+
+@pytest.mark.parametrize("pooled", [False, True], ids=["direct", "pgbouncer"])
+def test_corrections_and_uuids_take_effect_when_the_schema_of_0_9_is_upgraded(server, pooled):
+    def has_alert():
+        return b"the schema of an earlier release" in sidecar.admin("/overview").body
+
+    def script(exchange):
+        status(400 if exchange.request.one("authorization") == b"Bearer typo" else 201)(exchange)
+
+    install_schema_of("0.9", server)
+    rejected, executed = str(uuid.uuid4()), str(uuid.uuid4())
+    with PgBouncer(server) if pooled else contextlib.nullcontext(server) as address, \
+            sidecar_on(address.url(), script, {"on_unknown": "fence"}) as sidecar:
+        assert (post_as(sidecar, rejected, "typo").status, post_as(sidecar, executed).status) == (400, 201)
+        problem_of(post_as(sidecar, rejected, "typo", body=b"corrected"), 422, "reused")
+        wait_until(has_alert, DEADLINE, "the alert", 0.2)
+        server.sql(SCHEMA.read_text())
+        assert post_as(sidecar, rejected, "typo", body=b"corrected").status == 400
+        problem_of(post_as(sidecar, executed, "new token", body=b"changed"), 409, "other-credentials")
+        wait_until(lambda: not has_alert(), DEADLINE, "the end of the alert", 0.2)
 
 
 def test_each_batch_shortens_the_servers_tcp_timers(server):

@@ -9,13 +9,15 @@ import datetime
 import json
 import re
 import urllib.parse
+import uuid
 
 import pytest
 
 from harness import free_port
 from harness.idempotency.keyed import (ALL_KINDS, SHARED, KeyedSubject, StoreKind, assert_replay, digest_of,
                                        forget, fresh_key, keyed_body, keyed_route, keys_command, listed, look,
-                                       post, posted, problem_of, sidecar_with, state_of, store_page, waiting)
+                                       post, post_as, posted, problem_of, sidecar_with, state_of, store_page,
+                                       waiting)
 from harness.monitoring.exposition import scrape
 from harness.sidecar import run, wait_until
 from harness.traffic.resilience import Gate, Turns, closes, endpoints, heads, status
@@ -555,3 +557,36 @@ def test_sidecars_share_their_keys_and_report_those_of_a_killed_one(subject):
         assert_reported(sidecar, [key], before + 1)
         problem_of(post(sidecar, key), 409, "unknown")
         assert heads(app) == 2
+
+
+@every_store
+def test_a_correction_replaces_a_rejection(subject):
+    with endpoints(Turns(status(400), status(402), BOOKS)) as (app,):
+        sidecar, key = subject.serve(app.port), fresh_key()
+        for body, code in (b"typo", 400), (b"card=1", 402), (b"card=2", 201):
+            first = post_as(sidecar, key, body=body)
+            assert first.status == code
+            assert_replay(post_as(sidecar, key, body=body), first)
+            assert [entry["status"] for entry in listed(sidecar) if entry["key"] == key] == [code]
+        problem_of(post_as(sidecar, key, body=b"typo"), 422, "reused")
+        problem_of(post_as(sidecar, key, "new token", body=b"card=2"), 409, "other-credentials")
+        assert heads(app) == 3
+
+
+@every_store
+def test_only_a_rejection_can_be_corrected(subject):
+    codes = [201, 302, 408, 409, 500]
+    with endpoints(Turns(*map(status, codes))) as (app,):
+        sidecar = subject.serve(app.port)
+        for code in codes:
+            key = fresh_key()
+            assert post(sidecar, key).status == code
+            problem_of(post(sidecar, key, body=b"amount=2"), 422, "reused")
+
+
+@every_store
+def test_callers_may_share_a_uuid_on_an_ordinary_route(subject):
+    with endpoints(BOOKS) as (app,):
+        sidecar, key = subject.serve(app.port), str(uuid.uuid4())
+        for user in "ann", "bob":
+            assert post_as(sidecar, key, user, body=user.encode()).status == 201

@@ -115,7 +115,10 @@ class World(contextlib.ExitStack):
                 + toml_table("[store.keys]", self.store_settings()))
 
     def make_payers(self, ports):
-        return Payers(ports, RATE, repeats=True, two_callers=True)
+        # A decline is no rejection if an earlier attempt may have taken effect, as with these two settings.
+        resends = self.scene.on_unknown == "reexecute" or self.scene.feature == "retry"
+        return Payers(ports, RATE, repeats=True, two_callers=True, reencodes=self.scene.on_unknown == "fence",
+                      corrects=not resends)
 
     def receipts(self):
         return audited_shop.receipts_of(self.postgres)

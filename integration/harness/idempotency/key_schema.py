@@ -4,6 +4,7 @@ import contextlib
 import hashlib
 import itertools
 import select
+import uuid
 
 import psycopg2
 import psycopg2.extensions
@@ -24,31 +25,48 @@ def digest(*parts):
     return hashlib.sha256(repr(parts).encode()).digest()
 
 
+def with_length(part):
+    return len(part).to_bytes(8, "little") + part
+
+
 class Key:
-    """One request with a key. `connection` has the role of a sidecar."""
+    """One request with a key. `connection` has the role of a sidecar.
+
+    An `exclusive` key is a UUID. `scope` stands for the namespace and for the scope without credentials.
+    """
 
     def __init__(self, connection, on_unknown="reject", name=None, caller="ann", request="pay 1",
-                 from_response=False):
+                 from_response=False, exclusive=False, target="POST /pay", scope="", partition=""):
         self.connection, self.on_unknown, self.from_response = connection, on_unknown, from_response
-        self.name = name or b"key-%d" % next(_numbers)
-        self.caller, self.request = caller, request
-        self.id = digest(self.name, caller)
-        self.identity = (digest(request), digest(self.name, request))
-        self.label = (b"payments", self.name, b"request-1")
+        self.name = name or (str(uuid.uuid4()).encode() if exclusive else b"key-%d" % next(_numbers))
+        self.caller, self.request, self.exclusive = caller, request, exclusive
+        self.target, self.scope, self.partition = target, scope, partition
+        self.id = digest(self.name, caller, scope)
+        fingerprint = digest(target, request)
+        self.identity = (fingerprint, hashlib.sha256(self.operation_input(fingerprint)).digest())
+        self.label = (b"payments", self.name, f"request-1 HTTP {target} shop".encode())
+
+    def operation_input(self, fingerprint):
+        """Follows filters/idempotency/rules/key.h."""
+        return (with_length(b"outrider operation 2") + digest(self.name, self.scope) + fingerprint
+                + with_length(self.partition.encode()))
 
     def but(self, **changes):
         """Returns the same client's key with another caller, request, policy or connection."""
-        names = ("connection", "on_unknown", "name", "caller", "request", "from_response")
+        names = ("connection", "on_unknown", "name", "caller", "request", "from_response", "exclusive",
+                 "target", "scope", "partition")
         return Key(**{**{name: getattr(self, name) for name in names}, **changes})
 
-    def call(self, function, *arguments):
+    def call(self, function, *arguments, preamble=""):
         places = ", ".join(["%s"] * len(arguments))
-        return query(self.connection, f"SELECT * FROM outrider.{function}({places})", *arguments)
+        return query(self.connection, f"{preamble}SELECT * FROM outrider.{function}({places})", *arguments)
 
     def claim(self, lease=LEASE, window=WINDOW):
         token = next(_numbers)
+        template = self.operation_input(bytes(32)).hex() if self.exclusive else ""
         (row,) = self.call("claim", self.id, *self.identity, token, *self.label, self.on_unknown,
-                           lease * SECOND, ATTEMPT * SECOND, window * SECOND, self.from_response)
+                           lease * SECOND, ATTEMPT * SECOND, window * SECOND, self.from_response,
+                           preamble=f"SELECT set_config('outrider.exclusive_template', '{template}', true);")
         return Claim(*row, token)
 
     def renew(self, claim, lease=LEASE):
@@ -128,7 +146,8 @@ def attempt(key, handler, isolation, mark_first, commit, report):
     """
     claim = key.claim(lease=0)
     if claim.result != "claimed":
-        assert claim.result in ("in_flight", "done", "replay", *["unknown"] * mark_first), claim
+        ended = ["other_credentials"] if key.exclusive else ["done", "replay", *["unknown"] * mark_first]
+        assert claim.result in ("in_flight", *ended), claim
         return
     yield
     statements = [("SELECT outrider.mark(%s)", claim.fence), ("INSERT INTO bookings VALUES (%s)", key.name)]
@@ -153,11 +172,15 @@ def interleavings(isolations):
     return itertools.product(isolations, (True, False), itertools.product((True, False), repeat=2), orders)
 
 
-def bookings_of_interleavings(server, report, isolations):
+def bookings_of_interleavings(server, report, isolations, exclusive):
     """Runs each interleaving of two attempts, and then one more retry. Returns each one's number of commits.
 
-    Without `report`, the sidecars die before they record a response.
+    Without `report`, the sidecars die before they record a response. With an `exclusive` key, each attempt
+    has its own credentials and its own body.
     """
+    def sent_as(key, number):
+        return key.but(caller=f"token {number}", request=f"pay {number}") if exclusive else key
+
     server.sql("DROP TABLE IF EXISTS bookings; CREATE TABLE bookings (key bytea);"
                "GRANT ALL ON bookings TO app")
     names = {}
@@ -166,23 +189,23 @@ def bookings_of_interleavings(server, report, isolations):
         handlers = [stack.enter_context(contextlib.closing(Handler(server, sidecar))) for _ in range(2)]
         for case in interleavings(isolations):
             isolation, mark_first, commits, order = case
-            key = Key(sidecar, "fence")
+            key = Key(sidecar, "fence", exclusive=exclusive)
             names[key.name] = repr(case)
-            attempts = [attempt(key, handler, isolation, mark_first, commit, report)
-                        for handler, commit in zip(handlers, commits)]
+            attempts = [attempt(sent_as(key, number), handlers[number], isolation, mark_first, commit, report)
+                        for number, commit in enumerate(commits)]
             # A blocked attempt loses its turn, and catches up when the other one has ended.
             for turn in order:
                 next(attempts[turn], None)
             for _ in itertools.zip_longest(*attempts):
                 pass
-            for _ in attempt(key, handlers[0], isolation, mark_first, True, report):
+            for _ in attempt(sent_as(key, 2), handlers[0], isolation, mark_first, True, report):
                 pass
     counts = dict(server.sql("SELECT key, count(*) FROM bookings GROUP BY key"))
     return {case: counts.get(name, 0) for name, case in names.items()}
 
 
-def assert_one_booking_each(server, report, isolations=ISOLATIONS):
-    bookings = bookings_of_interleavings(server, report, isolations)
+def assert_one_booking_each(server, report, isolations=ISOLATIONS, exclusive=False):
+    bookings = bookings_of_interleavings(server, report, isolations, exclusive)
     assert len(bookings) == 560 * len(isolations)
     wrong = [(case, count) for case, count in bookings.items() if count != 1]
     assert not wrong, f"{len(wrong)} interleavings, such as {wrong[0]}"

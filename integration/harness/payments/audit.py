@@ -40,9 +40,12 @@ class Payment:
     decline_status: int = DECLINED
     caller: str = ""  # empty without credentials
     # Callers choose their keys independently, so a payment may be sent with the key of another caller's.
+    # A correction is sent with the key of its declined payment.
     colliding_key: str = ""
-    # These tries had the same bytes, but another caller's credentials.
+    # These tries had the same order, but another caller's credentials.
     copies: list = dataclasses.field(default_factory=list)
+    # The same order is sent with other bytes.
+    reencoded: bool = False
 
     @property
     def idempotency_key(self):

@@ -10,6 +10,7 @@ import math
 import random
 import threading
 import types
+import uuid
 
 from harness import SEED, clock
 from harness.idempotency.keyed import post_bytes
@@ -22,7 +23,8 @@ ANN, BOB = "Bearer ann", "Bearer bob"
 
 def shop_request(payment):
     """Returns the request for audited_shop.py, which declines an amount of 0."""
-    body = json.dumps({"payment": payment.key, "amount": 0 if payment.declined else 100}).encode()
+    order = {"payment": payment.key, "amount": 0 if payment.declined else 100}
+    body = json.dumps(order, sort_keys=payment.reencoded).encode()
     fields = [("Content-Type", "application/json")]
     if payment.caller:
         fields.append(("Authorization", payment.caller))
@@ -48,13 +50,19 @@ class Payers:
     With `repeats`, each payment is sent again after its result: at once, or after all faults. With
     `two_callers`, each fourth payment is Bob's, and has the key of one of Ann's. Each caller also sends a
     duplicate of the other's successful payments. `request` must then use `caller` and `idempotency_key`.
+
+    Half of the keys are UUIDs. With `reencodes`, the duplicate of such a payment also has other bytes, which
+    only an exactly-once route recognizes. With `corrects`, a payment whose decline was replayed is followed
+    by a valid payment with the same idempotency key.
     """
 
     def __init__(self, ports, rate, declined=0.1, impatient=0.2, request=shop_request,
-                 decline_status=DECLINED, repeats=False, two_callers=False):
+                 decline_status=DECLINED, repeats=False, two_callers=False, reencodes=False,
+                 corrects=False):
         self.ports, self.rate, self.request = ports, rate, request
         self.declined, self.impatient, self.decline_status = declined, impatient, decline_status
         self.repeats, self.two_callers = repeats, two_callers
+        self.reencodes, self.corrects = reencodes, corrects
         self._finishing = asyncio.Event()
         self.payments = []
         self._tasks = []
@@ -97,8 +105,10 @@ class Payers:
     async def _pay(self, number, delay):
         await asyncio.sleep(delay)
         rng = random.Random(f"{SEED}:{number}")
-        payment = Payment(f"payment-{number}", declined=rng.random() < self.declined,
-                          decline_status=self.decline_status)
+        # Callers never choose the same UUID, so only the other kind of key collides.
+        is_uuid = number % 4 < 2
+        key = str(uuid.UUID(int=rng.getrandbits(128), version=4)) if is_uuid else f"payment-{number}"
+        payment = Payment(key, declined=rng.random() < self.declined, decline_status=self.decline_status)
         if self.two_callers and number % 4 == 3:
             payment.caller, payment.colliding_key = BOB, f"payment-{number - 1}"
         elif self.two_callers:
@@ -111,13 +121,20 @@ class Payers:
 
         if self.two_callers and not payment.declined:
             other = BOB if payment.caller == ANN else ANN
-            copy = dataclasses.replace(payment, caller=other, tries=payment.copies)
+            copy = dataclasses.replace(payment, caller=other, tries=payment.copies,
+                                       reencoded=self.reencodes and is_uuid)
             await self._try(copy, rng.choice(self.ports), TIMEOUT)
         if self.repeats:
             if rng.random() < 0.5:
                 await self._finishing.wait()
                 await asyncio.sleep(rng.random())
             await self._retry_until_final(payment, rng, TIMEOUT)
+            # An abandoned try may still be queued, and could be executed again once its decline is replaced.
+            if self.corrects and payment.declined and all(one.status != 0 for one in payment.tries):
+                correction = dataclasses.replace(payment, key=f"{key}-corrected", declined=False, tries=[],
+                                                 colliding_key=payment.idempotency_key)
+                self.payments.append(correction)
+                await self._retry_until_final(correction, rng, TIMEOUT)
 
     async def _retry_until_final(self, payment, rng, timeout):
         backoff = BACKOFF_MIN

@@ -305,6 +305,14 @@ def test_by_default_three_codes_release_a_key(subject):
         assert [call(sidecar, idempotency_key=key).code for _ in range(5)] == [16, 7, 12, 5, 5]
 
 
+def test_a_call_may_be_corrected_after_invalid_argument(subject):
+    with GrpcServer(fails(3), echo) as server:
+        sidecar, key = subject.serve(server.port, idempotency={"store": "keys"}, more=STORE), fresh_key()
+        bodies = b"typo", b"typo", b"corrected", b"corrected"
+        assert [call(sidecar, body, idempotency_key=key).code for body in bodies] == [3, 3, 0, 0]
+        assert len(server.calls) == 2
+
+
 @pytest.mark.parametrize("code, executions", [(0, 1), (1, 1), (3, 2), (6, 1), (8, 2), (13, 1)])
 def test_only_a_rejection_lets_other_credentials_execute_a_key(subject, code, executions):
     with GrpcServer(fails(code) if code else echo, echo) as server:

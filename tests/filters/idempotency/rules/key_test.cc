@@ -7,6 +7,7 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
+#include "base/sha256.h"
 
 namespace outrider::idempotency::idempotency_key_test {
 namespace {
@@ -17,6 +18,26 @@ constexpr std::nullopt_t kAbsent = std::nullopt;
 std::string parsed(std::string_view value) {
     const Result<std::string> key = parse_idempotency_key(value);
     return key ? *key : "refused: " + key.error().message;
+}
+
+TEST(IdempotencyKey, OnlyAWholeUuidOfVersion4Or7IsRandom) {
+    for (const char* key : {"8f1c2a4e-52d3-4b7a-9c60-1e5d7f3a9b42", "017F22E2-79B0-7CC3-B8C4-DC0C0C07398F"})
+        EXPECT_TRUE(is_random_uuid(key)) << key;
+    for (const char* key : {"", "8f1c2a4e-52d3-5b7a-9c60-1e5d7f3a9b42",
+                            "8f1c2a4e-52d3-4b7a-0c60-1e5d7f3a9b42", "8f1c2a4e-52d3-4b7a-9c60-1e5d7f3a9b4",
+                            "8f1c2a4e-52d3-4b7a-9c60-1e5d7f3a9b42-1", "8f1c2a4e-52d3-4b7a-9c60-1e5d7f3a9b4g",
+                            "8f1c2a4e052d304b7a09c6001e5d7f3a9b42", "--------------4----9----------------"})
+        EXPECT_FALSE(is_random_uuid(key)) << key;
+}
+
+TEST(IdempotencyKey, AnOperationTemplateWithAFingerprintHashesToTheOperation) {
+    const Digest shared_key = key_digest({}, "shop", "k");
+    const Digest fingerprint = delivery_fingerprint();
+    for (const std::string_view partition : {"", "account 7"}) {
+        Sha256 hash;
+        hash.add(operation_template(shared_key, partition).replace(60, Digest::kSize, fingerprint.raw()));
+        EXPECT_EQ(Digest{hash.finish()}, operation_digest(shared_key, fingerprint, partition));
+    }
 }
 
 TEST(IdempotencyKey, AQuotedStringIsValid) {

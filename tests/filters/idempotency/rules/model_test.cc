@@ -1,6 +1,7 @@
 // Simulates a table, a log and a waiting list under crashes, lost writes, lost owners and passing time, with
 // every choice drawn from a seed. These invariants hold at each step:
 //   * a request is executed at most once in its key's window, unless the policy or an operator says otherwise
+//   * a rejected request does not count as executed, and only a different request replaces its rejection
 //   * neither a policy nor an operator lets a request run again before the end of its attempt
 //   * each replay is the recorded response of its generation, never older than one that a client has seen
 //   * every request gets a response, unless its process or its client is gone
@@ -31,7 +32,7 @@ Digest digest_of(std::uint64_t number) {
 struct Seen {
     std::uint64_t executed = 0, reexecuted = 0, replayed = 0, waited = 0, conflicts = 0, mismatches = 0;
     std::uint64_t unknown = 0, full = 0, late = 0, crashes = 0, lost_writes = 0, resolved = 0, trimmed = 0;
-    std::uint64_t renewed = 0, too_early = 0;
+    std::uint64_t renewed = 0, too_early = 0, corrected = 0;
 };
 
 class World {
@@ -135,6 +136,7 @@ class World {
         Digest key;
         std::uint64_t generation = 0;  // whose response the client sees; 0: none
         Instant claimed{};             // with a recorded response
+        bool rejected = false;
     };
     struct Logged {
         std::uint64_t position = 0;
@@ -189,7 +191,7 @@ class World {
 
     void request() {
         const Digest key = digest_of(random_.below(kKeys));
-        const Digest fingerprint = digest_of(100 + (random_.below(20) == 0));
+        const Digest fingerprint = digest_of(100 + (random_.below(6) == 0));
         const std::uint64_t client = ++last_client_;
         clients_.emplace(client, Client{key, fingerprint, Instant{time_}});
         ask(client);
@@ -202,7 +204,14 @@ class World {
                               {++last_token_},
                               process_time(client.arrived),
                               now()};
+        const KeyState* const before = table_->find(client.key);
+        const bool rejected = before != nullptr && before->rejected && !before->expired(now());
+        const bool corrects = rejected && before->fingerprint != client.fingerprint;
         ArrivalEffects effects = table_->arrive(arrival, key.policy);
+        if (rejected && !std::holds_alternative<StoreFull>(effects.result)) {
+            EXPECT_EQ(std::holds_alternative<Forward>(effects.result), corrects);
+            seen_.corrected += corrects;
+        }
         Pending pending{std::move(effects.persist), id, std::nullopt, client.key, 0};
         if (const Forward* forward = std::get_if<Forward>(&effects.result)) {
             EXPECT_TRUE(pending.persist.has_value());
@@ -293,7 +302,7 @@ class World {
             if (pending.generation != 0 && durable) {
                 Key& key = keys_.at(pending.key);
                 key.told = std::max(key.told, pending.generation);
-                if (pending.persist)
+                if (pending.persist && !pending.rejected)
                     key.window_end = std::max(key.window_end, pending.claimed + key.policy.window);
             }
             if (pending.client) clients_.erase(*pending.client);
@@ -363,20 +372,23 @@ class World {
         seen_.late += effects.settled == Settled::kTooLate;
         const bool recorded = effects.settled == Settled::kRecorded;
         if (recorded) key.recorded[generation] = exchange.body;
+        const KeyState* const state = table_->find(exchange.key);
+        const bool rejected = effects.settled != Settled::kTooLate && state != nullptr && state->rejected;
+        if (rejected) key.window_end = key.attempt_end = {};
         pending_.push_back({std::move(effects.persist), exchange_clients_.at(generation), std::nullopt,
-                            exchange.key, recorded ? generation : 0, claimed_.at(generation)});
+                            exchange.key, recorded ? generation : 0, claimed_.at(generation), rejected});
         if (effects.wake) ask_again(list_.wake(exchange.key));
     }
 
     OwnerEffects complete(const Exchange& exchange, Key& key) {
-        const std::uint16_t status = random_.below(5) == 0 ? 500 : 200;
+        const std::uint16_t status = draw_case<std::uint16_t>(random_, {{200, 3}, {400, 1}, {500, 1}});
         std::shared_ptr<const StoredResponse> response;
         if (random_.below(10) > 0) {
             response = std::make_shared<const StoredResponse>(StoredResponse{"h", exchange.body});
         }
         // Half of the keys have a route whose not_executed lists 500.
         if (status != 500 || (key.number & 4) == 0)
-            return table_->completed(exchange.key, exchange.owner, {status, response}, now());
+            return table_->completed(exchange.key, exchange.owner, {status, response, status == 400}, now());
         OwnerEffects effects = table_->released(exchange.key, exchange.owner, now());
         // By the policy, the request took no effect.
         if (effects.settled == Settled::kReleased) key.window_end = key.attempt_end = {};
@@ -449,7 +461,7 @@ TEST(IdempotencyModel, AKeyTakesEffectAtMostOnceAndEachReplayIsTheRecordedRespon
     for (const std::uint64_t count :
          {seen.executed, seen.reexecuted, seen.replayed, seen.waited, seen.conflicts, seen.mismatches,
           seen.unknown, seen.full, seen.late, seen.crashes, seen.lost_writes, seen.resolved, seen.trimmed,
-          seen.renewed, seen.too_early}) {
+          seen.renewed, seen.too_early, seen.corrected}) {
         EXPECT_GT(count, 500u);
     }
 }

@@ -98,6 +98,58 @@ TEST_F(Operations, ARejectionBindsOnlyItsOwnCredentials) {
     EXPECT_TRUE(gets<OtherCredentials>(from("bob")));
 }
 
+TEST_F(Operations, ACorrectionReplacesARejectionAndIsProtectedLikeAFirstRequest) {
+    ASSERT_TRUE(gets<Forward>(from("alice", "typo")));
+    EXPECT_TRUE(gets<Mismatch>(from("alice")));
+    respond("alice", 400);
+    restart();
+    EXPECT_TRUE(gets<Replay>(from("alice", "typo")));
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    EXPECT_FALSE(std::get<Forward>(last_.result).reexecution);
+    EXPECT_TRUE(gets<Wait>(from("alice")));
+    EXPECT_TRUE(gets<Wait>(from("bob")));
+    EXPECT_TRUE(gets<Mismatch>(from("alice", "typo")));
+    respond("alice", 201);
+    restart();
+    ASSERT_TRUE(gets<Replay>(from("alice")));
+    EXPECT_EQ(std::get<Replay>(last_.result).status, 201);
+    EXPECT_TRUE(gets<Mismatch>(from("alice", "typo")));
+    EXPECT_TRUE(gets<OtherCredentials>(from("bob")));
+}
+
+TEST_F(Operations, ARefusedCorrectionLeavesTheRejection) {
+    ASSERT_TRUE(gets<Forward>(from("alice", "typo")));
+    respond("alice", 402);
+    table_->set_room(TableLimits{}.bytes_max, /*accepts_keys=*/false);
+    EXPECT_TRUE(gets<StoreFull>(from("alice")));
+    table_->set_room(TableLimits{}.bytes_max, /*accepts_keys=*/true);
+    ASSERT_TRUE(gets<Forward>(from("bob")));
+    EXPECT_TRUE(gets<Wait>(from("alice")));
+    respond("bob", 201);
+    EXPECT_TRUE(gets<OtherCredentials>(from("alice")));
+    EXPECT_TRUE(gets<Replay>(from("alice", "typo")));
+}
+
+TEST_F(Operations, AnInterruptedCorrectionHasAnUnknownOutcome) {
+    ASSERT_TRUE(gets<Forward>(from("alice", "typo")));
+    respond("alice", 400);
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    restart();
+    EXPECT_TRUE(gets<OutcomeUnknown>(from("alice")));
+    EXPECT_TRUE(gets<Mismatch>(from("alice", "another correction")));
+}
+
+TEST_F(Operations, TheResponseOfAReplacedRejectionIsSweptFromTheLog) {
+    ASSERT_TRUE(gets<Forward>(from("alice", "typo")));
+    respond("alice", 400);
+    restart();
+    EXPECT_EQ(table_->newest_dead_response(), 0u);
+    ASSERT_TRUE(gets<Forward>(from("alice")));
+    EXPECT_EQ(table_->newest_dead_response(), 1u);
+    restart();
+    EXPECT_EQ(table_->newest_dead_response(), 1u);
+}
+
 TEST_F(Operations, OnlyOriginalCredentialsReexecuteAKeyWithUnknownOutcome) {
     policy_.on_lost_owner = OnLostOwner::kReexecute;
     ASSERT_TRUE(gets<Forward>(from("alice")));
@@ -107,6 +159,7 @@ TEST_F(Operations, OnlyOriginalCredentialsReexecuteAKeyWithUnknownOutcome) {
     ASSERT_TRUE(gets<Forward>(from("alice")));
     respond("alice", 400);
     EXPECT_TRUE(gets<OtherCredentials>(from("bob"))) << "the first execution may have taken effect";
+    EXPECT_TRUE(gets<Mismatch>(from("alice", "correction")));
 }
 
 TEST_F(Operations, AReleaseThatIsMissingInTheLogDoesNotHideTheNextHolder) {

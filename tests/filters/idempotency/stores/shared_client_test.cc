@@ -141,6 +141,19 @@ TEST_F(SharedClientRealTime, LockDoesNotMakeARequestADuplicate) {
     EXPECT_TRUE(backend->last_claim.request.saw_in_flight);
 }
 
+TEST_F(SharedClientRealTime, AUsersClaimThatWaitedForANewConnectionIsRepeated) {
+    open();
+    TestCall call;
+    run.in_event([&] { client->arrive(call, request_of_person(), {}, run.loop().now()); });
+    EXPECT_EQ(backend->last_claim.policy.stale_after, Duration::max());
+    run.in_event([&] { listener->on_connection_lost(); });
+    reply(next(backend->claims), DoneWithoutResponse{.status = 200});
+    ASSERT_EQ(call.results, 0);
+    EXPECT_LT(backend->last_claim.policy.stale_after, Duration::max());
+    reply(next(backend->claims), DoneWithoutResponse{.status = 200});
+    EXPECT_NE(call.as<Conflict>(), nullptr);
+}
+
 TEST_F(SharedClientRealTime, UserResponseIsNotRecordedAfterItsDelivery) {
     open();
     TestCall call;

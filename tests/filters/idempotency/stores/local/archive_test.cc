@@ -1,5 +1,6 @@
 // Tests a local store with more keys than its memory holds: its archive, its bounds and its forecast.
 #include <algorithm>
+#include <functional>
 #include <map>
 #include <set>
 #include <string>
@@ -166,6 +167,93 @@ TEST_F(LocalArchive, AKeyKeepsItsFingerprintAndItsOperation) {
     EXPECT_NE(
         result_in<Forward>(ask({.key = digest(900), .fingerprint = digest(99), .operation = digest(0)})),
         nullptr);
+}
+
+// Each outcome of one key is checked in the table, in the archive, and after a restart.
+class ArchivedCorrection : public LocalArchive {
+  protected:
+    ArchivedCorrection() { restart(); }
+
+    // Requests with the same body have the same operation.
+    Reply send(std::uint64_t body, std::uint64_t key = kKey) {
+        return ask({.key = digest(key),
+                    .fingerprint = digest(body),
+                    .operation = digest(kKey + body),
+                    .label = {"payments", "corrected", "id"}});
+    }
+    void execute(std::uint64_t body, std::uint16_t status, std::uint64_t key = kKey) {
+        const Reply reply = send(body, key);
+        ASSERT_NE(result_in<Forward>(reply), nullptr) << body;
+        store_.tell(key, result_in<Forward>(reply)->owner,
+                    Completed{{.status = status, .response = response("x"), .rejected = status >= 400}});
+    }
+    void archive() {
+        fill(filled_, filled_ + 500);
+        filled_ += 500;
+    }
+    int replayed_status(std::uint64_t body) {
+        const Reply reply = send(body);
+        return result_in<Replay>(reply) != nullptr ? result_in<Replay>(reply)->status : 0;
+    }
+    std::set<int> listed_statuses(std::optional<KeyPhase> phase = {}) {
+        std::set<int> statuses;
+        KeyQuery query;
+        query.phase = phase;
+        query.key = "corrected";
+        do {
+            const KeyPage page = store_.engine->list(query).value();
+            for (const KeyView& view : page.keys)
+                statuses.insert(view.status);
+            query.cursor = page.cursor;
+        } while (!query.cursor.empty());
+        return statuses;
+    }
+    void at_each_stage(const std::function<void()>& check) {
+        check();
+        archive();
+        check();
+        restart();
+        check();
+    }
+
+    static constexpr std::uint64_t kKey = 1'000'000;
+    std::uint64_t filled_ = 0;
+};
+
+TEST_F(ArchivedCorrection, TheLatestOutcomeReplacesEachEarlierRejection) {
+    for (const auto& [body, status] :
+         {std::pair(1, 400), std::pair(2, 402), std::pair(1, 422), std::pair(3, 201)}) {
+        execute(body, static_cast<std::uint16_t>(status));
+        at_each_stage([&, sent = body, expected = status] {
+            EXPECT_EQ(replayed_status(sent), expected);
+            EXPECT_EQ(store_.engine->inspect(digest(kKey))->status, expected);
+            EXPECT_THAT(listed_statuses(), testing::ElementsAre(expected));
+        });
+    }
+    EXPECT_NE(result_in<Mismatch>(send(1)), nullptr);
+    EXPECT_NE(result_in<Mismatch>(send(4)), nullptr);
+    EXPECT_NE(result_in<OtherCredentials>(send(3, kKey + 1)), nullptr);
+}
+
+TEST_F(ArchivedCorrection, IsRefusedWhileAnotherKeyHoldsItsOperation) {
+    execute(1, 400);
+    archive();
+    execute(2, 201, kKey + 1);
+    at_each_stage([&] {
+        EXPECT_NE(result_in<OtherCredentials>(send(2)), nullptr);
+        EXPECT_EQ(replayed_status(1), 400);
+    });
+}
+
+TEST_F(ArchivedCorrection, AnUnknownOutcomeHidesTheRejectionOfTheSameRequest) {
+    store_.policy.on_lost_owner = OnLostOwner::kDeduplicated;
+    execute(1, 402);
+    archive();
+    execute(2, 402);
+    ASSERT_NE(result_in<Forward>(send(1)), nullptr);
+    restart();
+    EXPECT_THAT(listed_statuses(KeyPhase::kDone), testing::IsEmpty());
+    EXPECT_NE(result_in<Forward>(send(1)), nullptr);
 }
 
 TEST_F(LocalArchive, ConcurrentRetriesShareOneResponse) {

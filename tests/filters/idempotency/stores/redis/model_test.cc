@@ -107,8 +107,9 @@ class Scripts {
 
 constexpr std::size_t kReplies = std::variant_size_v<ClaimReply>;
 using Seen = std::map<std::string, std::uint64_t>;  // by outcome
-// These are the replies to claims but the failure, to reports, to renewals and to resolutions.
-constexpr std::size_t kOutcomes = (kReplies - 1) + 5 + 2 + 4;
+// These are the replies to claims but the failure, to reports, to renewals and to resolutions, and the claim
+// of a correction.
+constexpr std::size_t kOutcomes = (kReplies - 1) + 5 + 2 + 4 + 1;
 
 class Comparison {
   public:
@@ -145,14 +146,17 @@ class Comparison {
     };
 
     void count(const std::string& command, std::size_t outcome) { ++seen[command + std::to_string(outcome)]; }
-    static std::string client_key_of(std::size_t key) { return "order-" + std::to_string(key / 2); }
+    // A UUID must make no difference, because Redis has no exactly-once routes.
+    static std::string client_key_of(std::size_t key) {
+        return key / 2 == 0 ? "order-0" : "8f1c2a4e-52d3-4b7a-9c60-1e5d7f3a9b42";
+    }
     static Digest digest_of(std::size_t key) { return digest(std::to_string(key)); }
     static RedisKey place_of(std::size_t key) {
         return {.tag = redis_tag(client_key_of(key)), .id = digest_of(key)};
     }
 
     void arrives(std::size_t number) {
-        const std::string body = random_.below(8) == 0 ? "other" : "same";
+        const std::string body = random_.below(4) == 0 ? "other" : "same";
         // Two neighbouring keys stand for two credentials. Some requests name another partition.
         const std::string partition = random_.below(16) == 0 ? "other" : "same";
         KeyedRequest request{digest_of(number), digest(body),
@@ -168,7 +172,9 @@ class Comparison {
                                         OnLostOwner::kDeduplicated}[random_.below(4)],
             .window_from_response = random_.below(4) == 0};
         const OwnerToken token{random_.next()};
+        const bool rejected = phase_of(number) == KeyPhase::kDone && table_.find(request.key)->rejected;
         const ArrivalEffects expected = table_.arrive({request, token, now_, now_}, policy);
+        if (rejected && std::holds_alternative<Forward>(expected.result)) count("correction", 0);
         const ClaimReply got = redis_.claim({request, policy, token});
         count("claim", got.index());
         if (const auto* forward = std::get_if<Forward>(&expected.result)) {
@@ -228,7 +234,9 @@ class Comparison {
         if (granted == nullptr) return;
         const Owner owner = granted->owner;
         // A young claim reports without a read.
-        const bool true_age = phase_of(number) != KeyPhase::kAbsent && random_.below(4) != 0;
+        const bool is_free =
+            phase_of(number) == KeyPhase::kAbsent || table_.find(digest_of(number))->rejected;
+        const bool true_age = !is_free && random_.below(4) != 0;
         const Duration age = true_age ? now_ - granted->sent : kAge;
         Generation generation = granted->generation;
         Report report;
@@ -427,6 +435,46 @@ TEST_F(RedisLateCommands, AResentResponseIsWrittenAgainForTheReplicas) {
     Running resent({.claim = claim, .intent = Report(completed_with("x")), .age = 1min, .again = true});
     redis.advance(resent);
     EXPECT_TRUE(std::get<RedisRequest>(resent.step).needs_replicas);
+}
+
+// Redis has lost the fixture's claim, and has another request's rejection instead, as after a failover.
+class RedisLostCorrection : public RedisLateCommands {
+  protected:
+    RedisLostCorrection() {
+        lose_claim();
+        redis.claim(typo);
+        redis.settle({.claim = typo, .intent = rejection()});
+    }
+    static Report rejection() {
+        Completed report = completed_with("declined", 402);
+        report.completion.rejected = true;
+        return report;
+    }
+    ClaimReply retry(const std::string& sender) { return redis.claim({request_of(sender), {}, {50}}); }
+
+    const Claim typo{{key.id, digest("typo"), digest("typo"), {}, claim.request.label}, {}, {41}};
+};
+
+TEST_F(RedisLostCorrection, ARenewalRestoresTheClaimAndItsOperation) {
+    EXPECT_TRUE(renew());
+    EXPECT_TRUE(std::holds_alternative<InFlight>(retry("k/bob")));
+}
+
+TEST_F(RedisLostCorrection, AnAbortLeavesAnUnknownOutcome) {
+    EXPECT_EQ(settle(Aborted{}), Settled::kUnknown);
+    EXPECT_TRUE(std::holds_alternative<Unknown>(retry("k")));
+}
+
+TEST_F(RedisLostCorrection, AResponseReplacesTheRejection) {
+    EXPECT_EQ(settle(completed_with("x"), true), Settled::kRecorded);
+    EXPECT_EQ(std::get<Replay>(retry("k")).response->body, "x");
+    EXPECT_TRUE(std::holds_alternative<OtherCredentials>(retry("k/bob")));
+}
+
+TEST_F(RedisLostCorrection, AResentRejectionReplacesOnlyAnEarlierOne) {
+    EXPECT_EQ(settle(rejection(), true), Settled::kTooLate);
+    redis.set_clock(Instant{} + 20s);
+    EXPECT_EQ(settle(rejection(), true), Settled::kRecorded);
 }
 
 TEST_F(RedisLateCommands, AResolutionSparesALaterClaim) {
