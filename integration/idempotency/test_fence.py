@@ -15,7 +15,7 @@ from harness import Process, accepts, clock, free_port, node_environment, toml_t
 from harness.built import PROGRAM
 from harness.clock import DEADLINE
 from harness.idempotency.key_schema import Key
-from harness.idempotency.keyed import assert_replay, fresh_key, look, post, posted, problem_of, store_page
+from harness.idempotency.keyed import assert_replay, fresh_key, listed, post, posted, problem_of, store_page
 from harness.idempotency.postgres import MISSING, SCHEMA, Postgres, query
 from harness.idempotency.postgres_store import sidecar_on
 from harness.monitoring.exposition import scrape
@@ -395,14 +395,14 @@ def test_a_changed_retry_with_a_uuid_is_committed_once(postgres, serve, path):
                 assert first.response().status == 201
                 problem_of(retry.response(), 409, "other-credentials")
         assert bookings(postgres) == 1
-        assert look(sidecar, key)["path"] == path[:128]
+        assert [entry["path"] for entry in listed(sidecar) if entry["key"] == key] == [path[:128]]
         assert post(sidecar, key, path + "/other", **changed_request(3)).status == 201
 
 
 def test_a_changed_retry_is_recognized_in_another_spelling_of_its_path(postgres, serve):
     key = str(uuid.uuid4())
     with ScriptedUpstream(books(postgres, status(201))) as upstream:
-        sidecar = serve(upstream.port, match={"path": "/pay"})
+        sidecar = serve(upstream.port, route("rest", cluster="app"), match={"path": "/pay"})
         assert post(sidecar, key, "/Pay/", **changed_request(1)).status == 201
         problem_of(post(sidecar, key, "/pay", **changed_request(2)), 409, "other-credentials")
 
