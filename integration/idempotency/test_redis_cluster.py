@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from harness import clock
+from harness import clock, toml_table
 from harness.clock import DEADLINE
 from harness.idempotency.keyed import (assert_replay, keyed_body, keys_command, listed, look, post,
                                        problem_of, store_page)
@@ -88,6 +88,33 @@ def test_a_dead_master_fails_only_its_own_keys(backend, shop):
         nodes.owner.start()
         for key in KEYS:
             assert_replay(once_available(early, key), first[key])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("event", ["reconnect", "new master"])
+def test_a_failover_of_one_shard_ends_the_replays_of_content(backend, event):
+    """The store as a whole stays up, but the user's shard may have lost that user's later writes."""
+    def replayed():
+        response = post(sidecar, fields=[("Cookie", "session=ann")])
+        assert response.status == 200
+        return bool(response.all("idempotent-replayed"))
+
+    content = {"mode": "content", "cookies": ["session"], "window": "60s"}
+    with Cluster(2, program=backend) as nodes, endpoints(status(200)) as (shop,):
+        prefix = {"prefix": "{keys}:"} if event == "new master" else {}
+        store = toml_table("[store.keys]", store_at(nodes.owner, operation_timeout="10s", **prefix)["keys"])
+        with Sidecar(keyed_body(shop.port, content, match={"path": "/pay"}) + store, workers=1) as sidecar:
+            wait_until(replayed, DEADLINE, "a replay", 0.05)
+            clock.sleep(0.1)
+            if event == "new master":
+                nodes.begin_migration(nodes.others[0])
+                nodes.end_migration(nodes.others[0])
+            else:
+                (master,) = [node for node in nodes.masters if stored_keys(node)]
+                master.ask("CLIENT", "KILL", "TYPE", "normal")
+                wait_until(lambda: master.info("clients")["connected_clients"] != "1", what="a reconnect")
+            assert not replayed()
+            wait_until(replayed, DEADLINE, "another replay", 0.05)
 
 
 def test_a_slot_on_two_masters_delays_only_its_own_keys(backend, shop):

@@ -284,6 +284,8 @@ void RedisRouter::follow_redirect(const RoutedRequestRef& routed,
 
     RedisLink& next = *link_to(redirect->server);
     if (!redirect->asking) {
+        // A new master may be a promoted replica, and it replies before find_shards() notices the failover.
+        if (owners_[slot] != entry_.get() && !contains(masters_, &next)) listener_.on_master_lost();
         owners_[slot] = &next;
         table_is_stale_ = true;
     }
