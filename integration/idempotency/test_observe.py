@@ -130,6 +130,29 @@ def test_replays_and_rejections_are_not_counted_as_duplicates():
         assert scrape(sidecar).sum("outrider_observed_requests_total", key="yes", outcome="other") == 2
 
 
+@pytest.mark.parametrize("key, keys", [("one", {"idempotency": {"store": "keys"}}), ("one", {}), (None, {})],
+                         ids=["protected", "unprotected", "keyless"])
+def test_a_retry_after_a_declined_request_is_not_a_duplicate(key, keys):
+    statuses = [401, 404, 403, 429, 307, 308, 200]
+    with observing(STORE if keys else "", **keys) as sidecar:
+        for count, status in enumerate(statuses, 1):
+            sidecar.upstream.script = lambda exchange: (exchange.read_body(), exchange.reply(status))
+            assert post(sidecar, key, fields=ADA).status == status
+            assert duplicates(sidecar, count)["paths"] == [], "the retry was reported"
+        assert scrape(sidecar).sum("outrider_observed_requests_total", outcome="repeat") == 0
+
+
+@pytest.mark.parametrize("statuses, repeats", [((400, 200), 0), ((408, 200), 1), ((409, 200), 1),
+                                               ((500, 200), 1), ((200, 404), 1), ((200, 401, 200), 2)])
+def test_a_retry_is_a_duplicate_if_an_earlier_request_may_have_taken_effect(statuses, repeats):
+    with observing() as sidecar:
+        sidecar.upstream.script = lambda exchange: exchange.reply(int(exchange.read_body()))
+        for count, status in enumerate(statuses, 1):
+            assert post(sidecar, "order-1", body=b"%d" % status).status == status
+            found = duplicates(sidecar, count)
+        assert found["repeats"] == repeats
+
+
 def test_only_the_named_cookies_are_credentials():
     with observing(STORE, idempotency={"store": "keys", "cookies": ["session"]}) as sidecar:
         for cookies in ("session=ada; _ga=1", "session=ada; _ga=2", "session=bob; _ga=2"):

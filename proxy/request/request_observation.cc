@@ -7,6 +7,7 @@
 #include "base/bytes.h"
 #include "config/text/credentials.h"
 #include "filters/idempotency/content.h"
+#include "filters/idempotency/rules/not_executed.h"
 #include "proxy/request/request.h"
 #include "proxy/request/worker_context.h"
 
@@ -99,6 +100,13 @@ PassReason pass_reason(const Request& request) {
     return request.client->bytes_in > body_max.value ? PassReason::kTooLarge : PassReason::kNone;
 }
 
+// Returns true if the service's status says that the request had no effect. After a 307 or a 308, the client
+// sends the same request to another URL. A canceled gRPC call counts as 499, and may have taken effect.
+bool declines_request(int status) {
+    if (status == 307 || status == 308) return true;
+    return idempotency::is_rejection(status) && status != grpc::status_for(grpc::Code::kCanceled);
+}
+
 }  // namespace
 
 void Request::begin_observation() {
@@ -124,6 +132,7 @@ bool Request::end_observation() {
         .body_ends = body_hash.ends(),
         .succeeded = status >= 200 && status < 400,
         .failed = status >= 400 && !ending.error,
+        .declined = !ending.error && declines_request(status),
         .began = began,
         .ended = loop().now()};
     if (seen.content_mode) seen.window = context.idempotency_settings()->window;

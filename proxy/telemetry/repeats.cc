@@ -113,6 +113,7 @@ RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& 
     auto& bucket = buckets_[index].seen;
     auto* const seen = std::ranges::find_if(bucket, [&](const Seen& one) { return one.digest == digest; });
     if (seen == bucket.end()) {
+        if (request.declined) return {};
         Seen& oldest = *std::ranges::min_element(bucket, {}, &Seen::ended);
         oldest = {.digest = digest,
                   .succeeded = request.succeeded,
@@ -125,6 +126,8 @@ RepeatObserver::EqualRequests RepeatObserver::find_equal(const ObservedRequest& 
     earlier.succeeded = earlier.in_window && seen->succeeded != 0;
     earlier.ended = request.began >= seen->ended;
     earlier.failed = seen->failed != 0 && !earlier.succeeded;
+    if (request.declined) return earlier;
+
     // A client that reuses its idempotency key is retrying, not polling.
     if (request.key || request.began > seen->ended + kSeriesGapMax) {
         seen->series = 0;
@@ -154,7 +157,8 @@ std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const Observ
 
     const std::size_t index = latest.content % kSimilarMax;
     const std::lock_guard lock(locks_[index % locks_.size()].mutex);
-    const Similar earlier = std::exchange(similar_[index], latest);
+    const Similar earlier = similar_[index];
+    if (!request.declined) similar_[index] = latest;
     if (earlier.content != latest.content || earlier.has_key != latest.has_key) return std::nullopt;
     // Two workers may pass the two tables in opposite orders, so only find_equal() reports an equal request.
     if (earlier.whole == latest.whole) return std::nullopt;

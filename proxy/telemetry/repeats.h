@@ -90,6 +90,11 @@ struct ObservedRequest {
     std::string_view body_ends{};  // see BodyHash::ends()
     bool succeeded = false;
     bool failed = false;  // by the service's response
+
+    // The service's response says that the request had no effect, as a 401 or a 404 does. The client is
+    // expected to send it again, so it is not remembered, and a later request is not its duplicate.
+    bool declined = false;
+
     Instant began{};
     Instant ended{};
 
@@ -229,8 +234,8 @@ class RepeatObserver {
         unsigned series = 0;
     };
 
-    // These two record the request in their table, and return what that table knew about earlier matching
-    // requests.
+    // These two record the request in their table unless it was declined, and return what that table knew
+    // about earlier matching requests.
     EqualRequests find_equal(const ObservedRequest& request);
     std::optional<Similar> find_similar(const ObservedRequest& request);
 

@@ -162,6 +162,32 @@ TEST(Repeats, FindsAKeyAfterAnyTime) {
     EXPECT_EQ(observer.paths().at(0).repeats_with_key, 1u);
 }
 
+TEST(Repeats, DeclinedRequestDoesNotStartAWindow) {
+    RepeatObserver observer(1);
+    const auto declined = [](Duration at) {
+        ObservedRequest request = post(1, at);
+        request.succeeded = false;
+        request.declined = true;
+        return request;
+    };
+    EXPECT_FALSE(observer.record(declined(0s)));
+    EXPECT_FALSE(observer.record(post(1, 1s)));
+    EXPECT_TRUE(observer.record(declined(2s)));
+    EXPECT_FALSE(observer.record(declined(60s)));
+    EXPECT_FALSE(observer.record(post(1, 61s)));
+}
+
+TEST(Repeats, NewKeyAfterADeclinedRequestIsNotReported) {
+    RepeatObserver observer(1);
+    for (const bool declined : {true, false}) {
+        ObservedRequest request = post(1);
+        request.key = chained_hash(1, declined ? "first" : "second");
+        request.declined = declined;
+        observer.record(request);
+    }
+    EXPECT_EQ(observer.paths().at(0).copies(), 0u);
+}
+
 TEST(Repeats, ReportsWhetherBothRequestsSucceeded) {
     RepeatObserver observer(1);
     for (const bool succeeded : {false, true, false, true}) {
