@@ -244,6 +244,39 @@ void add_routes(Screen& out, const Overview& overview, std::size_t columns) {
     add_table(out, "<>>>>>", rows, columns);
 }
 
+// Shows the 409 and 422 responses that a retry gets if it differs from the original request. An older sidecar
+// does not report every count.
+void add_rejected_retries(Screen& out, std::string_view route, const Overview& keys) {
+    const auto other_credentials = keys.value("other_credentials", std::uint64_t{0});
+    const auto reused = keys.value("reused", std::uint64_t{0});
+    const auto advise = [&out](const std::string& text) { out.push_back({"    " + text, Tone::kSoft}); };
+    const std::string stored_errors =
+        "If the service reports errors such as an expired token in a 200, a 302 or a 500, Outrider stores "
+        "them as results and rejects the corrected retry. Make the service send a 4xx before it executes "
+        "anything (docs/recipes/graphql.md).";
+
+    if (other_credentials != 0) {
+        out.push_back(
+            {fmt::format("Route {} rejected {} of its retries with 409 because their credentials had changed",
+                         route, other_credentials),
+             Tone::kWarning});
+        if (const std::string fields = keys.value("compared_fields", ""); !fields.empty())
+            advise("Headers compared for the latest one: " + fields);
+        advise(
+            "If clients refresh their token between retries, set idempotency.scope to a verified header that "
+            "identifies the user (docs/recipes/token-refresh.md).");
+        advise(stored_errors);
+    }
+    if (reused != 0) {
+        out.push_back({fmt::format("Route {} rejected {} of its requests with 422 because their key had been "
+                                   "used for a different request",
+                                   route, reused),
+                       Tone::kWarning});
+        advise("Clients must use a new key for each operation, and send the same bytes in each retry.");
+        advise(stored_errors);
+    }
+}
+
 void add_repeats(Screen& out, const Overview& overview) {
     Screen lines;
     if (const Overview duplicates = overview.value("duplicates", Overview()); !duplicates.is_null()) {
@@ -260,18 +293,7 @@ void add_repeats(Screen& out, const Overview& overview) {
         }
     }
     for (const Overview& route : overview.at("routes")) {
-        const Overview keys = route.value("keys", Overview());
-        if (!keys.contains("other_credentials") || number_at(keys, "other_credentials") == 0) continue;
-        lines.push_back(
-            {fmt::format("Route {} rejected {} of its retries with 409 because their credentials had changed",
-                         text_at(route, "name"), number_at(keys, "other_credentials")),
-             Tone::kWarning});
-        if (const std::string fields = keys.value("compared_fields", ""); !fields.empty())
-            lines.push_back({"    Headers compared for the latest one: " + fields, Tone::kSoft});
-        lines.push_back(
-            {"    If clients refresh their token between retries, set idempotency.scope to a verified header "
-             "that identifies the user.",
-             Tone::kSoft});
+        if (route.contains("keys")) add_rejected_retries(lines, text_at(route, "name"), route.at("keys"));
     }
     if (lines.empty()) return;
 

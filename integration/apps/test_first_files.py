@@ -126,6 +126,12 @@ def test_top_shows_duplicates_and_rejected_retries_with_the_readme_config(tmp_pa
         wait_until(lambda: "POST /api/pay: 1 of 2 requests" in top())
         assert "These duplicates are not being blocked" in top()
         wait_until(lambda: "Route payments rejected 1 of its retries with 409" in top())
+        assert top().count("in a 200, a 302 or a 500") == 1 and "with 422" not in top()
+
+        for amount in b"2", b"3":
+            post(sidecar, "order-2", "/transfers", amount, fields=[("Authorization", "Bearer old")])
+        wait_until(lambda: "Route payments rejected 2 of its requests with 422" in top())
+        assert top().count("in a 200, a 302 or a 500") == 2
 
 
 def test_site_home_page_matches_the_readme_intro():

@@ -158,6 +158,17 @@ def test_admin_ui_counts_refused_retries_and_names_the_compared_headers(subject)
         assert b"x-fapi-customer-ip-address" in sidecar.admin("/", fields=[("Accept", "text/html")]).body
 
 
+def test_admin_ui_counts_reused_keys(subject):
+    with endpoints(BOOKS) as (app,):
+        sidecar, key = subject.serve(app.port, route_name="reuse"), fresh_key()
+        post(sidecar, key)
+        problem_of(post(sidecar, key, body=b"amount=2"), 422, "reused")
+        wait_until(lambda: sidecar.json("/overview")["routes"][0]["keys"]["reused"] == 1)
+        assert sidecar.json("/overview")["routes"][0]["keys"]["other_credentials"] == 0
+        page = sidecar.admin("/", fields=[("Accept", "text/html")]).body
+        assert b"reused" in page.split(b"<noscript>")[-1].split(b"</noscript>")[0]
+
+
 def test_ignore_headers_exempts_only_the_listed_account_header(subject):
     with endpoints(BOOKS) as (app,):
         sidecar = subject.serve(app.port, idempotency={"ignore_headers": ["x-fapi-customer-ip-address"]})

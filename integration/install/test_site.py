@@ -31,6 +31,7 @@ SEARCHES = {
     "409": "reference/client-behavior",
     "timeout": "recipes/timeouts",
     "circuit breaker": "recipes/timeouts",
+    "GraphQL": "recipes/graphql",
     "fail open": "recipes/idempotency-keys",
     "leader election": "recipes/elect-a-leader",
     "singleton": "recipes/exec",

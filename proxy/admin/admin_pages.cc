@@ -190,6 +190,7 @@ Json keys_json(const RouteEntry& route) {
             {"namespace", route.settings->idempotency->key_namespace},
             {"executed", keys.total(kFirst)},
             {"replayed", keys.total(kReplayed) + keys.total(kWaited)},
+            {"reused", keys.total(kMismatch)},
             {"other_credentials", keys.total(kOtherCredentials)},
             {"compared_fields", keys.other_credentials.recent_detail(uv::read_wall_clock()).value_or("")}};
 }

@@ -70,8 +70,8 @@ std::string tables(const Json& overview) {
     for (const Json& route : overview["routes"]) {
         if (!route.contains("keys")) continue;
         keys.push_back({{"route", route["name"]}});
-        keys.back().update(
-            pick(route["keys"], {"store", "executed", "replayed", "other_credentials", "compared_fields"}));
+        keys.back().update(pick(route["keys"], {"store", "executed", "replayed", "reused",
+                                                "other_credentials", "compared_fields"}));
     }
     if (!keys.empty()) {
         out += "<h2>Idempotency keys</h2>";

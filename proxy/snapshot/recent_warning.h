@@ -102,8 +102,8 @@ inline constexpr RecentWarning::Kind kOtherCredentialsRefusal{
         "rejected a retry whose credentials differ from the original request's; the compared headers are",
     .advice =
         "If clients refresh their token between retries, set idempotency.scope to a verified header that "
-        "identifies the user. If a gateway changes a header that is not a credential, list it in "
-        "ignore_headers (docs/reference/idempotency.md).",
+        "identifies the user (docs/recipes/token-refresh.md). If a gateway changes a header that is not a "
+        "credential, list it in ignore_headers (docs/reference/idempotency.md).",
     .recent_seconds = 24 * 3600,
     .once_a_second = true};
 

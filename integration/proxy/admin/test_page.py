@@ -69,6 +69,19 @@ def test_replayed_retries_and_unknown_outcome_keys_are_near_the_top(browser):
         assert browser.run("return document.getElementById('keys').getBoundingClientRect().bottom") < 800
 
 
+def test_rejected_retries_are_counted_with_advice(browser):
+    with app() as shop, Sidecar(keyed_body(shop.port) + '[store.keys]\nkind = "memory"\n') as sidecar:
+        for body in b"1", b"2", b"3":
+            post(sidecar, "order", body=body)
+        browser.open(f"http://127.0.0.1:{sidecar.admin_port}/")
+        wait_until(lambda: "rejected 2 of its requests with 422" in browser.text("#keys"))
+        assert "with 409" not in browser.text("#keys")
+        post(sidecar, "order", body=b"1", fields=[("Authorization", "Bearer new")])
+        wait_until(lambda: "rejected 1 of its retries with 409" in browser.text("#keys"))
+        assert browser.text("#keys").count("in a 200, a 302 or a 500") == 2
+        assert browser.console_errors() == []
+
+
 def test_the_keyboard_alone_opens_a_route(pair, browser):
     eject(pair)
     browser.open(f"http://127.0.0.1:{pair.admin_port}/")
