@@ -106,6 +106,7 @@ inline constexpr AlertRow kRows[] = {
     {"quorum",              kNone,     {},        kUnreported, kIfFailing},
     {"quorum secret",       kNone,     {},        kUnreported, kIfFailing},
     {"quorum nodes",        kNone,     {},        kUnreported, kIfFailing},
+    {"control_plane_ids_differ", kNone, {},       kUnreported, kIfFailing},
     {"version",             kNone,     kFailures, kEndsIt,     kIfFailing},
     {"signature",           kNone,     {},        kEndsIt,     kIfFailing},
     {"unconfirmed",         kNone,     {},        kEndsIt,     kIfFailing},

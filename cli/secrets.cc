@@ -129,8 +129,15 @@ Result<std::string> secret_manifests(const SecretsArguments& arguments) {
 }
 
 int print_secrets(const SecretsArguments& arguments) {
+    const bool reuses_secret = is_present(arguments.directory + "/control.secret");
     const Result<std::string> text = secret_manifests(arguments);
     if (!text) return failed(text.error().message);
+    if (reuses_secret) {
+        fmt::print(stderr,
+                   "outrider: reusing the values in {}. Use them for only one control plane: if two share a "
+                   "secret, a group can get two leaders. For another control plane, pass a different --dir\n",
+                   arguments.directory);
+    }
     std::fputs(
         "outrider: these namespaces trust each other: each can write all keys in the control plane and join "
         "every gossip pool. Give other namespaces their own control plane, with a different --dir\n",

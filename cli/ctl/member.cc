@@ -1,6 +1,7 @@
 // Implements `outrider ctl member`, which lists and changes the control plane's members, and `outrider ctl
 // status`, which prints each endpoint's own view of the control plane.
 #include <cstdio>
+#include <map>
 
 #include "base/bytes.h"
 #include "cli/ctl/run.h"
@@ -192,7 +193,26 @@ class StatusRun {
             const std::string prefix = reply.reason_names_endpoint ? "" : endpoints_[i] + ": ";
             std::fprintf(stderr, "outrider ctl: %s%s\n", prefix.c_str(), reply.reason.c_str());
         }
-        run_.finish(failed == 0 ? 0 : 1);
+        const bool one_cluster = check_cluster_ids();
+        run_.finish(failed == 0 && one_cluster ? 0 : 1);
+    }
+
+    // Returns false, and lists the endpoints of each cluster ID, if there is more than one ID.
+    bool check_cluster_ids() const {
+        std::map<std::uint64_t, std::vector<std::string>> clusters;
+        for (std::size_t i = 0; i < endpoints_.size(); ++i) {
+            const auto& reply = results_[i].reply;
+            if (reply.ok()) clusters[reply.body.header().cluster_id()].push_back(endpoints_[i]);
+        }
+        if (clusters.size() <= 1) return true;
+
+        std::string text =
+            "the endpoints belong to different control planes. Correct the addresses, and give each control "
+            "plane its own secret";
+        for (const auto& [id, endpoints] : clusters)
+            text += "\n  cluster ID " + hex_id(id) + ": " + outrider::joined(endpoints, ", ");
+        ctl_failed(text);
+        return false;
     }
 
     void show_json() {
@@ -249,8 +269,9 @@ void add_ctl_member(CLI::App& ctl, const CtlOptionsPtr& options) {
     add_promote(*member, options);
     add_update(*member, options);
 
-    auto* status =
-        ctl.add_subcommand("status", "Print the status of each endpoint; exit 1 if one does not respond");
+    auto* status = ctl.add_subcommand(
+        "status",
+        "Print the status of each endpoint; exit 1 if one does not respond, or if their cluster IDs differ");
     status->callback([options] {
         CtlRun run(*options);
         std::unique_ptr<StatusRun> queries;

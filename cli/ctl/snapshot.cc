@@ -30,6 +30,9 @@ struct SnapshotSave {
     // If this names a stopped node's directory, the backup is read from it, and no endpoint is asked.
     std::string data;
     CtlOptions::Credentials credentials{};
+
+    // Unless this is 0, a backup of any other control plane is discarded.
+    std::uint64_t cluster_id = 0;
 };
 
 struct SnapshotRestore {
@@ -141,7 +144,31 @@ Download download(const std::string& endpoint, const std::string& name, const Sn
     if (!receiver.complete()) return {.endpoint_problem = "the backup was truncated"};
     if (const wal::IoError error = opened.file->sync_data())
         return {.local_problem = fmt::format("cannot sync {}: {}", name, error.text())};
+
+    if (save.cluster_id == 0) return {};
+    const auto backup = node::read_backup(wal::posix_files(), name);
+    if (backup && backup->cluster_id != save.cluster_id)
+        return {.endpoint_problem = client::kOtherClusterReason};
     return {};
+}
+
+// Returns the ID of the control plane that other commands would follow, or 0 if no endpoint tells its ID.
+Result<std::uint64_t> cluster_to_save(const CtlOptions& options, const SnapshotSave& save) {
+    if (save.endpoints.size() == 1 || !save.data.empty()) return std::uint64_t{0};
+
+    CtlRun run(options);
+    run.run([&] {
+        run.client().call(v3::StatusRequest(), run.call_options(), [&](const auto&) { run.finish(); });
+    });
+
+    // --stale is meant for a control plane without a leader, which a foreign node would outvote.
+    const client::ClusterChoice& choice = run.client().cluster_choice();
+    if (choice.ids_differ() && (choice.followed() == 0 || save.stale)) {
+        return Error{
+            "the endpoints belong to different control planes; run `outrider ctl status`, and pass only the "
+            "right ones to --endpoints"};
+    }
+    return choice.followed();
 }
 
 Result<void> download_from_any(const SnapshotSave& save, const std::string& name) {
@@ -333,6 +360,12 @@ void add_ctl_snapshot(CLI::App& ctl, const CtlOptionsPtr& options) {
     save_command->callback([save, options] {
         save->endpoints = options->endpoint_list();
         save->credentials = options->credentials();
+        const Result<std::uint64_t> cluster_id = cluster_to_save(*options, *save);
+        if (!cluster_id) {
+            *options->exit_code = ctl_failed("snapshot save: " + cluster_id.error().message);
+            return;
+        }
+        save->cluster_id = *cluster_id;
         *options->exit_code = snapshot_save(*save, options->json);
     });
 

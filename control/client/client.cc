@@ -2,6 +2,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/log.h"
 #include "base/uv/acceptor.h"
 #include "control/api/errors.h"
 #include "control/client/pending_call.h"
@@ -59,6 +60,7 @@ class Client::Lookup final : public Timer {
     void on_resolved(const uv::Resolution& resolution) {
         if (const auto* error = std::get_if<uv::ResolveError>(&resolution)) {
             if (error->failure == uv::ResolveFailure::kNotFound) endpoint_.ips.clear();
+            report_known_address();
             if (found_) found_(Error{error->message});
             return;
         }
@@ -87,6 +89,7 @@ Client::Client(uv::Loop& loop, ClientOptions options)
       options_(std::move(options)),
       picker_(options_.endpoints.size(), options_.backoff,
               options_.seed != 0 ? options_.seed : uv::random_seed()),
+      choice_(options_.endpoints.size()),
       resolver_(loop.raw()) {
     for (const std::string& text : options_.endpoints) {
         auto split = split_endpoint(text);
@@ -146,6 +149,7 @@ void Client::cancel(CallId id) {
     call_bytes_ -= found->second->bytes();
     calls_.erase(found);
     writes_.erase(id);
+    held_.erase(id);
     start_next_write();
 }
 
@@ -154,8 +158,11 @@ void Client::attempt(PendingCall& call) {
     EndpointPicker::Pick pick;
     if (call.options().endpoint != kAnyEndpoint) {
         pick.index = call.options().endpoint;
-    } else {
+    } else if (has_usable_endpoint()) {
         pick = picker_.pick(now, call.tried());
+    } else {
+        held_.insert(call.id());
+        return;
     }
     if (pick.not_before > now) {
         call.back_off_until(pick.not_before);
@@ -299,10 +306,65 @@ void Client::finish(PendingCall& call, RawReply reply) {
     const RawDone done = call.take_done();
     call_bytes_ -= call.bytes();
     writes_.erase(call.id());
+    held_.erase(call.id());
     calls_.erase(found);
 
     start_next_write();
     done(std::move(reply));
+}
+
+// ---- choosing the control plane ----
+
+bool Client::accept_cluster(std::size_t endpoint, std::uint64_t cluster_id) {
+    if (choice_.on_response(endpoint, cluster_id, loop_.now())) return true;
+    survey_when_due();
+    return false;
+}
+
+bool Client::has_usable_endpoint() {
+    survey_when_due();
+    const EndpointSet usable = choice_.usable();
+    picker_.set_usable(usable);
+    return usable.any();
+}
+
+void Client::survey_when_due() {
+    const Instant due = choice_.next_survey_at();
+    if (due == Instant::max()) return;
+    if (due > loop_.now()) {
+        loop_.timers().schedule(survey_timer_, due);
+        return;
+    }
+
+    choice_.begin_survey();
+    for (std::size_t i = 0; i < endpoints_.size(); ++i) {
+        // An open connection would stay with a foreign node after the endpoint's name has been corrected.
+        for (const Endpoint::LaneState& lane : endpoints_[i].lanes) {
+            if (choice_.is_foreign(i) && lane.pipeline != nullptr && lane.pipeline->connected())
+                retire(*lane.pipeline);
+        }
+        call(v3::StatusRequest(), {.timeout = options_.attempt_timeout, .endpoint = i},
+             [this, i](const Reply<v3::StatusResponse>& reply) { on_status(i, reply); });
+    }
+}
+
+void Client::on_status(std::size_t endpoint, const Reply<v3::StatusResponse>& reply) {
+    const std::uint64_t before = choice_.followed();
+    choice_.on_status(endpoint,
+                      {.cluster_id = reply.ok() ? reply.body.header().cluster_id() : 0,
+                       .has_leader = reply.body.leader() != 0,
+                       .refused = reply.outcome == Outcome::kRefused && !reply.secret_refused},
+                      loop_.now());
+    if (before != 0 && before != choice_.followed()) {
+        log_warning(
+            "the control plane's cluster ID changed from {:#018x} to {:#018x}; this is expected only "
+            "after a restore, or with a new control plane",
+            before, choice_.followed());
+    }
+
+    if (!has_usable_endpoint()) return;
+    for (const CallId id : std::exchange(held_, {}))
+        attempt(*calls_.at(id));
 }
 
 // ---- the session ----

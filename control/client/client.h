@@ -1,9 +1,9 @@
 // Calls etcd's v3 API on a list of endpoints, which belong to outrider's control plane or to an etcd.
 //
 // The client opens one connection for each endpoint and Lane on demand, and pipelines calls on that
-// connection. wire.h lists the calls. Two pure parts make the decisions: endpoint_picker.h picks the
-// endpoint, and attempts.h decides on failover. Client adds the sockets, timers and callbacks. Watch and
-// Lease build on Client.
+// connection. wire.h lists the calls. Three pure parts make the decisions: cluster_choice.h chooses the
+// control plane, endpoint_picker.h picks the endpoint, and attempts.h decides on failover. Client adds the
+// sockets, timers and callbacks. Watch and Lease build on Client.
 //
 // A write with CallOptions::once takes effect exactly once. The write is sent in a client session
 // (control/store/sessions.h), and retried on any endpoint until a response arrives or its deadline passes.
@@ -21,6 +21,7 @@
 //     it may have taken effect, or still may. After kUnavailable it has not and will not.
 //   * For a call with `once`, kOk and kRefused are final: no attempt takes effect later. kUnknown means that
 //     the deadline passed, the session expired, or the response was too large to store (code 9).
+//   * A call ends with kOk only if the followed control plane responded, or the call names its endpoint.
 //   * At most calls_max calls with call_bytes_max of bodies are pending. A further call ends at
 //     once with kUnavailable.
 //   * A response above response_bytes_max is discarded, and the call ends with kRefused (code 8).
@@ -39,9 +40,11 @@
 #include <vector>
 
 #include "base/check.h"
+#include "base/member_timer.h"
 #include "base/result.h"
 #include "base/uv/loop.h"
 #include "base/uv/resolver.h"
+#include "control/client/cluster_choice.h"
 #include "control/client/endpoint_picker.h"
 #include "control/client/key_cursor.h"
 #include "control/client/pipeline.h"
@@ -126,6 +129,10 @@ inline constexpr std::size_t kLanes = 2;
 
 inline constexpr std::size_t kAnyEndpoint = SIZE_MAX;
 
+// Explains why a response was discarded after Client::accept_cluster().
+inline constexpr const char* kOtherClusterReason =
+    "the response came from a control plane that this client does not follow";
+
 struct CallOptions {
     // Limits all attempts together. Zero means ClientOptions::call_timeout.
     Duration timeout{};
@@ -133,7 +140,7 @@ struct CallOptions {
     Lane lane = Lane::kMain;
 
     // With an index into ClientOptions::endpoints, the call goes only to that endpoint and does
-    // not fail over.
+    // not fail over. Its response may then come from any control plane.
     std::size_t endpoint = kAnyEndpoint;
 
     // Declares a write idempotent, so that it is retried even if an earlier attempt may have taken effect.
@@ -196,16 +203,26 @@ class Client final : private PipelineOwner {
     // True once any endpoint has refused this client's secret, certificate or permissions.
     bool was_denied() const { return was_denied_; }
 
-    // The next four functions are for callers that open their own connections (watch.h).
+    const ClusterChoice& cluster_choice() const { return choice_; }
+
+    // The remaining functions are for callers that open their own connections (watch.h).
+
+    // Returns false if a response with this ID must be discarded, because it does not come from the control
+    // plane that the client follows.
+    bool accept_cluster(std::size_t endpoint, std::uint64_t cluster_id);
+
+    // Returns true if picker() can offer an endpoint. Otherwise calls wait for a survey (cluster_choice.h).
+    bool has_usable_endpoint();
+
     EndpointPicker& picker() { return picker_; }
 
     // Passes one address of the endpoint with this index to `found`, or the error of the DNS lookup. For an
     // IP address, `found` runs at once. A name is resolved anew each time, and `found` runs later unless the
     // client is destroyed.
     //
-    // If a lookup takes more than a quarter of connect_timeout, `found` gets the endpoint's last known
-    // address instead. An unresponsive name server would otherwise delay each reconnect by seconds, and cost
-    // a leader its lease. The last known address is only a fallback, because it may have been reassigned to
+    // If a lookup takes more than a quarter of connect_timeout, or fails with any error except "not found",
+    // `found` gets the endpoint's last known address instead. A broken name server would otherwise cost a
+    // leader its lease. The last known address is only a fallback, because it may have been reassigned to
     // another host.
     void find_address(std::size_t endpoint, std::function<void(Result<uv::SocketAddress>)> found);
 
@@ -290,6 +307,10 @@ class Client final : private PipelineOwner {
     // return right afterwards.
     void finish(PendingCall& call, RawReply reply);
 
+    // Begins a survey if one is due, and otherwise sets the timer for the next one.
+    void survey_when_due();
+    void on_status(std::size_t endpoint, const Reply<v3::StatusResponse>& reply);
+
     void start_next_write();
     void on_session_opened(RawReply raw);
     void change_session(PendingCall& call);
@@ -303,6 +324,7 @@ class Client final : private PipelineOwner {
     http::ParserScratch scratch_;
     std::vector<Endpoint> endpoints_;
     EndpointPicker picker_;
+    ClusterChoice choice_;
     uv::Resolver resolver_;
     std::list<Lookup> lookups_;  // bounded by the resolver
 
@@ -317,6 +339,10 @@ class Client final : private PipelineOwner {
 
     // Holds the calls with `once`. Only the first one may be in flight.
     std::set<CallId> writes_;
+
+    // Holds the calls that wait for a usable endpoint.
+    std::set<CallId> held_;
+    MemberTimer<&Client::survey_when_due> survey_timer_{*this};
 };
 
 template <typename Request>

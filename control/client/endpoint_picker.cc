@@ -19,7 +19,7 @@ EndpointPicker::Pick EndpointPicker::pick(Instant now, const EndpointSet& tried)
     const auto find_ready = [&](bool include_tried) {
         for (std::size_t step = 0; step < endpoints_.size(); ++step) {
             const std::size_t i = (current_ + step) % endpoints_.size();
-            if (!include_tried && tried[i]) continue;
+            if (!usable_[i] || (!include_tried && tried[i])) continue;
             if (!soonest || endpoints_[i].not_before < endpoints_[*soonest].not_before) soonest = i;
             if (!in_backoff(i, now)) return std::optional(i);
         }
@@ -31,7 +31,7 @@ EndpointPicker::Pick EndpointPicker::pick(Instant now, const EndpointSet& tried)
     if (all_tried) ready = find_ready(/*include_tried=*/true);
     const std::size_t chosen = ready ? *ready : *soonest;
     // The current endpoint changes only when it is in backoff, not when a single request fails over.
-    if (ready && in_backoff(current_, now)) current_ = chosen;
+    if (ready && in_backoff(first_usable(), now)) current_ = chosen;
     return {chosen, endpoints_[chosen].not_before};
 }
 
@@ -45,7 +45,14 @@ void EndpointPicker::failed(std::size_t index, Instant now) {
     if (endpoint.not_before > now) return;
     endpoint.not_before = now + endpoint.backoff.next(random_);
     // Without this step, the first call after the backoff would return to the failed endpoint.
-    if (index == current_) current_ = (current_ + 1) % endpoints_.size();
+    if (index == current_ || index == first_usable()) current_ = (index + 1) % endpoints_.size();
+}
+
+std::size_t EndpointPicker::first_usable() const {
+    std::size_t index = current_;
+    while (!usable_[index])
+        index = (index + 1) % endpoints_.size();
+    return index;
 }
 
 }  // namespace outrider::client

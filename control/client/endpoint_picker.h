@@ -5,7 +5,7 @@
 // to spread the clients. A failed endpoint goes into backoff (backoff.h).
 //
 // Invariants
-//   * pick() returns an endpoint outside `tried`, unless all were tried.
+//   * pick() returns a usable endpoint outside `tried`, unless all usable ones were tried.
 //   * Among those candidates, pick() returns one in backoff only if all are. It then takes the backoff that
 //     ends first, and the caller waits until `not_before`.
 //   * Failures during a backoff are not counted: a hundred requests on one broken connection are one failure.
@@ -40,6 +40,12 @@ class EndpointPicker {
     // Always returns an endpoint. `tried` holds the endpoints that the call has used so far.
     Pick pick(Instant now, const EndpointSet& tried = {});
 
+    // Limits pick() to these endpoints (cluster_choice.h). An empty set is ignored, because pick() must
+    // return an endpoint.
+    void set_usable(const EndpointSet& usable) {
+        if (usable.any()) usable_ = usable;
+    }
+
     // Ends the endpoint's backoff, and resets its count of failures.
     void succeeded(std::size_t index);
 
@@ -58,8 +64,12 @@ class EndpointPicker {
         Instant not_before{};
     };
 
+    // Returns the endpoint that calls go to: current_, or the next one that is usable.
+    std::size_t first_usable() const;
+
     Random random_;
     std::vector<Endpoint> endpoints_;
+    EndpointSet usable_ = EndpointSet().set();
     std::size_t current_ = 0;
 };
 

@@ -78,7 +78,8 @@ void Client::PendingCall::end_attempt(const AttemptEnd& end, std::string reason)
     if (endpoint_at_fault(end)) client_.picker_.failed(endpoint_, now);
     if (end.kind == AttemptEnd::Kind::kResponded && !endpoint_at_fault(end))
         client_.picker_.succeeded(endpoint_);
-    if (denies_access(end)) client_.was_denied_ = true;
+    // An etcd may refuse a survey's status call, and still serve all other calls.
+    if (denies_access(end) && options_.endpoint == kAnyEndpoint) client_.was_denied_ = true;
 
     const AttemptDecision decision = decide(end, effect_, maybe_applied_);
     note_reason(end, reason, now);
@@ -160,11 +161,18 @@ void Client::PendingCall::note_reason(const AttemptEnd& end, const std::string& 
     best_reason_names_endpoint_ = true;
 }
 
+bool Client::PendingCall::tried_every_usable_endpoint() const {
+    for (std::size_t i = 0; i < client_.endpoints_.size(); ++i) {
+        if (!tried_[i] && !client_.choice_.is_foreign(i)) return false;
+    }
+    return true;
+}
+
 // Returns true if all endpoints were tried, and another attempt is pointless. Either the secret was refused,
 // or the last refusal's latency suggests that a retry would miss the deadline. A late retry would turn a
 // write's known outcome into an unknown one.
 bool Client::PendingCall::refusal_is_final(Instant now) const {
-    return refusal_latency_ && tried_.count() == client_.endpoints_.size() &&
+    return refusal_latency_ && tried_every_usable_endpoint() &&
            (deadline_ - now < 2 * *refusal_latency_ || best_reason_is_secret_);
 }
 
@@ -181,8 +189,11 @@ void Client::PendingCall::end_failed() {
         reply.secret_refused = true;
         reply.outcome = Outcome::kRefused;
         reply.code = static_cast<int>(api::Code::kUnauthenticated);
-        client_.secret_refusal_ = reply.reason;
+        // One endpoint's refusal says nothing about the control plane: its address may have been reassigned.
+        if (options_.endpoint == kAnyEndpoint) client_.secret_refusal_ = reply.reason;
     }
+    if (options_.endpoint == kAnyEndpoint && client_.choice_.ids_differ())
+        reply.reason += " (the endpoints belong to different control planes; run `outrider ctl status`)";
     client_.finish(*this, std::move(reply));
 }
 
@@ -212,6 +223,12 @@ void Client::PendingCall::on_response_body(std::span<const std::string_view> sli
 }
 
 void Client::PendingCall::on_response_end(std::span<const http::Field>) {
+    if (status_ == 200 && options_.endpoint == kAnyEndpoint &&
+        !client_.accept_cluster(endpoint_, cluster_id_in(response_body_))) {
+        // The client may follow that control plane in a moment, so the call counts as possibly applied.
+        end_attempt({.kind = AttemptEnd::Kind::kLost}, kOtherClusterReason);
+        return;
+    }
     if (status_ == 200) {
         end_attempt({.http_status = 200}, {});
         return;
@@ -300,7 +317,7 @@ void Client::PendingCall::on_attempt_timeout(Instant now) {
     const bool can_fail_over =
         decide({.kind = AttemptEnd::Kind::kTimedOut}, effect_) == AttemptDecision::kFailover &&
         options_.endpoint == kAnyEndpoint;
-    if (can_fail_over && now < extended_until && tried_.count() == client_.endpoints_.size()) {
+    if (can_fail_over && now < extended_until && tried_every_usable_endpoint()) {
         client_.picker_.failed(endpoint_, now);
         client_.loop_.timers().schedule(attempt_timer_, extended_until);
         return;

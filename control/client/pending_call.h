@@ -1,7 +1,7 @@
 // Tracks one call from its start to its callback: makes the attempts, and chooses the result to report.
 //
-// Only Client uses this class. A call is in one of five states: queued for a session, in backoff, connecting,
-// in flight, or ended but not yet reported.
+// Only Client uses this class. A call is in one of six states: queued for a session, waiting for a usable
+// endpoint, in backoff, connecting, in flight, or ended but not yet reported.
 #pragma once
 
 #include <optional>
@@ -74,6 +74,7 @@ class Client::PendingCall final : public http::ClientHandler {
     // Ends the call with the endpoint's response or refusal, which destroys the call.
     void deliver(const AttemptEnd& end, std::string reason);
     void note_reason(const AttemptEnd& end, const std::string& reason, Instant now);
+    bool tried_every_usable_endpoint() const;
     bool refusal_is_final(Instant now) const;
     // Ends the call with the most informative failure of all attempts, which destroys the call.
     void end_failed();

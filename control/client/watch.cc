@@ -88,6 +88,11 @@ void Watch::on_read(const Reply<v3::RangeResponse>& reply) {
 // ---- the stream ----
 
 void Watch::open_stream() {
+    if (!client_.has_usable_endpoint()) {
+        await_endpoint();
+        return;
+    }
+
     const Instant now = client_.loop().now();
     const EndpointPicker::Pick pick = client_.picker().pick(now);
     if (pick.not_before > now) {
@@ -102,6 +107,19 @@ void Watch::open_stream() {
                              if (alive.expired()) return;
                              const uv::Loop::Event event(client_.loop());
                              connect(found);
+                         });
+}
+
+// The client holds any call until it has a usable endpoint, so the end of a cheap call is the signal.
+void Watch::await_endpoint() {
+    call_ = client_.call(v3::StatusRequest(), {.timeout = options_.check_timeout},
+                         [this](const Reply<v3::StatusResponse>& reply) {
+                             call_ = 0;
+                             if (reply.ok()) {
+                                 step();
+                             } else {
+                                 retry_later(reply.reason, reply.secret_refused);
+                             }
                          });
 }
 
@@ -201,6 +219,11 @@ void Watch::on_stream_line(std::string_view text) {
         return;
     }
 
+    if (!client_.accept_cluster(endpoint_, line.result().header().cluster_id())) {
+        on_stream_closed(kOtherClusterReason);
+        return;
+    }
+
     // While a liveness check is in flight, its response restarts the timer.
     if (call_ == 0) {
         client_.loop().cancel(create_deadline_);
@@ -250,6 +273,11 @@ void Watch::check_liveness() {
 void Watch::on_checked(const Reply<v3::RangeResponse>& reply) {
     if (!reply.ok()) {
         on_stream_closed(reply.reason, reply.secret_refused);
+        return;
+    }
+    // The client may have changed to another control plane while this stream was silent.
+    if (!client_.accept_cluster(endpoint_, reply.body.header().cluster_id())) {
+        on_stream_closed(kOtherClusterReason);
         return;
     }
     reset_backoff();

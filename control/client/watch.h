@@ -13,6 +13,7 @@
 // Invariants
 //   * on_update() comes from the loop, never from within the constructor or after the destructor.
 //   * on_update() and on_error() may destroy the watch. The client outlives the watch.
+//   * Updates come only from the control plane that the client follows (cluster_choice.h).
 //   * A message above message_bytes_max ends the stream and is reported to on_error().
 #pragma once
 
@@ -72,6 +73,7 @@ class Watch final {
     void read();
     void on_read(const Reply<v3::RangeResponse>& reply);
     void open_stream();
+    void await_endpoint();
     void connect(const Result<uv::SocketAddress>& address);
     http::FetchStep on_stream_bytes(StreamReader& reader, std::string_view bytes);
     void on_stream_end(const http::FetchResult& result, const uv::SocketAddress& address);

@@ -1,5 +1,7 @@
 #include "control/client/wire.h"
 
+#include <charconv>
+
 #include <google/protobuf/util/json_util.h>
 
 #include "base/sha256.h"
@@ -34,6 +36,19 @@ bool from_json(std::string_view text, google::protobuf::Message& message) {
     google::protobuf::util::JsonParseOptions options;
     options.ignore_unknown_fields = true;
     return google::protobuf::util::JsonStringToMessage({text.data(), text.size()}, &message, options).ok();
+}
+
+std::uint64_t cluster_id_in(std::string_view response) {
+    // No stored data can imitate this name: keys and values are in base64, and other strings escape quotes.
+    constexpr std::string_view kName = R"("cluster_id":)";
+    const std::size_t name = response.find(kName);
+    if (name == std::string_view::npos) return 0;
+    const std::size_t digits = response.find_first_not_of(" \"", name + kName.size());
+    if (digits == std::string_view::npos) return 0;
+
+    std::uint64_t id = 0;
+    std::from_chars(response.data() + digits, response.data() + response.size(), id);
+    return id;
 }
 
 v3::Refusal refusal_from(int http_status, std::string_view body) {

@@ -5,6 +5,7 @@
 // are ignored, because newer servers add fields.
 #pragma once
 
+#include <cstdint>
 #include <span>
 #include <string>
 #include <string_view>
@@ -93,6 +94,10 @@ using api::to_json;
 
 // Parses `text` into `message`. Returns false if `text` is not valid JSON for that message's type.
 bool from_json(std::string_view text, google::protobuf::Message& message);
+
+// Returns the cluster ID in the header of a JSON response, or 0 if it has none. The rest of the response is
+// not parsed, because it may be large.
+std::uint64_t cluster_id_in(std::string_view response);
 
 // Parses the API error in a response body. In the result, `error` identifies the error, and `message`
 // explains it to people. A body that is no API error yields code 0 and a message that names the HTTP status.

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.unsanitized, pytest.mark.needs("promtool")]
 # A scrape comes each half minute. Number 0 is the first one after the event.
 BEFORE, LASTING = range(-31, 0), range(40)
 WORST_HARM = {kind: (if_severe or harm).lower() for kind, harm, if_severe in re.findall(
-    r'\{"([a-z ]+)", +k(\w+), +(?:k(\w+))?', (SOURCE / "base/alert_table.h").read_text())}
+    r'\{"([a-z_ ]+)", +k(\w+), +(?:k(\w+))?', (SOURCE / "base/alert_table.h").read_text())}
 
 
 def first(minutes):

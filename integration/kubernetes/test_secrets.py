@@ -42,8 +42,13 @@ def test_an_incomplete_directory_gets_a_warning_and_is_ignored_by_git(tmp_path):
     (tmp_path / "control.secret").write_text("c" * 32)
     assert "will not match" in run("secrets", "--dir", tmp_path, "core").stderr
     assert (tmp_path / ".gitignore").read_text().split() == list(FILES)
-    (note,) = run("secrets", "--dir", tmp_path, "core").stderr.splitlines()
+    _, note = run("secrets", "--dir", tmp_path, "core").stderr.splitlines()
     assert "these namespaces trust each other" in note
+
+
+def test_reusing_values_warns_against_sharing_them_between_control_planes(tmp_path):
+    assert "only one control plane" not in run("secrets", "--dir", tmp_path, "staging").stderr
+    assert "only one control plane" in run("secrets", "--dir", tmp_path, "production").stderr
 
 
 def test_existing_values_stay_and_the_private_key_is_left_out(tmp_path):

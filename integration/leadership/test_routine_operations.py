@@ -103,14 +103,15 @@ def group_of_one(quorum, dns, address, **settings):
     return group
 
 
-def test_sidecar_reaches_every_node_while_the_name_server_is_silent(dns):
+@pytest.mark.parametrize("fault", ["silent", "failing"])
+def test_sidecar_reaches_every_node_while_the_name_server_is_broken(dns, fault):
     with OutriderCluster(3) as quorum, group_of_one(quorum, dns, "127.0.0.1", hold="30s") as group:
         sidecar = group.leader()
-        dns.silent = True
+        setattr(dns, fault, True)
         for index in range(3):
             quorum.kill(index)
             clock.sleep(LEASE)  # the lease from before the kill expires
-            assert append(sidecar, b"%d" % index).status == 200
+            assert append(sidecar, b"%d" % index).status == 200, "the group has no leader"
             quorum.restart(index)
 
 

@@ -210,6 +210,24 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
     }
 }
 
+void check_cluster_ids(std::vector<Alert>& out, const client::Client& control) {
+    const client::ClusterChoice& choice = control.cluster_choice();
+    if (!choice.ids_differ()) return;
+
+    Alert alert{.id = {"control_plane_ids_differ"},
+                .what = "The addresses in control.endpoints lead to more than one control plane",
+                .action =
+                    "Run `outrider ctl status`, and correct control.endpoints or its DNS records. Give each "
+                    "control plane its own secret, or a group can get two leaders."};
+    const std::vector<std::string>& endpoints = control.options().endpoints;
+    for (std::size_t i = 0; i < endpoints.size(); ++i) {
+        if (choice.id_of(i) == 0) continue;
+        alert.details.push_back(fmt::format("{} has cluster ID {:#018x}{}", endpoints[i], choice.id_of(i),
+                                            choice.is_foreign(i) ? ", and is not used" : ""));
+    }
+    out.push_back(std::move(alert));
+}
+
 void check_rollouts(std::vector<Alert>& out, const Rollouts& rollouts) {
     if (!rollouts.failure().empty()) {
         out.push_back(
@@ -422,6 +440,7 @@ std::vector<Alert> find_alerts(const Server& server, const std::vector<Alert>& t
              .action = "Set control.secret to the control plane's secret, and restart the sidecar.",
              .details = {server.quorum()->secret_refusal()}});
     }
+    if (server.quorum() != nullptr) check_cluster_ids(out, *server.quorum());
     if (server.rollouts() != nullptr) check_rollouts(out, *server.rollouts());
     if (server.gossip() != nullptr) check_gossip(out, *server.gossip());
     if (server.snapshot().settings.tls) check_expiry(out, server.certificates(), now);

@@ -36,6 +36,9 @@ void QuorumProbe::refresh(std::function<void()> then) {
 
 void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3::StatusResponse>& reply) {
     const std::string& address = client_.options().endpoints[endpoint];
+    // The sidecar's own client would notice a foreign node only at its next failover.
+    if (reply.ok()) sidecar_client_.accept_cluster(endpoint, reply.body.header().cluster_id());
+
     // A node that refuses this call is alive.
     if (reply.outcome == client::Outcome::kUnavailable) new_findings_.insert(address + " is not responding");
     if (reply.ok() && reply.body.leader() == 0) new_findings_.insert(address + " sees no leader");

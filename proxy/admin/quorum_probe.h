@@ -18,7 +18,9 @@ namespace outrider::proxy {
 
 class QuorumProbe {
   public:
-    explicit QuorumProbe(client::Client& quorum) : client_(quorum.loop(), quorum.options()) {}
+    // `quorum` is the sidecar's own client, and must outlive the probe.
+    explicit QuorumProbe(client::Client& quorum)
+        : sidecar_client_(quorum), client_(quorum.loop(), quorum.options()) {}
 
     // Calls `then` once alert() is up to date: at once, or within a second. Destruction cancels the call.
     void refresh(std::function<void()> then);
@@ -29,6 +31,7 @@ class QuorumProbe {
   private:
     void on_status(std::size_t endpoint, const client::Reply<client::v3::StatusResponse>& reply);
 
+    client::Client& sidecar_client_;
     client::Client client_;
     std::optional<Instant> probed_at_;
     std::set<std::string> findings_;

@@ -113,7 +113,7 @@ def in_tables(root, page):
 
 def alert_rows(root):
     """Returns each alert's id, harm, harm if severe, and effect on a canary phase and on `outrider check`."""
-    return re.findall(r'(?m)^ +\{"([a-z ]+)", +k(\w+), +(?:k(\w+)|\{\}), +k(\w+), +k(\w+)',
+    return re.findall(r'(?m)^ +\{"([a-z_ ]+)", +k(\w+), +(?:k(\w+)|\{\}), +k(\w+), +k(\w+)',
                       (root / "base/alert_table.h").read_text())
 
 
@@ -138,7 +138,7 @@ def alerts(root):
 def mismatches(root):
     """Maps each hand-written page to the names that only the page has, or only the sources."""
     declared = {row[0] for row in alert_rows(root)}
-    raised = in_sources(root, r'\.id = \{"([a-z ]+)"', "proxy/admin/*.cc")
+    raised = in_sources(root, r'\.id = \{"([a-z_ ]+)"', "proxy/admin/*.cc")
     fields = in_sources(root, r'line\.key\(" ?(\w+)="', "proxy/telemetry/access_log.cc")
     flags = in_sources(root, r'"([A-Z]{2,3})"', "filters/flags.h")
     code = [f"{folder}/**/*.cc" for folder in ("base", "filters", "proxy", "control")]

@@ -78,5 +78,6 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
         if (cursor.want() != WatchCursor::Want::kWatch) break;
     }
     (void)refusal_from(500, bytes);
+    (void)cluster_id_in(bytes);
     return 0;
 }

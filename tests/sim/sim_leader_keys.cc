@@ -11,29 +11,53 @@
 //
 // An operator may delete `leader`, or restore a backup without `token`. Then two gates may be open for up to
 // a lease: only tokens protect, and they still rise.
+//
+// In every fourth seed, the processes have three endpoints, and one of those passes to a second control plane
+// that lets any process lead. Only client::ClusterChoice keeps the processes away from it. The two right
+// nodes may have no leader during a survey. They may also be silent, but not in a process's first survey, and
+// not in two surveys in a row: the rule does not protect a process that reaches mostly foreign nodes.
 #include <map>
 #include <set>
 
+#include "control/client/cluster_choice.h"
 #include "control/leadership/key_election.h"
 #include "tests/sim/progress.h"
 
 namespace outrider::sim {
 namespace {
 
+using client::ClusterChoice;
 using leadership::KeyElection;
 using leadership::LeaseId;
 using leadership::Request;
 
+constexpr std::uint64_t kRightCluster = 1, kForeignCluster = 2;
+constexpr std::size_t kEndpoints = 3, kReassignedEndpoint = 0;
+
 class Claimants final : public Progress<KeyElection> {
   public:
     Claimants(std::uint64_t seed, bool calm, bool trace)
-        : Progress(seed, calm, trace), speed_(some_speed()), confirms_gone_(one_in(2)) {}
+        : Progress(seed, calm, trace),
+          speed_(some_speed()),
+          confirms_gone_(one_in(2)),
+          has_foreign_cluster_(seed % 4 == 3 && !calm),
+          clients_(members_.size()) {
+        if (has_foreign_cluster_) reassigned_at_ = now_ + between(0s, 10s);
+    }
 
   private:
     using Reply = std::function<void(KeyElection& to, Instant now, WallTime wall)>;
     using Teller = std::function<void(const Reply&)>;
 
+    // Holds what a process's client knows about its endpoints.
+    struct Client {
+        ClusterChoice choice{kEndpoints};
+        std::vector<std::function<void()>> held;  // await a usable endpoint
+        bool may_miss_right_nodes = false;
+    };
+
     std::unique_ptr<KeyElection> make(std::size_t who) override {
+        clients_[who] = {};
         return std::make_unique<KeyElection>(KeyElection::Settings{name(who), "host", 1, lease_, {}, lease_},
                                              random_.next(), local(members_[who]));
     }
@@ -51,7 +75,11 @@ class Claimants final : public Progress<KeyElection> {
             *waits = false;
             if (incarnation == members_[who].incarnation) give_input(who, reply);
         };
-        send(who, kNoMember, late, [=, this] { arrive(who, request, tell); });
+        if (has_foreign_cluster_) {
+            route(who, request, late, tell);
+        } else {
+            send(who, kNoMember, late, [=, this] { arrive(who, request, tell); });
+        }
         if (request.kind == Request::Kind::kRevoke) return;
         const auto fails = [tell, round = request.round] {
             tell([round](KeyElection& to, Instant now, WallTime) { to.on_failed(round, now); });
@@ -78,6 +106,89 @@ class Claimants final : public Progress<KeyElection> {
               .happens = std::move(arrives),
               .message = true,
               .incarnation = to == kNoMember ? 0 : members_[to].incarnation});
+    }
+
+    // ---- choosing between two control planes ----
+
+    std::uint64_t cluster_at(std::size_t endpoint) const {
+        return endpoint == kReassignedEndpoint && now_ >= reassigned_at_ ? kForeignCluster : kRightCluster;
+    }
+
+    // Sends the request to any usable endpoint, and passes on the reply if the client accepts it.
+    void route(std::size_t who, const Request& request, Duration late, const Teller& tell) {
+        survey_if_due(who);
+        const client::EndpointSet usable = clients_[who].choice.usable();
+        if (usable.none()) {
+            clients_[who].held.push_back([=, this] { route(who, request, late, tell); });
+            return;
+        }
+        std::size_t endpoint = random_.below(kEndpoints);
+        while (!usable[endpoint])
+            endpoint = (endpoint + 1) % kEndpoints;
+
+        const std::uint64_t cluster = cluster_at(endpoint);
+        const Teller check = [=, this, incarnation = members_[who].incarnation](const Reply& reply) {
+            if (incarnation != members_[who].incarnation) return;
+            if (clients_[who].choice.on_response(endpoint, cluster, local(members_[who]))) {
+                tell(reply);
+                return;
+            }
+            note(who, "discards a response of cluster %llu", number(cluster));
+            survey_if_due(who);
+            tell([round = request.round](KeyElection& to, Instant now, WallTime) {
+                to.on_failed(round, now);
+            });
+        };
+        send(who, kNoMember, late, [=, this] {
+            if (cluster == kRightCluster) {
+                arrive(who, request, check);
+            } else if (request.kind != Request::Kind::kRevoke) {
+                send(who, who, 0s, [check, request] { check(foreign_reply(request)); });
+            }
+        });
+    }
+
+    // The foreign control plane has no leader key, and grants every request.
+    static Reply foreign_reply(const Request& request) {
+        return [request](KeyElection& to, Instant now, WallTime wall) {
+            if (request.kind == Request::Kind::kRead) {
+                to.on_keys(request.round, {}, now, wall);
+            } else if (request.kind == Request::Kind::kTake) {
+                to.on_taken(request.round, /*written=*/true, now);
+            } else {
+                to.on_leased(request.round, /*held=*/true, now);
+            }
+        };
+    }
+
+    void survey_if_due(std::size_t who) {
+        Client& client = clients_[who];
+        if (local(members_[who]) < client.choice.next_survey_at()) return;
+        client.choice.begin_survey();
+
+        const bool silent = injects_faults_ && client.may_miss_right_nodes && one_in(4);
+        // A process that has just lost a survey to the foreign node gets the right votes in the next one.
+        const bool first = client.choice.followed() == 0;
+        const bool electing = injects_faults_ && (first || client.may_miss_right_nodes) && one_in(4);
+        client.may_miss_right_nodes = !silent && !electing;
+        for (std::size_t endpoint = 0; endpoint < kEndpoints; ++endpoint) {
+            ClusterChoice::Status status{.cluster_id = cluster_at(endpoint), .has_leader = true};
+            if (status.cluster_id == kRightCluster && electing) status.has_leader = false;
+            if (status.cluster_id == kRightCluster ? silent : injects_faults_ && one_in(4)) status = {};
+            push({.at = now_ + between(members_[who].delay, 2 * members_[who].delay),
+                  .who = who,
+                  .happens = [=, this] { on_status(who, endpoint, status); },
+                  .incarnation = members_[who].incarnation});
+        }
+    }
+
+    void on_status(std::size_t who, std::size_t endpoint, const ClusterChoice::Status& status) {
+        Client& client = clients_[who];
+        client.choice.on_status(endpoint, status, local(members_[who]));
+        note(who, "finds cluster %llu at endpoint %llu, and follows %llu", number(status.cluster_id),
+             number(endpoint), number(client.choice.followed()));
+        for (const std::function<void()>& resume : std::exchange(client.held, {}))
+            resume();
     }
 
     // ---- the control plane ----
@@ -253,6 +364,9 @@ class Claimants final : public Progress<KeyElection> {
 
     const double speed_;
     const bool confirms_gone_;
+    const bool has_foreign_cluster_;
+    std::vector<Client> clients_;
+    Instant reassigned_at_ = Instant::max();
     // A lease whose time is over ends within this time. etcd looks for such leases twice a second.
     const Duration ends_within_ = one_in(2) ? 500ms : 0ms;
     leadership::Keys keys_;

@@ -180,8 +180,10 @@ void Peers::hold_new_member(Peer& peer) {
     });
 }
 
-// Returns whether to believe a peer that says this node has lost its log. A member is believed if this node
-// dialed its address, or if it has the remembered log. A joining node knows no members and cannot dial, so it
+// Returns whether to believe a peer that says this node has lost its log. A member is believed if it has
+// shown the remembered log. Dialing its address is not enough, because that address may have passed to
+// another control plane with the same secret and cluster ID. A node that has really lost its data remembers
+// no logs, so it believes a member that it has dialed. A joining node knows no members and cannot dial, so it
 // believes any peer.
 bool Peers::may_stop_this_node(const Link& link) const {
     const bool is_joining =
@@ -190,8 +192,8 @@ bool Peers::may_stop_this_node(const Link& link) const {
 
     const Peer* peer = find(link.peer());
     if (peer == nullptr || !peer->is_member) return false;
-    return link.dialled() ||
-           logs_.match(link.peer(), link.peer_hello().log_id()) == KnownLogs::LogMatch::kKnown;
+    const KnownLogs::LogMatch match = logs_.match(link.peer(), link.peer_hello().log_id());
+    return match == KnownLogs::LogMatch::kKnown || (link.dialled() && match == KnownLogs::LogMatch::kNew);
 }
 
 void Peers::on_reject(Link& link, const proto::Reject& reject) {
@@ -200,9 +202,18 @@ void Peers::on_reject(Link& link, const proto::Reject& reject) {
     const std::string reason = json_escaped(reject.reason().substr(0, kReasonBytesMax));
     const Peer* known = find(link.peer());  // null before any Hello
 
-    if (reject.cause() == proto::Reject::LOST_LOG && known != nullptr && may_stop_this_node(link) &&
-        !closing_)
-        handler_->on_log_lost(fmt::format("{} rejected this node: {}", known->name, reason));
+    if (reject.cause() == proto::Reject::LOST_LOG && known != nullptr && !closing_) {
+        if (may_stop_this_node(link)) {
+            handler_->on_log_lost(fmt::format("{} rejected this node: {}", known->name, reason));
+        } else if (link.dialled()) {
+            // The peer's own text would advise the operator to remove this healthy node.
+            link.end(
+                "the peer claims that this node lost its data, but has not shown its own log. Check whether "
+                "its "
+                "address now leads to another control plane, and give each control plane its own secret");
+            return;
+        }
+    }
     if (reject.cause() == proto::Reject::OTHER_CLUSTER && link.dialled() && known != nullptr &&
         known->is_member && !closing_)
         handler_->on_other_cluster(known->id, reason);

@@ -1,4 +1,4 @@
-outrider_test(client_test outrider_client SECOND Client.* Lease.* Once.* OnceScript.* Refusals.* Watch.*)
+outrider_test(client_test outrider_client SECOND Client.* Lease.* Once.* OnceScript.* Refusals.* TwoClusters.* Watch.*)
 target_sources(client_test PRIVATE server_cluster.cc)
 # The tests that run against etcd-server above also run against outrider nodes.
 outrider_add_test(client_on_outrider second release COMMAND client_test --gtest_filter=Client.*:Watch.*:Lease.*:Once.*)

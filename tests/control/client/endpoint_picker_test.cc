@@ -42,6 +42,27 @@ TEST(EndpointPicker, FailsOverEvenIfTheNextCallComesAfterTheBackoff) {
     EXPECT_NE(picker.pick(t0 + 10s).index, first);
 }
 
+TEST(EndpointPicker, NeverPicksAnUnusableEndpoint) {
+    for (std::uint64_t seed = 0; seed < 10; ++seed) {
+        EndpointPicker picker(3, kBackoff, seed);
+        picker.set_usable(0b101);
+        const std::size_t first = picker.pick(t0).index;
+        picker.failed(first, t0);
+        EXPECT_EQ(picker.pick(t0 + 10s).index, 2 - first);
+        picker.failed(2 - first, t0);
+        EXPECT_NE(picker.pick(t0, /*tried=*/0b101).index, 1U);
+    }
+}
+
+TEST(EndpointPicker, DoesNotReturnToAnEndpointThatFailedWhileItWasUnusable) {
+    EndpointPicker picker(3, kBackoff, 1);
+    const std::size_t first = picker.pick(t0).index;
+    picker.set_usable(EndpointSet(0b111).reset(first));
+    picker.failed(first, t0);
+    picker.set_usable(0b111);
+    EXPECT_NE(picker.pick(t0 + 10s).index, first);
+}
+
 TEST(EndpointPicker, OneFailoverKeepsTheCurrentEndpoint) {
     EndpointPicker picker(3, kBackoff, 1);
     const std::size_t first = picker.pick(t0).index;

@@ -1,5 +1,6 @@
 // A fake server that responds to every request with the same text after a fixed delay, and counts the
-// requests. It runs its own threads.
+// requests. Only the status call gets a real response, at once, as from a node without a leader. The server
+// runs its own threads.
 #pragma once
 
 #include <condition_variable>
@@ -15,8 +16,11 @@ namespace outrider::client::test {
 class RefusingServer {
   public:
     RefusingServer(std::string response, Duration after)
-        : response_(std::move(response)), after_(after), server_([this](int, const std::string&) {
+        : response_(std::move(response)), after_(after), server_([this](int, const std::string& head) {
+              if (head.starts_with("POST /v3/maintenance/status"))
+                  return http("200 OK", R"({"header":{"cluster_id":"1"}})");
               std::unique_lock lock(mutex_);
+              ++requests_;
               return told_.wait_for(lock, after_, [this] { return over_; }) ? std::string() : response_;
           }) {}
     ~RefusingServer() {
@@ -30,7 +34,10 @@ class RefusingServer {
     RefusingServer& operator=(const RefusingServer&) = delete;
 
     std::string endpoint() const { return server_.endpoint(); }
-    int requests() { return static_cast<int>(server_.heads().size()); }
+    int requests() {
+        const std::lock_guard lock(mutex_);
+        return requests_;
+    }
 
     static std::string http(const std::string& status, const std::string& body) {
         return "HTTP/1.1 " + status +
@@ -48,6 +55,7 @@ class RefusingServer {
     std::mutex mutex_;
     std::condition_variable told_;
     bool over_ = false;
+    int requests_ = 0;
 
     // The server's threads use the other members, so it is declared last and stops first.
     ScriptedServer server_;

@@ -380,6 +380,30 @@ TEST_F(NodeAmongPeers, DialedMemberCanStopTheNode) {
     EXPECT_EQ(reason_of_end(), "for good: c rejected this node: because");
 }
 
+// The address of c has passed to a node of another control plane with the same secret and cluster ID.
+TEST_F(NodeAmongPeers, DialedPeerWithoutTheRememberedLogCannotStopTheNode) {
+    start();
+    auto reason = fatal_.get_future();
+    {
+        const auto c = c_.accept();
+        EXPECT_TRUE(c->receive().has_hello());
+        c->send(hello("c"));
+        hear(*c);
+    }
+    const auto foreign = c_.accept();
+    EXPECT_TRUE(foreign->receive().has_hello());
+    foreign->send(rejected(proto::Reject::LOST_LOG));
+    EXPECT_EQ(foreign->receive().body_case(), proto::Frame::BODY_NOT_SET);
+    ASSERT_EQ(reason.wait_for(0s), std::future_status::timeout) << "a foreign node stopped this node";
+
+    const auto c = c_.accept();
+    EXPECT_TRUE(c->receive().has_hello());
+    c->send(hello("c"));
+    c->send(rejected(proto::Reject::LOST_LOG));
+    ASSERT_EQ(reason.wait_for(30s), std::future_status::ready);
+    EXPECT_EQ(reason.get(), "for good: c rejected this node: because");
+}
+
 // It is started again and again, with a new log each time, and both dial. In between another is there.
 TEST_F(NodeAmongPeers, AMemberThatIsRefusedAgainAndAgainIsLoggedOnce) {
     const Logged logged;
