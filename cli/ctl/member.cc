@@ -90,8 +90,13 @@ void add_member_add(CLI::App& member, const CtlOptionsPtr& options) {
         for (const std::string& peer : arguments->peers)
             request.add_peerurls(peer_url(peer));
         request.set_islearner(arguments->learner);
-        run.show(request, [&](const v3::MemberAddResponse& response) {
-            return "member " + hex_id(response.member().id()) + " added\n" + table_of(response.members());
+
+        // The write cannot be retried. If no node is up yet, this read waits for one, so that the client has
+        // chosen its control plane before it writes.
+        run.execute(v3::MemberListRequest(), [&run, request](const v3::MemberListResponse&) {
+            run.show(request, [](const v3::MemberAddResponse& response) {
+                return "member " + hex_id(response.member().id()) + " added\n" + table_of(response.members());
+            });
         });
     });
 }

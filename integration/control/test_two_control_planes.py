@@ -1,5 +1,6 @@
 """An endpoint leads to another control plane that accepts the same clients. Sidecars and `ctl` ignore it."""
 import contextlib
+import itertools
 import json
 import socket
 
@@ -91,6 +92,16 @@ def test_ctl_status_lists_the_cluster_ids_and_fails(planes):
     assert done.returncode == 1
     assert f"cluster ID {cluster_id(foreign):#018x}: {foreign.endpoints}\n" in done.stderr
     assert f"cluster ID {cluster_id(ours):#018x}: {ours.endpoints}, localhost" in done.stderr
+
+
+def test_member_add_succeeds_if_the_nodes_come_up_after_the_first_survey(stack):
+    ours = stack.enter_context(OutriderCluster(1))
+    control = Endpoints(stack, ours.ports[0])
+    for address in control.addresses:
+        # Only the first connection to each address, which carries the status call, gets no response.
+        address.swallows = itertools.chain([True], itertools.repeat(False)).__next__
+    done = ctl(ours, "member", "add", "--learner", "127.0.0.1:1", endpoints=control.endpoints)
+    assert done.returncode == 0, done.stderr
 
 
 def test_snapshot_save_discards_the_backup_of_a_foreign_node(stack, tmp_path):
