@@ -3,10 +3,12 @@
 #include <algorithm>
 #include <cstdio>
 #include <cstring>
+#include <filesystem>
 #include <functional>
 
 #include <CLI/CLI.hpp>
 
+#include "base/bytes.h"
 #include "base/contains.h"
 #include "base/expect.h"
 #include "base/units.h"
@@ -22,7 +24,7 @@
 #include "cli/inject/inject.h"
 #include "cli/keys.h"
 #include "cli/secrets.h"
-#include "config/text/suggest.h"
+#include "cli/usage_advice.h"
 #include "config/text/syntax.h"
 #include "control/leadership/exec/exec_protocol.h"
 
@@ -73,29 +75,6 @@ std::function<std::string(const std::string&)> check_with(bool (*is_valid)(std::
     return [=](const std::string& text) { return is_valid(text) ? "" : std::string("expected ") + what; };
 }
 
-// Returns a message that lists the valid commands if one is missing or unknown, or else an empty string.
-std::string unknown_command(const CLI::App& app) {
-    const CLI::App* last = &app;
-    while (!last->get_subcommands().empty())
-        last = last->get_subcommands().front();
-    const auto is_named = [](const CLI::App* one) { return !one->get_name().empty(); };
-    const auto commands = last->get_subcommands(is_named);
-    if (commands.empty() || last->get_require_subcommand_min() == 0) return {};
-
-    std::string path;
-    for (const CLI::App* at = last; at->get_parent() != nullptr; at = at->get_parent())
-        path = " " + at->get_name() + path;
-    std::string names;
-    for (const CLI::App* command : commands)
-        names += (names.empty() ? "" : ", ") + command->get_name();
-
-    const std::vector<std::string> words = app.remaining(/*recurse=*/true);
-    if (words.empty() || words.front().starts_with('-'))
-        return "outrider" + path + " requires a command; available commands: " + names + "\n";
-    return "\"" + words.front() + "\" is not a command of outrider" + path +
-           "; available commands: " + names + "\n";
-}
-
 constexpr const char* kDashesHint = "put `--` before the command so that its options are passed to it";
 
 // Returns the command at the end of `arguments`. CLI11's own copy has words such as [a,b] split up.
@@ -112,54 +91,6 @@ std::vector<std::string> trailing_command(const CLI::App& app, std::span<const s
         if (first != dashes) --words;
     }
     return {first, arguments.end()};
-}
-
-// Returns the command that the user named, such as `keys list`.
-const CLI::App& chosen_command(const CLI::App& app) {
-    for (const CLI::App* command : app.get_subcommands()) {
-        if (!command->get_name().empty()) return chosen_command(*command);
-    }
-    return app;
-}
-
-// Advice for options that users often guess, where a spelling suggestion would not find the real option.
-struct OptionAdvice {
-    std::string_view command;
-    std::string_view options;  // each followed by a space
-    std::string_view advice;
-};
-constexpr OptionAdvice kOptionAdvice[] = {
-    {"run", "--ttl --window --key-ttl --expire ",
-     "use --key-window to set how long idempotency keys are kept"},
-    {"run", "--header --idempotency-header ", "use --key-header to name the header with the idempotency key"},
-    {"run", "-p --port --host --bind ",
-     "use --listen for the address that clients connect to, and --to for your service"},
-    {"run", "--upstream --backend --target ", "use --to for the address of your service"},
-    {"run", "--store --redis --postgres --db ", "use --keys for the directory or URL of the key store"},
-    {"run", "--path --route ",
-     "--keys protects all paths; to configure individual routes, start from --print-config"},
-    {"inject", "--keys --store ", "use --keys-secret to name a Secret that holds the key store's URL"},
-    {"inject", "--key-header --key-window --header --ttl ",
-     "set idempotency.header or idempotency.window in a file, and pass it with --config-file"},
-};
-
-// Names only the option, because its value can be a URL with a password.
-std::string unknown_option_message(const CLI::App& command, const std::string& argument) {
-    const std::string option = argument.substr(0, argument.find('='));
-    const std::string message = "unknown option " + option;
-    for (const OptionAdvice& row : kOptionAdvice) {
-        const bool listed = (" " + std::string(row.options)).find(" " + option + " ") != std::string::npos;
-        if (listed && row.command == command.get_name()) return message + "; " + std::string(row.advice);
-    }
-    std::vector<std::string> known;
-    for (const CLI::App* at = &command; at != nullptr;
-         at = at->get_fallthrough() ? at->get_parent() : nullptr) {
-        for (const CLI::Option* one : at->get_options()) {
-            for (const std::string& name : one->get_lnames())
-                known.push_back("--" + name);
-        }
-    }
-    return message + outrider::config::did_you_mean(option, known);
 }
 
 // Holds the options' values, to which CLI11 keeps references. The chosen command runs during the parse.
@@ -272,6 +203,9 @@ void CommandLine::add_run() {
         ->needs(to);
     run->callback([=, this] {
         if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
+        if (outrider::parse_decimal(config_path_) && !std::filesystem::exists(config_path_))
+            throw CLI::ValidationError("expected a config file; to proxy this port, use --to " +
+                                       config_path_);
         if (!file->empty() && !fence->empty()) {
             throw CLI::ValidationError(
                 "--fence requires --to; in a file, give the path a route with "
@@ -557,7 +491,7 @@ void CommandLine::add_commands() {
 // takes the value of an unknown option for a file or a command, so its own error often blames a later
 // argument.
 std::string CommandLine::first_stray_argument() const {
-    const CLI::App& command = chosen_command(app_);
+    const CLI::App& command = cli::chosen_command(app_);
     std::vector<std::string> stray = app_.remaining(/*recurse=*/true);
     if (!command_.empty()) stray.push_back(command_.front());
     if (!shorthand_.to.empty() && !config_path_.ends_with(".toml")) stray.push_back(config_path_);
@@ -574,16 +508,16 @@ std::string CommandLine::first_stray_argument() const {
 
 void CommandLine::report_usage_error(const CLI::ParseError& error) {
     const bool is_missing = dynamic_cast<const CLI::RequiredError*>(&error) != nullptr;
-    if (const std::string unknown = is_missing ? unknown_command(app_) : ""; !unknown.empty()) {
+    if (const std::string unknown = is_missing ? cli::unknown_command(app_) : ""; !unknown.empty()) {
         std::fputs(unknown.c_str(), stderr);
         return;
     }
 
-    const CLI::App& command = chosen_command(app_);
+    const CLI::App& command = cli::chosen_command(app_);
     const std::string stray = first_stray_argument();
     // `help` accepts any words, and reports those that it does not know itself.
     if (stray.starts_with('-') && !command.get_prefix_command()) {
-        cli::failed(unknown_option_message(command, stray));
+        cli::failed(cli::unknown_option_message(command, stray));
         std::fputs("Run with --help for more information.\n", stderr);
         return;
     }

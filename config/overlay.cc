@@ -8,6 +8,7 @@
 #include "config/resources.h"
 #include "config/rules/shadowed_routes.h"
 #include "config/rules/validate.h"
+#include "config/schema.h"
 #include "config/sections.h"
 #include "config/text/environment.h"
 #include "config/text/variables.h"
@@ -235,7 +236,7 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
     // Even a diagnostic without the value would tell something about a forbidden variable.
     if (diagnostics.has_errors()) return {std::nullopt, diagnostics.take()};
 
-    ReadContext context{diagnostics, env};
+    ReadContext context{diagnostics, env, all_keys};
     TableReader root(context, own_document, "");
     TableReader routing(context, version_document, "");
     Settings settings = read_sections(root, routing, host_name);

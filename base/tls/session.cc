@@ -68,6 +68,22 @@ bool has_member_host(const SSL* ssl, X509* certificate, const std::string& host)
     return has_host(certificate, host, shared);
 }
 
+// Describes why a certificate was rejected. OpenSSL's own words for an unknown CA do not lead to the fix.
+const char* verification_failure(int code) {
+    switch (code) {
+        case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
+            return "unable to get local issuer certificate; to trust a private CA, set `ca` (for an "
+                   "upstream, "
+                   "in its [[cluster]])";
+        case X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT:
+        case X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN:
+            return "self-signed certificate; to trust a private CA, set `ca` (for an upstream, in its "
+                   "[[cluster]])";
+        default:
+            return X509_verify_cert_error_string(code);
+    }
+}
+
 // These alerts are sent only in a handshake (RFC 8446 section 6.2).
 bool refuses_handshake(int alert) {
     return (alert >= SSL_AD_HANDSHAKE_FAILURE && alert <= SSL_AD_CERTIFICATE_UNKNOWN) ||
@@ -198,8 +214,7 @@ struct Session::Callbacks {
             return 0;
         }
         if (X509_verify_cert(store) != 1) {
-            session.fail(FailureKind::kCertificate,
-                         X509_verify_cert_error_string(X509_STORE_CTX_get_error(store)));
+            session.fail(FailureKind::kCertificate, verification_failure(X509_STORE_CTX_get_error(store)));
             return 0;
         }
         if (const char* const refusal = check_names(session, X509_STORE_CTX_get0_cert(store))) {

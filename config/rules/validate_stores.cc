@@ -10,6 +10,7 @@
 #include "base/contains.h"
 #include "base/units.h"
 #include "config/rules/validate.h"
+#include "config/settings/late_response.h"
 
 namespace outrider::config {
 namespace {
@@ -147,10 +148,13 @@ class RouteWarnings {
             warning("idempotency.wait_timeout", "is above the route's timeout (" + timeout +
                                                     ", so a waiting request gets 504 instead of 409");
         }
-        if (keys.key_window() < route_.timeout_or_default()) {
-            warning("idempotency.window",
-                    "is below the route's timeout (" + timeout +
-                        ": an idempotency key is always kept for at least this timeout");
+        const Duration lifetime_min = route_.timeout_or_default() + kLateResponseTime;
+        if (keys.key_window() < lifetime_min) {
+            warning("idempotency.window", "idempotency keys are kept for " +
+                                              outrider::to_string(lifetime_min) + " instead of " +
+                                              outrider::to_string(keys.key_window()) +
+                                              ", because a key lives for at least the route's timeout (" +
+                                              timeout + " plus " + outrider::to_string(kLateResponseTime));
         }
     }
 

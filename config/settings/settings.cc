@@ -25,7 +25,9 @@ void describe(FieldVisitor& v, FieldVisitor& routing, Settings& s) {
          .doc = "The control plane, which holds config versions, the service registry and leader leases."});
     v.optional_table("gossip", s.gossip,
                      {.restart = true, .doc = "Lets sidecars discover each other without a control plane."});
-    v.named_tables("leadership", s.leadership, 16, "", {.doc = "The leader election groups, by name."});
+    v.named_tables("leadership", s.leadership, 16,
+                   "a group needs a name in its table header: [leadership.NAME]",
+                   {.doc = "The leader election groups, by name."});
 }
 
 void describe(FieldVisitor& v, Settings& s) {

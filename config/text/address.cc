@@ -81,14 +81,32 @@ bool valid_host(const AddressParts& parts) {
     return is_ip(AF_INET, parts.host) || is_dns_name(parts.host);
 }
 
+bool asks_for_tls(std::string_view url) {
+    constexpr std::string_view kSchemes[] = {"https://", "grpcs://", "wss://", "tls://", "ssl://"};
+    return std::ranges::any_of(
+        kSchemes, [&](std::string_view scheme) { return iequals(url.substr(0, scheme.size()), scheme); });
+}
+
+enum class Port : std::uint8_t { kOptional, kRequired };
+
+// Returns advice for a user who wrote a URL where an address belongs.
+std::string url_hint(std::string_view url, Port port) {
+    const std::size_t start = url.find("://") + 3;
+    std::string address(url.substr(start, url.find('/', start) - start));
+    const auto parts = split_address(address);
+    if (port == Port::kRequired && parts && !parts->has_port) address += asks_for_tls(url) ? ":443" : ":80";
+
+    std::string hint = "; write " + in_quotes(address) + ", without " + in_quotes(url.substr(0, start)) +
+                       " and without a path";
+    // A user who only dropped the scheme would send credentials in plain text.
+    if (port == Port::kRequired && asks_for_tls(url))
+        hint += "; an address alone means plain text, so a cluster or listener also needs tls = \"public\"";
+    return hint;
+}
+
 // Returns advice to append to the error about an invalid host, or "" if the mistake is not a common one.
-std::string address_hint(std::string_view text) {
-    const std::size_t scheme = text.find("://");
-    if (scheme != std::string_view::npos) {
-        const std::string_view rest = text.substr(scheme + 3);
-        return "; write " + in_quotes(rest.substr(0, rest.find('/'))) + ", without " +
-               in_quotes(text.substr(0, scheme + 3)) + " and without a path";
-    }
+std::string address_hint(std::string_view text, Port port = Port::kOptional) {
+    if (text.find("://") != std::string_view::npos) return url_hint(text, port);
     if (!text.empty() && text.find_first_not_of("0123456789") == std::string_view::npos)
         return "; put a host before the port, such as 127.0.0.1:8080";
     return std::count(text.begin(), text.end(), ':') > 1 && !text.starts_with('[')
@@ -116,7 +134,7 @@ Result<HostPort> parse_with_port(std::string_view text, std::uint64_t port_min) 
         return Error{in_quotes(text) +
                      " is not an address (host:port; the host is an IPv4 address, an "
                      "IPv6 address in brackets or a DNS name" +
-                     address_hint(text) + ")"};
+                     address_hint(text, Port::kRequired) + ")"};
     }
 
     const auto port = parts->has_port ? parse_decimal(parts->port) : std::nullopt;
@@ -211,7 +229,8 @@ Result<std::string> parse_authority(std::string_view text) {
     const auto parts = split_address(text);
     const auto port = parts && parts->has_port ? parse_decimal(parts->port) : std::uint64_t{1};
     if (!parts || !valid_host(*parts) || !port || *port < 1 || *port > kPortMax) {
-        return Error{in_quotes(text) + " is not a host or host:port" + address_hint(text)};
+        return Error{in_quotes(text) + " is not a host or host:port" + address_hint(text) +
+                     (asks_for_tls(text) ? "; a redirect also needs scheme = \"https\"" : "")};
     }
     return std::string(text);
 }

@@ -58,7 +58,9 @@ std::optional<std::size_t> FieldReader::on_choice(Key key, const std::vector<std
 void FieldReader::on_text(Key key, const std::string&, Parse parse, const Notes& notes) {
     read(key, notes, [&] {
         std::string text;
-        if (!reader_.text(key, text)) return false;
+        // A description with a Markdown link is readable only in the reference.
+        const bool has_link = notes.values.find("](") != std::string_view::npos;
+        if (!reader_.text(key, text, has_link ? "" : notes.values)) return false;
         const Result<void> parsed = parse(text);
         if (!parsed) reader_.error(key, parsed.error().message + std::string(missing_braces_hint(text)));
         return static_cast<bool>(parsed);

@@ -65,7 +65,8 @@ Error conninfo_error(std::string_view message) {
     if (message.starts_with("invalid connection option")) {
         return Error{
             "libpq does not recognize one of the parameters; remove those that are specific to your "
-            "framework, such as `pool` or `schema`"};
+            "framework, such as `pool` or `schema`, but replace any that turns on TLS with "
+            "sslmode=verify-full"};
     }
     return Error{"expected postgres://user:password@host:5432/database, or libpq's keyword=value pairs"};
 }
@@ -105,7 +106,7 @@ Error parameter_error(std::string_view query, std::string_view name, unsigned nu
 
     // If the user just removed a parameter about TLS, the connection could fall back to plain text.
     const char* const advice =
-        name.starts_with("ssl") ? "replace it with sslmode=verify-full, require or disable" : "remove it";
+        name.starts_with("ssl") ? "to keep using TLS, replace it with sslmode=verify-full" : "remove it";
     return Error{"libpq does not accept the parameter " + which + "; " + advice};
 }
 

@@ -4,13 +4,17 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
-#include "base/contains.h"
 #include "config/text/environment.h"
+#include "config/text/setting_topics.h"
 #include "config/text/suggest.h"
 #include "config/text/syntax.h"
+#include "config/text/unknown_setting.h"
 
 namespace outrider::config {
 namespace {
+
+// Each hint searches all topics, so a file with many unknown settings could otherwise block the main loop.
+constexpr std::size_t kHintsMax = 20;
 
 // Returns advice for a user who wrote a bare integer where a unit is needed, and otherwise "".
 std::string missing_unit_hint(const Value& found, const char* unit) {
@@ -18,34 +22,27 @@ std::string missing_unit_hint(const Value& found, const char* unit) {
     return "; a unit is needed: \"" + std::to_string(found.integer) + unit + "\"";
 }
 
-// Returns advice for a user who wrote a string where an integer or a boolean is needed, and otherwise "".
+// Returns advice for a user who put a number or a boolean in quotes, and otherwise "".
 std::string_view needless_quotes_hint(const Value& found) {
-    return found.kind == Value::Kind::kString ? "; write it without quotes" : "";
+    if (found.kind != Value::Kind::kString) return "";
+    const std::string& text = found.string;
+    const bool is_number = !text.empty() && text.find_first_not_of("0123456789.") == std::string::npos;
+    return is_number || text == "true" || text == "false" ? "; write it without quotes" : "";
 }
 
-// A key that belongs to more tables than this gives no useful hint.
-constexpr std::size_t kTablesNamedMax = 3;
+// Returns a hint such as "; for example, write retry = { attempts = 3 }", or "".
+std::string example_hint(std::string_view table_path, std::string_view key) {
+    const std::string_view example = example_of(table_name(table_path), key);
+    return example.empty() ? "" : "; for example, write " + std::string(example);
+}
 
-// Returns a hint such as "; 'retry' belongs in [[route]]", or "".
-// If many tables have the key, the hint names only those in the same section as `path`, such as
-// [route.match].
-std::string belongs_in(std::string_view key, std::string_view path, const KeyIndex& index) {
-    const auto found = index.find(key);
-    if (found == index.end()) return "";
-    const std::string section = "[" + std::string(path.substr(0, path.find_first_of("[."))) + ".";
-    std::string out;
-    for (const std::string& header : found->second) {
-        if (found->second.size() > kTablesNamedMax && !header.starts_with(section)) continue;
-        out += (out.empty() ? "; " + in_quotes(key) + " belongs in " : " or ") + header;
+// Returns the settings of the table under `header`, in alphabetical order.
+std::vector<std::string> settings_under(const std::string& header, const KeyIndex& index) {
+    std::vector<std::string> settings;
+    for (const auto& [key, headers] : index) {
+        if (headers.contains(header)) settings.push_back(key);
     }
-    return out;
-}
-
-// Returns a hint that names the replacement of a setting that an earlier release had, or "".
-std::string_view removed_setting_hint(std::string_view table_path, std::string_view key) {
-    if (key != "concurrency" || !table_path.starts_with("route[")) return "";
-    return "; the adaptive concurrency limit was removed in 0.9, so delete this table and set max_requests "
-           "in [cluster.limits] instead";
+    return settings;
 }
 
 }  // namespace
@@ -100,9 +97,10 @@ bool TableReader::require_key(std::string_view key, std::string_view example) {
 bool TableReader::expect(const Member& member, Value::Kind kind, std::string_view wanted,
                          std::string_view hint) {
     if (member.value.kind == kind) return true;
-    context_.diagnostics.error(member.value.at, path_of(member.key),
-                               "expected " + std::string(wanted) + ", found " +
-                                   std::string(kind_name(member.value.kind)) + std::string(hint));
+    const std::string advice = hint.empty() ? example_hint(path_, member.key) : std::string(hint);
+    context_.diagnostics.error(
+        member.value.at, path_of(member.key),
+        "expected " + std::string(wanted) + ", found " + std::string(kind_name(member.value.kind)) + advice);
     return false;
 }
 
@@ -116,12 +114,14 @@ bool TableReader::expand(const Value& value, const std::string& path, std::strin
     return true;
 }
 
-bool TableReader::text(std::string_view key, std::string& out) {
+bool TableReader::text(std::string_view key, std::string& out, std::string_view allowed) {
     const Member* member = find(key);
     if (member == nullptr) return false;
-    const bool is_integer = member->value.kind == Value::Kind::kInteger;
-    return expect(*member, Value::Kind::kString, "a string", is_integer ? "; put it in quotes" : "") &&
-           expand(member->value, path_of(key), out);
+    if (member->value.kind == Value::Kind::kString) return expand(member->value, path_of(key), out);
+
+    std::string hint = member->value.kind == Value::Kind::kInteger ? "; put it in quotes" : "";
+    if (!allowed.empty()) hint.append("; allowed values: ").append(allowed);
+    return expect(*member, Value::Kind::kString, "a string", hint + example_hint(path_, key));
 }
 
 bool TableReader::boolean(std::string_view key, bool& out) {
@@ -172,7 +172,7 @@ bool TableReader::number(std::string_view key, double& out, Range<double> range)
     double value = 0;
     if (member->value.kind == Value::Kind::kInteger) {
         value = static_cast<double>(member->value.integer);
-    } else if (expect(*member, Value::Kind::kNumber, "a number")) {
+    } else if (expect(*member, Value::Kind::kNumber, "a number", needless_quotes_hint(member->value))) {
         value = member->value.number;
     } else {
         return false;
@@ -205,11 +205,26 @@ std::optional<std::int64_t> TableReader::integer_within(std::string_view key, st
 
 std::optional<std::size_t> TableReader::word_index(std::string_view key,
                                                    const std::vector<std::string>& words) {
+    const Member* member = find(key);
+    if (member == nullptr) return std::nullopt;
+    // Quotes alone would not help, and an example would favor one of the words.
+    if (member->value.kind != Value::Kind::kString) {
+        error(key, "expected one of \"" + joined(words, "\", \"") + "\", found " +
+                       std::string(kind_name(member->value.kind)));
+        return std::nullopt;
+    }
+
     std::string raw;
-    if (!text(key, raw)) return std::nullopt;
+    if (!expand(member->value, path_of(key), raw)) return std::nullopt;
     const auto it = std::find(words.begin(), words.end(), raw);
     if (it != words.end()) return static_cast<std::size_t>(it - words.begin());
-    error(key, in_quotes(raw) + " is not one of: " + joined(words, ", ") + did_you_mean(raw, words));
+
+    std::string hint = did_you_mean(raw, words);
+    // mode = "exactly_once" asks for a feature that another setting turns on.
+    if (hint.empty() && key == "mode" && context_.all_keys != nullptr && !context_.diagnostics.full()) {
+        if (const Topic* const topic = topic_named(table_name(path_), raw)) hint = "; " + advice_of(*topic);
+    }
+    error(key, in_quotes(raw) + " is not one of: " + joined(words, ", ") + hint);
     return std::nullopt;
 }
 
@@ -227,7 +242,8 @@ bool TableReader::for_each_text(std::string_view key, Range<std::size_t> count, 
 
     const std::vector<Value>& elements = member->value.elements;
     if (elements.size() < count.min) {
-        error(key, "is empty; add at least one element or omit this setting");
+        // Omitting the setting is no safe advice: `callers = []` would then allow every caller.
+        error(key, "is empty; add at least one element");
         return false;
     }
     if (elements.size() > count.max) {
@@ -244,8 +260,10 @@ bool TableReader::for_each_text(std::string_view key, Range<std::size_t> count, 
         if (element.kind == Value::Kind::kInteger && integers == Integers::kAsText) {
             raw = std::to_string(element.integer);
         } else if (element.kind != Value::Kind::kString) {
+            const char* const quotes = element.kind == Value::Kind::kInteger ? "; put it in quotes" : "";
             context_.diagnostics.error(element.at, path,
-                                       "expected a string, found " + std::string(kind_name(element.kind)));
+                                       "expected a string, found " + std::string(kind_name(element.kind)) +
+                                           quotes + example_hint(path_, key));
             all_valid = false;
             continue;
         } else if (!expand(element, path, raw)) {
@@ -271,9 +289,16 @@ std::optional<TableReader> TableReader::table(std::string_view key) {
         error(key, "can be given only once; write [" + path_of(key) + "], not [[" + path_of(key) + "]]");
         return TableReader(context_, value.elements.front(), path_of(key));
     }
-    const std::string form = "; write " + key_text(key) + " = { SETTING = VALUE }";
-    if (!expect(*member, Value::Kind::kTable, "a table", form)) return std::nullopt;
-    return TableReader(context_, value, path_of(key));
+    if (value.kind == Value::Kind::kTable) return TableReader(context_, value, path_of(key));
+
+    std::string hint = example_hint(path_, key);
+    if (hint.empty()) hint = "; write " + key_text(key) + " = { SETTING = VALUE }";
+    if (context_.all_keys != nullptr) {
+        const auto settings = settings_under("[" + table_name(path_of(key)) + "]", context_.all_keys());
+        if (!settings.empty()) hint += "; this table can have: " + joined(settings, ", ");
+    }
+    expect(*member, Value::Kind::kTable, "a table", hint);
+    return std::nullopt;
 }
 
 std::vector<TableReader> TableReader::tables(std::string_view key, Range<std::size_t> count) {
@@ -289,7 +314,8 @@ std::vector<TableReader> TableReader::tables(std::string_view key, Range<std::si
         return out;
     }
 
-    if (!expect(*member, Value::Kind::kArray, "an array of tables")) return out;
+    const std::string form = path_.empty() ? "; start each one with the line [[" + path + "]]" : "";
+    if (!expect(*member, Value::Kind::kArray, "an array of tables", form)) return out;
     if (value.elements.size() < count.min) error(key, "is empty; at least one is needed");
     if (value.elements.size() > count.max) {
         error(key, "has more entries than the maximum of " + std::to_string(count.max));
@@ -302,8 +328,9 @@ std::vector<TableReader> TableReader::tables(std::string_view key, Range<std::si
         if (element.kind == Value::Kind::kTable) {
             out.emplace_back(context_, element, indexed(path, i));
         } else {
-            context_.diagnostics.error(element.at, indexed(path, i),
-                                       "expected a table, found " + std::string(kind_name(element.kind)));
+            context_.diagnostics.error(
+                element.at, indexed(path, i),
+                "expected a table, found " + std::string(kind_name(element.kind)) + example_hint(path_, key));
         }
     }
     return out;
@@ -384,13 +411,10 @@ void TableReader::finish() {
         if (unknown > kDiagnosticsMax + 1) return;
 
         const Member& member = table_->members[i];
-        std::string hint = context_.diagnostics.full() ? "" : did_you_mean(member.key, known_);
-        // A top-level [[clusters]] means [[cluster]], and not the setting of a route.
-        const bool is_plural_of_section = path_.empty() && member.key.ends_with('s') &&
-                                          contains(known_, member.key.substr(0, member.key.size() - 1));
-        if (context_.all_keys != nullptr && !is_plural_of_section)
-            hint += belongs_in(member.key, path_, context_.all_keys());
-        hint += removed_setting_hint(path_, member.key);
+        const KeyIndex* const index = context_.all_keys == nullptr ? nullptr : &context_.all_keys();
+        const bool wants_hint = !context_.diagnostics.full() && context_.hints_given < kHintsMax;
+        if (wants_hint) ++context_.hints_given;
+        const std::string hint = wants_hint ? unknown_setting_hint(path_, member.key, known_, index) : "";
         context_.diagnostics.unknown_key(member.at, path_of(member.key), hint);
     }
 }

@@ -38,6 +38,9 @@ struct ReadContext {
     // Returns the index from which an error suggests the right table for an unrecognized setting. May be
     // null.
     const KeyIndex& (*all_keys)() = nullptr;
+
+    // Counts the unrecognized settings that have gotten a hint.
+    std::size_t hints_given = 0;
 };
 
 class TableReader {
@@ -63,8 +66,9 @@ class TableReader {
     bool require_key(std::string_view key, std::string_view example);
 
     // Each of these, and integer(), stores the key's value in `out` and returns true. An absent key yields
-    // false. A wrong type or a value outside `range` is reported, and also yields false.
-    bool text(std::string_view key, std::string& out);
+    // false. A wrong type or a value outside `range` is reported, and also yields false. The error for
+    // a wrong type shows `allowed`, which describes the valid strings.
+    bool text(std::string_view key, std::string& out, std::string_view allowed = {});
     bool boolean(std::string_view key, bool& out);
     bool duration(std::string_view key, Duration& out, Range<Duration> range);
     bool size(std::string_view key, Bytes& out, Range<Bytes> range);
@@ -179,6 +183,7 @@ class TableReader {
     const Member* find(std::string_view key);
 
     // Returns whether the member is of that kind. If not, reports "expected WANTED, found ...", and `hint`.
+    // Without a hint, the error shows an example of the setting, if a topic has one.
     bool expect(const Member& member, Value::Kind kind, std::string_view wanted, std::string_view hint = {});
 
     // Stores the string in `out` with its variables replaced, or reports at `path` and returns false.

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <array>
 #include <limits>
+#include <span>
 
 #include "base/bytes.h"
 
@@ -31,7 +32,33 @@ bool begins_with(std::string_view candidate, std::string_view wanted) {
                                                            [](char a, char b) { return a == folded(b); });
 }
 
-// Maps a key of other proxies to outrider's key.
+// Returns the words of a name in lower case and in the singular, each between underscores: "_max_retry_".
+std::string words_of(std::string_view name) {
+    const auto is_upper = [](char c) { return c != ascii_lower(c); };
+    std::string separated;
+    for (std::size_t i = 0; i < name.size(); ++i) {
+        if (i > 0 && is_upper(name[i]) && ascii_letter(name[i - 1]) && !is_upper(name[i - 1]))
+            separated += '_';
+        separated += folded(name[i]);
+    }
+
+    std::string out = "_";
+    for (std::string_view rest = separated; !rest.empty();) {
+        std::string word(take_until(rest, '_'));
+        if (word.ends_with("ies")) {
+            word.replace(word.size() - 3, 3, "y");
+        } else if (word.ends_with("sses")) {
+            word.resize(word.size() - 2);
+        } else if (word.ends_with('s') && !word.ends_with("ss") && word != "https") {
+            word.pop_back();
+        }
+        if (!word.empty()) out += word + '_';
+    }
+    return out;
+}
+
+// Maps a setting or a value of other proxies to Outrider's. Names that need more than one word of advice are
+// in setting_topics_table.cc.
 struct Synonym {
     std::string_view theirs;
     std::string_view ours;
@@ -71,17 +98,67 @@ constexpr Synonym kSynonyms[] = {{"retries", "attempts"},
                                  {"algorithm", "balance"},
                                  {"request_timeout", "timeout"}};
 
-// Returns the known key for which other proxies use the name `wanted`, or null.
-const std::string* find_synonym(std::string_view wanted, const std::vector<std::string>& known) {
-    for (const Synonym& word : kSynonyms) {
-        if (word.theirs != wanted) continue;
-        const auto found = std::find(known.begin(), known.end(), word.ours);
+// The same for the values of settings that take one word of a closed set.
+constexpr Synonym kValueSynonyms[] = {{"exactly_once", "fence"},
+                                      {"at_most_once", "reject"},
+                                      {"at_least_once", "reexecute"},
+                                      {"fail_open", "forward"},
+                                      {"open", "forward"},
+                                      {"fail_closed", "reject"},
+                                      {"closed", "reject"},
+                                      {"reject", "conflict"},
+                                      {"mtls", "mutual"},
+                                      {"on", "public"},
+                                      {"true", "public"},
+                                      {"https", "public"},
+                                      {"simple", "public"},
+                                      {"grpc", "http2"},
+                                      {"h2", "http2"},
+                                      {"h2c", "http2"},
+                                      {"http/1.1", "http1"},
+                                      {"leastconn", "least-request"},
+                                      {"least_conn", "least-request"},
+                                      {"least_connections", "least-request"},
+                                      {"ip_hash", "maglev"},
+                                      {"hash", "maglev"},
+                                      {"ring_hash", "maglev"},
+                                      {"consistent_hash", "maglev"},
+                                      {"sticky", "maglev"},
+                                      {"file", "log"},
+                                      {"disk", "log"},
+                                      {"local", "log"},
+                                      {"valkey", "redis"},
+                                      {"always", "group"},
+                                      {"etcd", "control"},
+                                      {"k8s", "kubernetes"}};
+
+const std::string* synonym_in(std::span<const Synonym> synonyms, std::string_view word,
+                              const std::vector<std::string>& known) {
+    const std::string wanted = folded(word);
+    for (const Synonym& synonym : synonyms) {
+        if (synonym.theirs != wanted) continue;
+        const auto found = std::find(known.begin(), known.end(), synonym.ours);
         if (found != known.end()) return &*found;
     }
     return nullptr;
 }
 
 }  // namespace
+
+bool same_words(std::string_view a, std::string_view b) {
+    return a.size() <= kWordMax && b.size() <= kWordMax && words_of(a) == words_of(b);
+}
+
+bool has_words(std::string_view name, std::string_view part) {
+    if (name.size() > kWordMax || part.size() > kWordMax) return false;
+    const std::string wanted = words_of(part);
+    return wanted != "_" && words_of(name).find(wanted) != std::string::npos;
+}
+
+const std::string* find_synonym(std::string_view word, const std::vector<std::string>& known) {
+    const std::string* const setting = synonym_in(kSynonyms, word, known);
+    return setting != nullptr ? setting : synonym_in(kValueSynonyms, word, known);
+}
 
 std::size_t edit_distance(std::string_view a, std::string_view b) {
     if (a.size() > kWordMax || b.size() > kWordMax) return kInfiniteDistance;

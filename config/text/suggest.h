@@ -12,6 +12,14 @@ namespace outrider::config {
 // edit. Returns SIZE_MAX if a word is longer than 64 bytes.
 std::size_t edit_distance(std::string_view a, std::string_view b);
 
+// These two compare names by their words, so that `maxRetries`, `max-retry` and `max_retries` are the same.
+// has_words() returns whether the words of `part` occur in `name`, adjacent and in order.
+bool same_words(std::string_view a, std::string_view b);
+bool has_words(std::string_view name, std::string_view part);
+
+// Returns the word of `known` that is Outrider's name for what others call `word`, or null.
+const std::string* find_synonym(std::string_view word, const std::vector<std::string>& known);
+
 // did_you_mean() compares at most this many words: the first ones of similar length.
 inline constexpr std::size_t kComparedMax = 200;
 

@@ -102,8 +102,10 @@ constexpr Problem kProblems[] = {
         hint("connection refused", "cluster.endpoints", "Start the service, or fix the endpoint's address.")),
     row(kNoResources, 503, "connection_limit_reached", Flag::kOverload, kRetry,
         "The proxy has no file descriptor, port or memory for a connection to the upstream.",
-        hint("no file descriptor, port or memory was left", "cluster.limits.max_connections",
-             "Raise the process's open file limit, or open fewer connections.")),
+        hint(
+            "no file descriptor, port or memory was left", "cluster.reuse",
+            "Raise the process's open file limit. If local ports ran out, set `reuse = \"always\"`, but only "
+            "if your service keeps no state per connection: a client could inherit another's login.")),
     row(kConnectTimeout, 504, "connection_timeout", Flag::kConnectFailed, kFinal,
         "The upstream did not accept the connection in time.",
         hint("the connection attempt timed out", "cluster.connect_timeout",
@@ -114,7 +116,8 @@ constexpr Problem kProblems[] = {
     row(kTlsCertificate, 502, "tls_certificate_error", Flag::kConnectFailed, kFinal,
         "The upstream's certificate was rejected.",
         hint("the endpoint's certificate was rejected", "cluster.server_name, cluster.ca, tls.ca",
-             kCheckTls)),
+             "If a private CA signed the certificate, set the cluster's `ca`. Otherwise, check the "
+             "certificate's name and validity period.")),
     row(kTlsAlert, 502, "tls_alert_received", Flag::kConnectFailed, kFinal,
         "The upstream refused the TLS handshake.",
         hint("the endpoint refused the TLS handshake", "cluster.tls, tls.certificate", kCheckTls)),

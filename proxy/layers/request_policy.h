@@ -6,6 +6,7 @@
 #include <string_view>
 
 #include "base/contains.h"
+#include "config/settings/late_response.h"
 #include "config/settings/route.h"
 #include "filters/idempotency/rules/key_policy.h"
 
@@ -32,12 +33,10 @@ inline idempotency::KeyPolicy key_policy_of(const config::RouteSettings& route, 
 // Joins the rules of `policy` with the route's times, for the store.
 inline idempotency::IdempotencyPolicy claim_terms(const config::RouteSettings& route,
                                                   idempotency::KeyPolicy policy) {
-    // An owner awaits its response for this long after the route's timeout.
-    constexpr Duration kLateResponseTime = std::chrono::seconds(60);
     const config::IdempotencySettings& keys = *route.idempotency;
     const bool from_content = policy == idempotency::KeyPolicy::kContent;
     return {.window = from_content ? keys.window : keys.key_window(),
-            .attempt = route.timeout_or_default() + kLateResponseTime,
+            .attempt = route.timeout_or_default() + config::kLateResponseTime,
             .lease = rules_of(policy).lease,
             .in_flight = keys.in_flight,
             .wait_timeout = std::min(keys.wait_timeout, route.timeout_or_default()),

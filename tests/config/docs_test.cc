@@ -120,7 +120,6 @@ TEST(ConfigDocs, TheKeyTablesAreThoseOfTheDeclarations) {
             << kRegenerate;
         current += updated;
     }
-    // Tables with the same keys need only one marker.
     for (const auto& [path, table] : reference_tables()) {
         EXPECT_NE(current.find(table), std::string::npos)
             << "a config-*.md page needs <!-- keys: " << path << " --> and <!-- end of keys -->";
@@ -153,7 +152,7 @@ TEST(ConfigDocs, EverySettingIsDocumented) {
         const std::size_t equals = line.find(" = ");
         if (equals == std::string::npos) continue;
         ++keys;
-        EXPECT_THAT(text, HasSubstr("| `" + line.substr(0, equals) + "` |"));
+        EXPECT_THAT(text, HasSubstr("</a>[`" + line.substr(0, equals) + "`](#"));
     }
     EXPECT_GT(keys, 100u);
 }

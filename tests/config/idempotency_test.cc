@@ -109,6 +109,15 @@ TEST(ConfigIdempotency, WarnsIfKeyListsAlternatives) {
                   {R"(key = ["header:Ce-Source", "header:Ce-Id"])", ""}});
 }
 
+TEST(ConfigIdempotency, AShortTtlWarnsWithTheRealLifetime) {
+    const auto lines = [](const std::string& ttl) {
+        return "timeout = \"5s\"\nidempotency = { store = \"s\", window = \"" + ttl + "\" }";
+    };
+    check(with_memory, {{lines("10s"), "keys are kept for 65s instead of 10s"},
+                        {lines("64s"), "the route's timeout (5s) plus 1m"},
+                        {lines("65s"), ""}});
+}
+
 TEST(ConfigIdempotency, CommonMistakesLeadToTheFix) {
     check(keyed, {{R"(key = "header:X-Key")", "found a string; put it in square brackets"},
                   {R"(key_header = "X-Key")", "did you mean 'header'?"},
@@ -118,8 +127,8 @@ TEST(ConfigIdempotency, CommonMistakesLeadToTheFix) {
                   {R"(window = 7d)", "need quotes"},
                   {R"(mode = webhook)", "need quotes"},
                   {R"(scope = ["cookie:sid"])", "use the `cookies` setting"}});
-    check(route_with, {{R"(path = "/pay")", "or [route.match]"},
-                       {R"(match = "/pay")", "write match = { SETTING = VALUE }"},
+    check(route_with, {{R"(path = "/pay")", "in [route.match]"},
+                       {R"(match = "/pay")", "write match = { path_prefix = "},
                        {R"(retries = 3)", "did you mean 'retry'?"}});
 }
 
@@ -260,7 +269,7 @@ TEST(ConfigIdempotency, Values) {
               {"scope = [\"source:x\"]", "'source:x' does not identify a caller"},
               {"scope = [\"header:Connection\"]", "Connection cannot identify a caller"},
               {"window = \"1s\", max_request = \"0\"",
-               "warning: route[1].idempotency.window: is below the route's timeout (5m)"},
+               "warning: route[1].idempotency.window: idempotency keys are kept for 6m instead of 1s"},
               {"window = \"999ms\"", "999ms is out of range (1s to 30d)"},
               {"window = \"31d\"", "31d is out of range (1s to 30d)"},
               {"in_flight = \"waits\"", "'waits' is not one of: wait, conflict (did you mean 'wait'?)"},
@@ -380,7 +389,7 @@ TEST(ConfigIdempotency, TheRouteTimeoutIsRequiredAndBoundsOtherTimeouts) {
               {"timeout = \"1x\"", "timeout: '1x'"},
               {"timeout = \"1ms\"", ""},  // a default is not warned about
               {"timeout = \"2d\"",
-               "f.toml:10:1: warning: route[1].idempotency.window: is below the route's timeout (2d)"},
+               "f.toml:10:1: warning: route[1].idempotency.window: idempotency keys are kept for "},
           });
     check(with_memory, {
                            {"timeout = \"9s\"\nidempotency = { store = \"s\", wait_timeout = \"10s\" }",

@@ -167,16 +167,19 @@ TEST(ConfigLoad, AMisplacedKeyNamesItsTable) {
     EXPECT_EQ(
         reason("listen = \"127.0.0.1:1\"\n" + smallest_file()),
         "unknown key (did you mean 'listener'?); 'listen' belongs in [[listener]] or [admin] or [gossip]");
-    EXPECT_EQ(reason(file_with_listener("endpoints = [\"a:1\"]")),
-              "unknown key; 'endpoints' belongs in [[cluster]] or [control]");
-    EXPECT_EQ(reason(file_with_cluster("endpoints = [\"a:1\"]\nretry = {}")),
-              "unknown key; 'retry' belongs in [[route]]");
-    EXPECT_EQ(reason(file_with_route("cluster = \"app\"\nper_try_timeout = \"1s\"")),
-              "unknown key; 'per_try_timeout' belongs in [route.retry]");
-    EXPECT_EQ(reason(file_with_route("cluster = \"app\"\nsync = \"none\"")),
-              "unknown key; 'sync' belongs in [store.NAME]");
-    EXPECT_EQ(reason("name = \"x\"\n" + smallest_file()), "unknown key") << "many tables have a name";
-    EXPECT_EQ(reason("nonsense = 1\n" + smallest_file()), "unknown key");
+    EXPECT_THAT(reason(file_with_listener("endpoints = [\"a:1\"]")),
+                StartsWith("unknown key; 'endpoints' belongs in [[cluster]] or [control]; this table can"));
+    EXPECT_THAT(reason(file_with_cluster("endpoints = [\"a:1\"]\nretry = {}")),
+                testing::EndsWith("in [[route]]"));
+    EXPECT_THAT(reason(file_with_route("cluster = \"app\"\nper_try_timeout = \"1s\"")),
+                StartsWith("unknown key; 'per_try_timeout' belongs in [route.retry];"));
+    EXPECT_THAT(reason(file_with_route("cluster = \"app\"\nsync = \"none\"")),
+                StartsWith("unknown key; 'sync' belongs in [store.NAME];"));
+    EXPECT_EQ(reason("[drain]\nname = \"x\"\n" + smallest_file()),
+              "unknown key; this table can have: delay, timeout")
+        << "many tables have a name";
+    EXPECT_THAT(reason("nonsense = 1\n" + smallest_file()),
+                StartsWith("unknown key; the file can have these tables: node, runtime,"));
     EXPECT_EQ(reason(smallest_file() + "\n[[clusters]]\n"), "unknown key (did you mean 'cluster'?)");
 }
 
@@ -204,7 +207,7 @@ TEST(ConfigLoad, EverySettingHasAKnownTable) {
         const LoadResult result = parse_text("[drain]\n" + key + " = 1\n" + smallest_file());
         ASSERT_FALSE(result.diagnostics.empty()) << key;
         const std::string& reason = result.diagnostics.front().reason;
-        if (reason == "unknown key") {
+        if (reason.starts_with("unknown key; this table can have")) {
             EXPECT_THAT(key, testing::AnyOf("name", "path", "host", "prefix", "key"))
                 << "only these stand in more than three tables";
         }

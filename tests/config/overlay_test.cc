@@ -44,8 +44,9 @@ TEST(Layers, AVersionReplacesRoutesAndClustersAndNothingElse) {
 }
 
 TEST(Layers, UnknownSettingReportsItsLocationAndTheProgramVersion) {
-    EXPECT_EQ(errors(route(), route("zzzzzz = 1") + kApp),
-              "new:4:1: route[1].zzzzzz: unknown key; this is outrider " OUTRIDER_VERSION "\n");
+    EXPECT_THAT(errors(route(), route("zzzzzz = 1") + kApp),
+                testing::AllOf(testing::StartsWith("new:4:1: route[1].zzzzzz: unknown key; "),
+                               testing::EndsWith("; this is outrider " OUTRIDER_VERSION "\n")));
 }
 
 TEST(Layers, VersionReadsOnlyVariablesUsedByLocalRoutes) {

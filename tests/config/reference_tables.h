@@ -1,6 +1,7 @@
 // Generates the settings tables of the configuration reference from the declarations in config/settings/.
 #pragma once
 
+#include <algorithm>
 #include <map>
 #include <string>
 #include <string_view>
@@ -18,6 +19,22 @@ class ReferenceWriter final : public FieldPrinter {
         : out_(out), path_(std::move(path)) {}
 
   private:
+    // A longer description is hard to read in a table, so only its start stays there.
+    static constexpr std::size_t kLongCellWords = 50;
+    static constexpr std::size_t kSummaryWordsMin = 8;
+
+    static std::size_t word_count(std::string_view text) {
+        return static_cast<std::size_t>(std::ranges::count(text, ' ')) + 1;
+    }
+
+    // Returns the offset after the first sentences that say enough. "Only for `redis`." alone does not.
+    static std::size_t end_of_summary(std::string_view text) {
+        for (std::size_t at = text.find(". "); at != std::string_view::npos; at = text.find(". ", at + 1)) {
+            if (word_count(text.substr(0, at)) >= kSummaryWordsMin) return at + 1;
+        }
+        return text.size();
+    }
+
     static std::string range_of(const PrintedField& value, const Notes& notes) {
         const std::string values(notes.values);
         if (value.type == PrintedField::Type::kList) {
@@ -39,8 +56,20 @@ class ReferenceWriter final : public FieldPrinter {
         if (!notes.required.empty()) preset = "required";
         std::string& text = out_[path_];
         if (text.empty()) text = "| Setting | Default | Values | Description |\n| --- | --- | --- | --- |\n";
-        text += "| `" + std::string(key) + "` | " + preset + " | " + range + " | ";
-        text.append(notes.doc).append(notes.restart ? " Changing it requires a restart. |\n" : " |\n");
+        std::string anchor = path_ + "." + std::string(key);
+        std::ranges::replace(anchor, '.', '-');
+        const std::string name = "`" + std::string(key) + "`";
+
+        std::string summary(notes.doc);
+        if (notes.restart) summary += " Changing it requires a restart.";
+        if (word_count(summary) >= kLongCellWords) {
+            const std::size_t end = end_of_summary(summary);
+            details_ +=
+                "\n<a id=\"" + anchor + "-details\"></a>**" + name + ":**" + summary.substr(end) + "\n";
+            summary = summary.substr(0, end) + " [More below](#" + anchor + "-details).";
+        }
+        text += "| <a id=\"" + anchor + "\"></a>[" + name + "](#" + anchor + ") | " + preset + " | " + range +
+                " | " + summary + " |\n";
     }
 
     void on_value(Key key, const PrintedField& value, const Notes& notes) override {
@@ -54,11 +83,13 @@ class ReferenceWriter final : public FieldPrinter {
         const std::string path = (path_.empty() ? "" : path_ + ".") + std::string(key);
         ReferenceWriter inner(out_, path);
         all.add(inner, "");
+        out_[path] += inner.details_;
         if (notes.restart) out_[path] += "\nChanging these settings requires a restart.\n";
     }
 
     std::map<std::string, std::string>& out_;
     std::string path_;
+    std::string details_;  // goes below the table
 };
 
 // Returns the Markdown table of settings for each TOML table, by dotted path ("route.retry").

@@ -100,7 +100,9 @@ def slug(heading: str) -> str:
 
 
 def anchors(text: str) -> Set[str]:
-    return {slug(heading) for heading in re.findall(r"^#+ +(.*)$", split(text)[0], re.M)}
+    prose = split(text)[0]
+    headings = {slug(heading) for heading in re.findall(r"^#+ +(.*)$", prose, re.M)}
+    return headings | set(re.findall(r'<a id="([\w-]+)">', prose))
 
 
 def check_files(root: str, path: str) -> Iterator[Violation]:

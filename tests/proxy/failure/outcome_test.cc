@@ -71,7 +71,7 @@ bool is_setting(std::string path) {
     const std::size_t dot = path.rfind('.');
     const auto table = tables.find(path.substr(0, dot));
     return table != tables.end() &&
-           table->second.find("\n| `" + path.substr(dot + 1) + "`") != std::string::npos;
+           table->second.find("</a>[`" + path.substr(dot + 1) + "`]") != std::string::npos;
 }
 
 TEST(Hint, EveryErrorHasOneThatNamesOnlyExistingSettings) {

@@ -1,0 +1,94 @@
+#include "config/text/unknown_setting.h"
+
+#include "base/bytes.h"
+#include "base/contains.h"
+#include "config/text/setting_topics.h"
+#include "config/text/suggest.h"
+
+namespace outrider::config {
+namespace {
+
+// A key that belongs to more tables than this gives no useful hint.
+constexpr std::size_t kTablesNamedMax = 3;
+
+// Returns a hint such as "; 'retry' belongs in [[route]]", or "".
+// If many tables have the key, the hint names only those in the same section as `path`, such as
+// [route.match].
+std::string belongs_in(std::string_view key, std::string_view path, const KeyIndex* index) {
+    if (index == nullptr) return "";
+    const auto found = index->find(key);
+    if (found == index->end()) return "";
+    const std::string section = "[" + std::string(path.substr(0, path.find_first_of("[."))) + ".";
+    std::string out;
+    for (const std::string& header : found->second) {
+        if (found->second.size() > kTablesNamedMax && !header.starts_with(section)) continue;
+        out += (out.empty() ? "; " + in_quotes(key) + " belongs in " : " or ") + header;
+    }
+    return out;
+}
+
+// Returns a hint that names the replacement of a setting that an earlier release had, or "".
+std::string_view removed_setting_hint(std::string_view table_path, std::string_view key) {
+    if (key != "concurrency" || !table_path.starts_with("route[")) return "";
+    return "; the adaptive concurrency limit was removed in 0.9, so delete this table and set max_requests "
+           "in [cluster.limits] instead";
+}
+
+// Returns the known settings for which `selects` is true, each once.
+template <typename Selects>
+std::vector<std::string> settings_where(const std::vector<std::string>& known, Selects selects) {
+    std::vector<std::string> out;
+    for (const std::string& name : known) {
+        if (selects(name) && !contains(out, name)) out.push_back(name);
+    }
+    return out;
+}
+
+std::string suggestion_of(const std::vector<std::string>& names) {
+    return " (did you mean '" + joined(names, "' or '") + "'?)";
+}
+
+std::string settings_list(std::string_view path, const std::vector<std::string>& known) {
+    const auto all = settings_where(known, [](const std::string&) { return true; });
+    return (path.empty() ? "; the file can have these tables: " : "; this table can have: ") +
+           joined(all, ", ");
+}
+
+// Returns a hint for a name that is neither a synonym nor the word of a topic, or "".
+std::string guess(std::string_view path, std::string_view key, const std::vector<std::string>& known,
+                  const KeyIndex* index) {
+    if (std::string elsewhere = belongs_in(key, path, index); !elsewhere.empty()) return elsewhere;
+
+    // In a health check, `check_interval` means `interval`, and has nothing to do with the topic of `check`.
+    const auto shorter = settings_where(known, [&](const std::string& name) { return has_words(key, name); });
+    if (!shorter.empty()) return suggestion_of(shorter);
+
+    const Topic* const topic = index == nullptr ? nullptr : topic_within(table_name(path), key);
+    return topic == nullptr ? "" : "; " + advice_of(*topic);
+}
+
+}  // namespace
+
+std::string unknown_setting_hint(std::string_view path, std::string_view key,
+                                 const std::vector<std::string>& known, const KeyIndex* index) {
+    if (const std::string_view removed = removed_setting_hint(path, key); !removed.empty())
+        return std::string(removed);
+
+    const auto same = settings_where(known, [&](const std::string& name) { return same_words(key, name); });
+    if (!same.empty()) return suggestion_of(same);
+
+    const Topic* const topic = index == nullptr ? nullptr : topic_named(table_name(path), key);
+    if (topic != nullptr && !topic->tables.empty()) return "; " + advice_of(*topic);
+    if (const std::string* const synonym = find_synonym(key, known)) return suggestion_of({*synonym});
+
+    // `timeout` in a cluster could be any of three settings, or the timeout of a route.
+    const auto longer = settings_where(known, [&](const std::string& name) { return has_words(name, key); });
+    if (topic != nullptr) return (longer.empty() ? "" : suggestion_of(longer)) + "; " + advice_of(*topic);
+    if (!longer.empty()) return suggestion_of(longer);
+
+    if (const std::string similar = did_you_mean(key, known); !similar.empty())
+        return similar + belongs_in(key, path, index);
+    return guess(path, key, known, index) + settings_list(path, known);
+}
+
+}  // namespace outrider::config
