@@ -93,6 +93,66 @@ std::vector<std::string> trailing_command(const CLI::App& app, std::span<const s
     return {first, arguments.end()};
 }
 
+// Advice for options that users often guess, where a spelling suggestion would not find the real option.
+constexpr cli::OptionAdvice kOptionAdvice[] = {
+    {"run", "--ttl --window --key-ttl --expire ",
+     "use --key-window to set how long idempotency keys are kept"},
+    {"run", "--header --idempotency-header ", "use --key-header to name the header with the idempotency key"},
+    {"run", "-p --port --host --bind ",
+     "use --listen for the address that clients connect to, and --to for your service"},
+    {"run", "--upstream --backend --target ", "use --to for the address of your service"},
+    {"run", "--store --redis --postgres --db ", "use --keys for the directory or URL of the key store"},
+    {"run", "--path --route ",
+     "--keys protects all paths; to configure individual routes, start from --print-config"},
+    {"inject", "--keys --store ", "use --keys-secret to name a Secret that holds the key store's URL"},
+    {"inject", "--key-header --key-window --header --ttl ",
+     "set idempotency.header or idempotency.window in a file, and pass it with --config-file"},
+    {"run", "--retention --expiry --expiration ",
+     "use --key-window to set how long idempotency keys are kept"},
+    {"run", "--idempotency --idempotent --dedup --database --dsn --storage --data --dir ",
+     "use --keys for the directory or URL of the key store"},
+    {"run", "--addr --address -l -b ",
+     "use --listen for the address that clients connect to, and --to for your service"},
+    {"run", "--app --app-port --proxy --proxy-pass --forward --origin --url --endpoint --cluster ",
+     "use --to for the address of your service"},
+    {"run inject", "--exactly-once ", "use --fence with the paths whose handlers call outrider.mark()"},
+    {"run", "--name ", "use --service for the name of your service"},
+    {"run", "--trust-proxy --trusted-proxies --trust-forwarded --forwarded --real-ip ",
+     "use --behind-proxy if all clients connect through a proxy that sets X-Forwarded-For"},
+    {"run", "--admin-port --metrics --metrics-port --ui ",
+     "use --admin for the address of the admin API, which also serves /metrics"},
+    {"run", "--exec --cmd --command ", "put `--` before the command that starts your service"},
+    {"run", "-d --daemon --detach --background ",
+     "Outrider stays in the foreground; use a service manager such as systemd"},
+    {"run", "-t --test --check --dry-run --validate ", "use `outrider validate FILE` to check a config file"},
+    {"run", "--watch --reload ", "use `outrider reload` or SIGHUP to reload the config file"},
+    {"run", "--require --require-key ",
+     "write require = true in [route.idempotency] of a config file; start from --print-config"},
+    {"run", "-v --verbose --debug ",
+     "write level = \"debug\" in [log] of a config file; start from --print-config"},
+    {"run validate control", "-f --file --conf --config-file --config-path ", "use -c for the config file"},
+    {"inject", "--redis --postgres --database --db --secret --idempotency ",
+     "use --keys-secret to name a Secret that holds the key store's URL"},
+    {"inject", "-c ", "use --config-file for a TOML file, and -f for the manifests"},
+    {"inject", "-o --output -i --in-place --dry-run --apply ",
+     "inject only prints the manifests; redirect them to a file, or pipe them to `kubectl apply -f -`"},
+    {"inject", "-n --namespace ", "pass the namespace to kubectl, or set it in the manifests"},
+    {"inject", "--port --to --upstream ",
+     "set the annotation outrider/upstream to choose the port of your service"},
+    {"inject", "--leader-election --elect ", "use --leader to send all requests to one replica"},
+    {"inject", "--singleton ", "use --exec to run the program on only one replica"},
+    {"check", "-c --config -f --file ",
+     "use `outrider validate FILE` to check a config file; check inspects a Kubernetes workload"},
+    {"list", "--unknown --pending --completed ", "use --state, such as --state unknown"},
+    {"resolve", "--done --success --succeeded --committed --completed ",
+     "use --executed if the request took effect"},
+    {"resolve", "--failed --release --retry --delete --unexecuted ",
+     "use --not-executed only if the request had no effect"},
+    {"exec", "--leader --leadership --name --election ",
+     "use --group for the name of the [leadership.NAME] table"},
+    {"apply", "-f --file -c --config ", "pass the file as an argument, without an option"},
+};
+
 // Holds the options' values, to which CLI11 keeps references. The chosen command runs during the parse.
 class CommandLine {
   public:
@@ -517,7 +577,7 @@ void CommandLine::report_usage_error(const CLI::ParseError& error) {
     const std::string stray = first_stray_argument();
     // `help` accepts any words, and reports those that it does not know itself.
     if (stray.starts_with('-') && !command.get_prefix_command()) {
-        cli::failed(cli::unknown_option_message(command, stray));
+        cli::failed(cli::unknown_option_message(command, stray, kOptionAdvice));
         std::fputs("Run with --help for more information.\n", stderr);
         return;
     }

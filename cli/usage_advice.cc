@@ -14,72 +14,7 @@
 namespace outrider::cli {
 namespace {
 
-// Advice for options that users often guess, where a spelling suggestion would not find the real option.
-struct OptionAdvice {
-    std::string_view command;  // one or more names
-    std::string_view options;  // each followed by a space
-    std::string_view advice;
-};
-constexpr OptionAdvice kOptionAdvice[] = {
-    {"run", "--ttl --window --key-ttl --expire ",
-     "use --key-window to set how long idempotency keys are kept"},
-    {"run", "--header --idempotency-header ", "use --key-header to name the header with the idempotency key"},
-    {"run", "-p --port --host --bind ",
-     "use --listen for the address that clients connect to, and --to for your service"},
-    {"run", "--upstream --backend --target ", "use --to for the address of your service"},
-    {"run", "--store --redis --postgres --db ", "use --keys for the directory or URL of the key store"},
-    {"run", "--path --route ",
-     "--keys protects all paths; to configure individual routes, start from --print-config"},
-    {"inject", "--keys --store ", "use --keys-secret to name a Secret that holds the key store's URL"},
-    {"inject", "--key-header --key-window --header --ttl ",
-     "set idempotency.header or idempotency.window in a file, and pass it with --config-file"},
-    {"run", "--retention --expiry --expiration ",
-     "use --key-window to set how long idempotency keys are kept"},
-    {"run", "--addr --address -l -b ",
-     "use --listen for the address that clients connect to, and --to for your service"},
-    {"run", "--app --app-port --proxy --proxy-pass --forward --origin --url --endpoint --cluster ",
-     "use --to for the address of your service"},
-    {"run", "--idempotency --idempotent --dedup --database --dsn --storage --data --dir ",
-     "use --keys for the directory or URL of the key store"},
-    {"run inject", "--exactly-once ", "use --fence with the paths whose handlers call outrider.mark()"},
-    {"run", "--name ", "use --service for the name of your service"},
-    {"run", "--trust-proxy --trusted-proxies --trust-forwarded --forwarded --real-ip ",
-     "use --behind-proxy if all clients connect through a proxy that sets X-Forwarded-For"},
-    {"run", "--admin-port --metrics --metrics-port --ui ",
-     "use --admin for the address of the admin API, which also serves /metrics"},
-    {"run", "--exec --cmd --command ", "put `--` before the command that starts your service"},
-    {"run", "-d --daemon --detach --background ",
-     "Outrider stays in the foreground; use a service manager such as systemd"},
-    {"run", "-t --test --check --dry-run --validate ", "use `outrider validate FILE` to check a config file"},
-    {"run", "--watch --reload ", "use `outrider reload` or SIGHUP to reload the config file"},
-    {"run", "--require --require-key ",
-     "write require = true in [route.idempotency] of a config file; start from --print-config"},
-    {"run", "-v --verbose --debug ",
-     "write level = \"debug\" in [log] of a config file; start from --print-config"},
-    {"run validate control", "-f --file --conf --config-file --config-path ", "use -c for the config file"},
-    {"inject", "--redis --postgres --database --db --secret --idempotency ",
-     "use --keys-secret to name a Secret that holds the key store's URL"},
-    {"inject", "-c ", "use --config-file for a TOML file, and -f for the manifests"},
-    {"inject", "-o --output -i --in-place --dry-run --apply ",
-     "inject only prints the manifests; redirect them to a file, or pipe them to `kubectl apply -f -`"},
-    {"inject", "-n --namespace ", "pass the namespace to kubectl, or set it in the manifests"},
-    {"inject", "--port --to --upstream ",
-     "set the annotation outrider/upstream to choose the port of your service"},
-    {"inject", "--leader-election --elect ", "use --leader to send all requests to one replica"},
-    {"inject", "--singleton ", "use --exec to run the program on only one replica"},
-    {"check", "-c --config -f --file ",
-     "use `outrider validate FILE` to check a config file; check inspects a Kubernetes workload"},
-    {"list", "--unknown --pending --completed ", "use --state, such as --state unknown"},
-    {"resolve", "--done --success --succeeded --committed --completed ",
-     "use --executed if the request took effect"},
-    {"resolve", "--failed --release --retry --delete --unexecuted ",
-     "use --not-executed only if the request had no effect"},
-    {"exec", "--leader --leadership --name --election ",
-     "use --group for the name of the [leadership.NAME] table"},
-    {"apply", "-f --file -c --config ", "pass the file as an argument, without an option"},
-};
-
-// The same for commands. `command` is the one that needs a subcommand.
+// Advice for commands that users often guess. `command` is the one that needs a subcommand.
 constexpr OptionAdvice kCommandAdvice[] = {
     {"outrider", "start serve server proxy up sidecar daemon -c --config --to --listen --keys ",
      "use `outrider run` to start a sidecar"},
@@ -159,11 +94,10 @@ std::string command_advice(const CLI::App& command, const std::string& word) {
     return deeper.empty() ? "" : "use `" + joined(deeper, "` or `") + "`";
 }
 
-// Returns advice for an option that asks for something that only a config file can do, or "".
-std::string config_file_advice(const CLI::App& command, const std::string& option) {
+// Returns advice for an option that asks for a topic that only a config file covers, or "" without a topic.
+std::string config_file_advice(const CLI::App& command, const config::Topic* topic) {
     const bool is_run = command.get_name() == "run";
     if (!is_run && command.get_name() != "inject") return {};
-    const config::Topic* const topic = config::topic_within("route", option);
     if (topic == nullptr) return {};
     if (topic->example.empty()) return config::advice_of(*topic);
     return config::advice_of(*topic) + " of a config file" +
@@ -198,11 +132,12 @@ std::string unknown_command(const CLI::App& app) {
     return message + "; available commands: " + joined(names, ", ") + "\n";
 }
 
-std::string unknown_option_message(const CLI::App& command, const std::string& argument) {
+std::string unknown_option_message(const CLI::App& command, const std::string& argument,
+                                   std::span<const OptionAdvice> rows) {
     const std::string option = argument.substr(0, argument.find('='));
     const std::string message = "unknown option " + option;
     const auto is_option = [&](std::string_view listed) { return listed == option; };
-    if (const std::string advice = find_advice(kOptionAdvice, command, is_option); !advice.empty())
+    if (const std::string advice = find_advice(rows, command, is_option); !advice.empty())
         return message + "; " + advice;
 
     std::vector<std::string> known;
@@ -221,8 +156,9 @@ std::string unknown_option_message(const CLI::App& command, const std::string& a
 
     // From here on, the advice is only a guess, so the message also lists the options.
     const auto is_part = [&](std::string_view listed) { return config::has_words(option, listed); };
-    std::string advice = find_advice(kOptionAdvice, command, is_part);
-    if (advice.empty()) advice = config_file_advice(command, option);
+    std::string advice = config_file_advice(command, config::topic_named("route", option));
+    if (advice.empty()) advice = find_advice(rows, command, is_part);
+    if (advice.empty()) advice = config_file_advice(command, config::topic_within("route", option));
     if (!advice.empty()) advice = "; " + advice;
     return message + advice + (known.empty() ? "" : "; available options: " + joined(known, ", "));
 }

@@ -285,7 +285,7 @@ constexpr Topic kTopics[] = {
     {"gossip", "port", "to choose the address for gossip", R"(listen = "0.0.0.0:7946")", "[gossip]"},
 
     // The process.
-    {"", "worker_processes worker_threads thread nbthread", "to set the number of worker threads",
+    {"", "worker worker_processes worker_threads thread nbthread", "to set the number of worker threads",
      "workers = 2", "[runtime]"},
     {"", "memory_limit memory_budget",
      "the memory budget follows from the container's memory limit, and has no setting"},

@@ -146,7 +146,12 @@ const std::string* synonym_in(std::span<const Synonym> synonyms, std::string_vie
 }  // namespace
 
 bool same_words(std::string_view a, std::string_view b) {
-    return a.size() <= kWordMax && b.size() <= kWordMax && words_of(a) == words_of(b);
+    const auto letters = [](std::string_view name) {
+        std::string words = words_of(name);
+        std::erase(words, '_');
+        return words;
+    };
+    return a.size() <= kWordMax && b.size() <= kWordMax && letters(a) == letters(b);
 }
 
 bool has_words(std::string_view name, std::string_view part) {

@@ -12,7 +12,7 @@ namespace outrider::config {
 // edit. Returns SIZE_MAX if a word is longer than 64 bytes.
 std::size_t edit_distance(std::string_view a, std::string_view b);
 
-// These two compare names by their words, so that `maxRetries`, `max-retry` and `max_retries` are the same.
+// These two compare names by their words, so that `maxRetries`, `maxretry` and `max_retries` are the same.
 // has_words() returns whether the words of `part` occur in `name`, adjacent and in order.
 bool same_words(std::string_view a, std::string_view b);
 bool has_words(std::string_view name, std::string_view part);

@@ -59,12 +59,16 @@ std::string guess(std::string_view path, std::string_view key, const std::vector
                   const KeyIndex* index) {
     if (std::string elsewhere = belongs_in(key, path, index); !elsewhere.empty()) return elsewhere;
 
-    // In a health check, `check_interval` means `interval`, and has nothing to do with the topic of `check`.
     const auto shorter = settings_where(known, [&](const std::string& name) { return has_words(key, name); });
-    if (!shorter.empty()) return suggestion_of(shorter);
+    const std::string suggestion = shorter.empty() ? "" : suggestion_of(shorter);
+    const std::string table = table_name(path);
+    const Topic* const topic = index == nullptr ? nullptr : topic_within(table, key);
+    if (topic == nullptr) return suggestion;
 
-    const Topic* const topic = index == nullptr ? nullptr : topic_within(table_name(path), key);
-    return topic == nullptr ? "" : "; " + advice_of(*topic);
+    // In a health check, `check_interval` means `interval`. The user has already found the general topic.
+    const bool is_nested = table.find('.') != std::string::npos;
+    if (is_nested && !shorter.empty() && topic->tables.empty()) return suggestion;
+    return suggestion + "; " + advice_of(*topic);
 }
 
 }  // namespace

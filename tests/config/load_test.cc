@@ -55,7 +55,7 @@ endpoints = ["127.0.0.1:3000"]
 
 TEST(ConfigLoad, NamesAllFiveMistakes) {
     const LoadResult result = parse_text(R"([runtime]
-workers = "four"
+workers = "4"
 
 [[listener]]
 name = "inbound"
