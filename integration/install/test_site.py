@@ -43,6 +43,15 @@ SEARCHES = {
     "limitations": "project/overview",
     "troubleshooting": "recipes/troubleshooting",
     "glossary": "reference/glossary",
+    "FAQ": "recipes/faq",
+    "connection refused": "recipes/faq",
+    "max body size": "recipes/faq",
+    "real client IP": "recipes/faq",
+    "server-sent events": "recipes/faq",
+    "backpressure": "recipes/faq",
+    "DoS": "recipes/faq",
+    "502 bad gateway": "recipes/faq",
+    "idempotency key reused": "recipes/faq",
 }
 # The theme can drop a query while its index loads, and it ignores a repeated query. So clear the field first.
 SEARCH = """
