@@ -1,5 +1,6 @@
 """Runs the examples of docs/reference/client-behavior.md and docs/explanations/data-retention.md."""
 import contextlib
+import json
 import re
 import shlex
 import tomllib
@@ -39,13 +40,23 @@ def test_the_custom_header_replaces_the_default_one(tmp_path):
 
 
 def test_deleting_a_response_lets_a_retry_run_again_and_leaves_its_bytes_in_the_log(tmp_path):
-    (command,) = re.findall(r"```sh\noutrider (.*)\n```", RETENTION_PAGE)
+    (command,) = re.findall(r"```sh\noutrider (keys resolve .*)\n```", RETENTION_PAGE)
     with with_custom_header(tmp_path) as sidecar:
         first = order(sidecar)
         deleted = run(*shlex.split(command), "--admin", f"127.0.0.1:{sidecar.admin_port}")
         assert deleted.returncode == 0, deleted.stderr
         assert any(first.body in file.read_bytes() for file in (tmp_path / "shop-keys").iterdir())
         assert order(sidecar).one("idempotent-replayed") is None
+
+
+def test_the_erasure_advice_finds_every_key_of_one_customer(tmp_path):
+    (pattern,) = re.findall(r'outrider keys list --json .*test\("(.*)"\)', RETENTION_PAGE)
+    paths = ["/customers/42", "/customers/42/orders", "/customers/42/orders/7/pay", "/customers/421"]
+    with with_custom_header(tmp_path) as sidecar:
+        for path in paths:
+            post(sidecar, path=path, fields=[("X-Idempotency-Key", path)])
+        keys = json.loads(run("keys", "list", "--json", "--admin", f"127.0.0.1:{sidecar.admin_port}").stdout)
+    assert sorted(key["path"] for key in keys if re.search(pattern, key["path"])) == paths[:3]
 
 
 def test_the_client_page_lists_every_idempotency_problem_type():
