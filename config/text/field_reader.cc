@@ -4,6 +4,17 @@
 #include "config/text/syntax.h"
 
 namespace outrider::config {
+namespace {
+
+// Returns advice for a user who wrote an address or a path where a route names another table, or "".
+std::string reference_hint(std::string_view key, std::string_view text) {
+    if (text.find_first_of(":/") == std::string_view::npos) return "";
+    if (key == "store") return "; put the URL or path in a [store.NAME] table, and write that NAME here";
+    if (key != "cluster" && key != "listener") return "";
+    return "; put the address in a [[" + std::string(key) + "]], and write its name here";
+}
+
+}  // namespace
 
 bool FieldReader::read(Key key, const Notes& notes, FunctionRef<bool()> read_value) {
     if (!notes.known) return false;
@@ -62,7 +73,10 @@ void FieldReader::on_text(Key key, const std::string&, Parse parse, const Notes&
         const bool has_link = notes.values.find("](") != std::string_view::npos;
         if (!reader_.text(key, text, has_link ? "" : notes.values)) return false;
         const Result<void> parsed = parse(text);
-        if (!parsed) reader_.error(key, parsed.error().message + std::string(missing_braces_hint(text)));
+        if (!parsed) {
+            reader_.error(key, parsed.error().message + std::string(missing_braces_hint(text)) +
+                                   reference_hint(key, text));
+        }
         return static_cast<bool>(parsed);
     });
 }

@@ -322,7 +322,7 @@ constexpr Topic kTopics[] = {
 
     // Features that need no setting, or that Outrider does not have.
     {"", "enabled enable disabled disable",
-     "a feature is on when its table is in the file, so remove this setting or the whole table"},
+     "there is no such switch; an optional feature is on when its table is in the file"},
     {"", "websocket upgrade sse server_sent_events streaming flush_interval proxy_buffering",
      "WebSocket upgrades and streamed responses are forwarded without any setting"},
     {"", "request_id", "Outrider adds X-Request-Id to requests without any setting"},

@@ -54,7 +54,7 @@ def test_the_erasure_advice_finds_every_key_of_one_customer(tmp_path):
     paths = ["/customers/42", "/customers/42/orders", "/customers/42/orders/7/pay", "/customers/421"]
     with with_custom_header(tmp_path) as sidecar:
         for path in paths:
-            post(sidecar, path=path, fields=[("X-Idempotency-Key", path)])
+            post(sidecar, target=path, fields=[("X-Idempotency-Key", path)])
         keys = json.loads(run("keys", "list", "--json", "--admin", f"127.0.0.1:{sidecar.admin_port}").stdout)
     assert sorted(key["path"] for key in keys if re.search(pattern, key["path"])) == paths[:3]
 

@@ -83,6 +83,8 @@ SETTINGS = {
         ('[leadership.a]\nlease_duration = "5s"', "lease = "),
         ('[leadership.a]\nbackend = "etcd"', "'control'"),
         ('[store.a]\nkind = "disk"', "'log'"),
+        ('[[route]]\nlistener = "in"\ncluster = "127.0.0.1:3000"', "put the address in a [[cluster]]"),
+        ('[[route]]\nidempotency = { store = "redis://a" }', "in a [store.NAME] table"),
         ('[runtime]\nworkers = "auto"', "workers = 2"),
         ('[[listener]]\nname = "a"\nlisten = 8081', 'listen = "127.0.0.1:8080"'),
         ('[[cluster]]\nname = "a"\nendpoints = [3000]', 'endpoints = ["127.0.0.1:3000"]'),
