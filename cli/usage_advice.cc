@@ -91,7 +91,7 @@ std::string command_advice(const CLI::App& command, const std::string& word) {
 
     std::vector<std::string> deeper;
     find_commands(command, word, deeper);
-    return deeper.empty() ? "" : "use `" + joined(deeper, "` or `") + "`";
+    return deeper.empty() ? "" : "use `" + outrider::joined(deeper, "` or `") + "`";
 }
 
 // Returns advice for an option that asks for a topic that only a config file covers, or "" without a topic.
@@ -129,7 +129,7 @@ std::string unknown_command(const CLI::App& app) {
         if (advice.empty()) message += config::did_you_mean(word, names);
     }
     if (!advice.empty()) message += "; " + advice;
-    return message + "; available commands: " + joined(names, ", ") + "\n";
+    return message + "; available commands: " + outrider::joined(names, ", ") + "\n";
 }
 
 std::string unknown_option_message(const CLI::App& command, const std::string& argument,
@@ -160,7 +160,7 @@ std::string unknown_option_message(const CLI::App& command, const std::string& a
     if (advice.empty()) advice = find_advice(rows, command, is_part);
     if (advice.empty()) advice = config_file_advice(command, config::topic_within("route", option));
     if (!advice.empty()) advice = "; " + advice;
-    return message + advice + (known.empty() ? "" : "; available options: " + joined(known, ", "));
+    return message + advice + (known.empty() ? "" : "; available options: " + outrider::joined(known, ", "));
 }
 
 }  // namespace outrider::cli
