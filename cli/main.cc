@@ -3,12 +3,10 @@
 #include <algorithm>
 #include <cstdio>
 #include <cstring>
-#include <filesystem>
 #include <functional>
 
 #include <CLI/CLI.hpp>
 
-#include "base/bytes.h"
 #include "base/contains.h"
 #include "base/expect.h"
 #include "base/units.h"
@@ -116,10 +114,11 @@ constexpr cli::OptionAdvice kOptionAdvice[] = {
     {"run", "--app --app-port --proxy --proxy-pass --forward --origin --url --endpoint --cluster ",
      "use --to for the address of your service"},
     {"run inject", "--exactly-once ", "use --fence with the paths whose handlers call outrider.mark()"},
+    {"run", "--idempotency-key --key-name ", "use --key-header to name the header with the idempotency key"},
     {"run", "--name ", "use --service for the name of your service"},
     {"run", "--trust-proxy --trusted-proxies --trust-forwarded --forwarded --real-ip ",
      "use --behind-proxy if all clients connect through a proxy that sets X-Forwarded-For"},
-    {"run", "--admin-port --metrics --metrics-port --ui ",
+    {"run", "--admin-port --admin-addr --admin-address --admin-listen --metrics --metrics-port --ui ",
      "use --admin for the address of the admin API, which also serves /metrics"},
     {"run", "--exec --cmd --command ", "put `--` before the command that starts your service"},
     {"run", "-d --daemon --detach --background ",
@@ -263,9 +262,6 @@ void CommandLine::add_run() {
         ->needs(to);
     run->callback([=, this] {
         if (file->empty() && to->empty()) throw CLI::RequiredError("--to or --config");
-        if (outrider::parse_decimal(config_path_) && !std::filesystem::exists(config_path_))
-            throw CLI::ValidationError("expected a config file; to proxy this port, use --to " +
-                                       config_path_);
         if (!file->empty() && !fence->empty()) {
             throw CLI::ValidationError(
                 "--fence requires --to; in a file, give the path a route with "

@@ -60,6 +60,11 @@ std::optional<std::size_t> FieldReader::on_choice(Key key, const std::vector<std
                                                   const Notes& notes) {
     std::optional<std::size_t> index;
     read(key, notes, [&] {
+        // If a rule refuses some of the words, `values` lists the others.
+        if (!notes.values.empty() && !reader_.holds(key, Value::Kind::kString)) {
+            std::string ignored;
+            return reader_.text(key, ignored, notes.values);
+        }
         index = reader_.word_index(key, words);
         return index.has_value();
     });

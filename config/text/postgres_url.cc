@@ -106,7 +106,7 @@ Error parameter_error(std::string_view query, std::string_view name, unsigned nu
 
     // If the user just removed a parameter about TLS, the connection could fall back to plain text.
     const char* const advice =
-        name.starts_with("ssl") ? "to keep using TLS, replace it with sslmode=verify-full" : "remove it";
+        name.starts_with("ssl") ? "replace it with sslmode=verify-full to keep using TLS" : "remove it";
     return Error{"libpq does not accept the parameter " + which + "; " + advice};
 }
 

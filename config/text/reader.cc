@@ -14,7 +14,7 @@ namespace outrider::config {
 namespace {
 
 // Each hint searches all topics, so a file with many unknown settings could otherwise block the main loop.
-constexpr std::size_t kHintsMax = 20;
+constexpr std::size_t kHintsMax = 50;
 
 // Returns advice for a user who wrote a bare integer where a unit is needed, and otherwise "".
 std::string missing_unit_hint(const Value& found, const char* unit) {

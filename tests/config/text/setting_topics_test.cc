@@ -49,12 +49,12 @@ TEST(SettingTopics, EveryTopicNamesRealTables) {
     }
 }
 
-TEST(SettingTopics, OnlyTheFirstTwentyUnknownSettingsGetAHint) {
+TEST(SettingTopics, OnlyTheFirstFiftyUnknownSettingsGetAHint) {
     std::string file = "[drain]\n";
-    for (int i = 0; i < 30; ++i)
+    for (int i = 0; i < 60; ++i)
         file += "nonsense" + std::to_string(i) + " = 1\n";
     EXPECT_THAT(lines_of(parse_text(file + smallest_file())),
-                testing::Contains(HasSubstr("this table can have")).Times(20));
+                testing::Contains(HasSubstr("this table can have")).Times(50));
 }
 
 }  // namespace
