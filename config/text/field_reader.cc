@@ -4,6 +4,17 @@
 #include "config/text/syntax.h"
 
 namespace outrider::config {
+namespace {
+
+// Returns advice for a user who wrote an address or a path where a route names another table, or "".
+std::string reference_hint(std::string_view key, std::string_view text) {
+    if (text.find_first_of(":/") == std::string_view::npos) return "";
+    if (key == "store") return "; put the URL or path in a [store.NAME] table, and write that NAME here";
+    if (key != "cluster" && key != "listener") return "";
+    return "; put the address in a [[" + std::string(key) + "]], and write its name here";
+}
+
+}  // namespace
 
 bool FieldReader::read(Key key, const Notes& notes, FunctionRef<bool()> read_value) {
     if (!notes.known) return false;
@@ -49,6 +60,11 @@ std::optional<std::size_t> FieldReader::on_choice(Key key, const std::vector<std
                                                   const Notes& notes) {
     std::optional<std::size_t> index;
     read(key, notes, [&] {
+        // If a rule refuses some of the words, `values` lists the others.
+        if (!notes.values.empty() && !reader_.holds(key, Value::Kind::kString)) {
+            std::string ignored;
+            return reader_.text(key, ignored, notes.values);
+        }
         index = reader_.word_index(key, words);
         return index.has_value();
     });
@@ -58,9 +74,14 @@ std::optional<std::size_t> FieldReader::on_choice(Key key, const std::vector<std
 void FieldReader::on_text(Key key, const std::string&, Parse parse, const Notes& notes) {
     read(key, notes, [&] {
         std::string text;
-        if (!reader_.text(key, text)) return false;
+        // A description with a Markdown link is readable only in the reference.
+        const bool has_link = notes.values.find("](") != std::string_view::npos;
+        if (!reader_.text(key, text, has_link ? "" : notes.values)) return false;
         const Result<void> parsed = parse(text);
-        if (!parsed) reader_.error(key, parsed.error().message + std::string(missing_braces_hint(text)));
+        if (!parsed) {
+            reader_.error(key, parsed.error().message + std::string(missing_braces_hint(text)) +
+                                   reference_hint(key, text));
+        }
         return static_cast<bool>(parsed);
     });
 }
