@@ -85,7 +85,8 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
     bool from_operator() const {
         if (has_field("Origin") || has_field("Via")) return false;
         const std::string_view ip = client_.peer_ip();
-        // No URL leads to a Unix socket, and the file's permissions have admitted its client.
+        // A browser or a proxied URL cannot reach a Unix socket, and the socket file's permissions have
+        // already authorized this client.
         if (ip == "unix:") return true;
         const http::RequestHead& head = client_.request();
         const auto forwards = [&](const http::FieldRef& field) {
@@ -104,7 +105,8 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
     }
 
     void dispatch() {
-        // Probes and Prometheus may use any name, so the other ports check the host only for changes.
+        // Probes and Prometheus may use any host name, so the status and probe ports check the Host header
+        // only for requests that change something.
         if (pages_ == Pages::kAll && !has_own_host()) {
             send(admin_problem(403,
                                "the Host header must be an IP address, localhost, or the node's name or "
@@ -235,7 +237,7 @@ std::vector<Alert> Admin::alerts() {
 }
 
 bool Admin::is_own_name(std::string_view authority) const {
-    // Only HTTP/1.0 may omit Host, and no browser does so.
+    // Only HTTP/1.0 clients may omit Host. Browsers always send it, so this cannot be a DNS rebinding attack.
     if (authority.empty()) return true;
     const bool bracketed = authority.front() == '[';
     const std::string host(bracketed ? authority.substr(1, authority.find(']') - 1)

@@ -22,7 +22,8 @@ using idempotency::KeyView;
 using idempotency::Resolution;
 using idempotency::Resolved;
 
-// Bounds the time until a page is sent, even if few keys match.
+// Limits the store reads for one page of results. Otherwise, a search that matches few keys could take very
+// long.
 constexpr std::size_t kPageStepsMax = 100;
 constexpr std::string_view kBadEscape = "the path or query has an invalid %XX escape";
 
@@ -46,7 +47,7 @@ AdminReply ambiguous_reply(const std::string& store, const KeyPage& matches) {
                          {{"keys", entries_json(store, matches)}});
 }
 
-// Calls `action` with the one entry that the path names, or responds with the reason why there is none.
+// Calls `action` with the entry that the path names. Responds with an error unless exactly one entry matches.
 void with_entry(const Stores& stores, const AdminRequest& request, const Admin::Done& done,
                 std::function<void(const KeyView&)> action) {
     const std::string& name = request.parameters[0];

@@ -49,7 +49,7 @@ Json marks_json(const swim::Marks& marks, Instant now) {
     const std::vector<std::string> avoided = marks.avoided(now);
     Json out = Json::array();
     for (const swim::Mark& mark : marks.all()) {
-        // An `allow` is of interest only while an `avoid` overrules it.
+        // An `allow` mark is shown only while an `avoid` mark overrides it.
         const bool is_shown = mark.avoid ? now < mark.until : contains(avoided, mark.endpoint);
         if (!is_shown) continue;
 

@@ -1,4 +1,4 @@
-// Builds the admin pages that have no file of their own.
+// Builds the admin pages that are not implemented in a separate source file.
 #include <algorithm>
 #include <charconv>
 #include <cmath>
@@ -46,7 +46,8 @@ AdminReply Admin::metrics(const AdminRequest& request) {
 
 namespace {
 
-// Converts parsed TOML to JSON. Dates and times need no care, because to_toml() writes none.
+// Converts parsed TOML to JSON. Dates and times need no special handling, because to_toml() never writes
+// them.
 Json to_json(const config::Value& value) {
     switch (value.kind) {
         case config::Value::Kind::kString:
@@ -111,7 +112,6 @@ AdminReply Admin::listeners(const AdminRequest&) {
 
 namespace {
 
-// Sums one counter or gauge over all workers.
 template <typename Metric>
 std::uint64_t total(const std::vector<PolicyMetrics>& workers, Metric* PolicyMetrics::* metric) {
     std::uint64_t sum = 0;
@@ -309,7 +309,8 @@ std::vector<EndpointStatus> statuses_of(const Server& server, const std::string&
         std::vector<EndpointStatus> statuses = entry.health->statuses();
         if (entry.settings->health || !server.health().ports_closed(cluster)) return statuses;
 
-        // Without a health check, a dead endpoint never becomes unhealthy.
+        // Without a health check, a dead endpoint is never marked unhealthy. All of this cluster's ports
+        // refuse connections, so show its endpoints as down.
         for (EndpointStatus& status : statuses) {
             if (!status.usable) continue;
             status.usable = false;
@@ -374,7 +375,7 @@ Json clusters_json(const Server& server, const std::vector<ClusterReport>& repor
 
 void Admin::overview(const AdminRequest& request, const Done& done) {
     const bool page = request.path == "/" && wants_html(request);
-    // The HTML page fetches the hour's points itself.
+    // The HTML page fetches the chart data for the last hour separately, so it is left out here.
     std::int64_t after = page ? std::numeric_limits<std::int64_t>::max() : 0;
     const std::string text = query_parameter(request.query, "after");
     std::from_chars(text.data(), text.data() + text.size(), after);
@@ -438,7 +439,7 @@ AdminReply Admin::drain(const AdminRequest& request) {
 }
 
 AdminReply Admin::shutdown(const AdminRequest&) {
-    // The delay lets the response leave first.
+    // The delay gives the response time to be sent before the process exits.
     server_.loop().after(20ms, [this] { server_.shutdown_now(); });
     return json_reply({{"shutdown", true}});
 }

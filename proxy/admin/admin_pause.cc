@@ -57,7 +57,8 @@ AdminReply Admin::begin_pause(const AdminRequest& request) {
                                       " and for at most " + std::to_string(left.count()) +
                                       " s more; if the service is down, start it without a pause");
     }
-    // A paused cluster is not probed, so readiness uses this last result until the pause ends.
+    // A paused cluster is not probed, so check the service one last time. Readiness uses this result until
+    // the pause ends.
     server_.check_application();
     return pause_reply(server_.snapshot(), &pauses.begin(*chosen, *timeout));
 }

@@ -42,7 +42,7 @@ std::string query_parameter(std::string_view query, std::string_view name) {
 
 namespace {
 
-// Colours the words that an operator looks for first.
+// Colors the words that an operator looks for first.
 void append_html_text(std::string& out, const std::string& text) {
     const bool good = text == "healthy" || text == "ready";
     const bool bad = text == "unhealthy" || text == "ejected";

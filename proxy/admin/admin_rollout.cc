@@ -1,4 +1,4 @@
-// /rollout shows which version this sidecar serves, and why.
+// /rollout shows which config version this sidecar serves, and why.
 #include "proxy/admin/admin.h"
 #include "proxy/admin/admin_reply.h"
 #include "proxy/rollout/rollouts.h"

@@ -18,7 +18,7 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr std::size_t kDetailsMax = 10;
-// Fewer requests without a usable key raise no alert, because any client can send one.
+// Any client can send a request without a usable idempotency key, so an alert requires at least this many.
 constexpr std::uint64_t kUnusableRequestsMin = 3;
 
 std::string pause_detail(PauseState state) {
@@ -48,7 +48,8 @@ void check_endpoints(std::vector<Alert>& out, const Snapshot& snapshot, const st
             "Cluster " + name + ": health checks are timing out, but requests are still being served";
         endpoints.action = "Give the service more capacity, or raise the health check's timeout.";
     } else if (usable == 0) {
-        // A cluster that no route reaches fails no request.
+        // The alert is severe only if the cluster is in use. Requests cannot fail on a cluster that no route
+        // reaches.
         endpoints.severe = snapshot.reachable_names.contains(name) || name.ends_with(kLeaderSuffix);
         endpoints.what = "Cluster " + name + ": no endpoint is usable";
         endpoints.action =
@@ -196,8 +197,8 @@ void check_keys(std::vector<Alert>& out, const RouteEntry& route, WallTime now) 
              .what = "Route " + name + ": every request so far was forwarded without protection",
              .action = "Compare the route's `cookies`, `scope` and `max_request` with what clients send."});
     }
-    // With `require`, Outrider refuses these deliveries before the service can verify their signature. So
-    // only their number suggests that they come from the real sender.
+    // With `require`, Outrider rejects these deliveries before the service can verify their signature. Their
+    // number is therefore the only evidence that they come from the real sender.
     if (route.settings->idempotency->webhook() &&
         total(kMissing) + total(kMalformed) >= kUnusableRequestsMin &&
         total(kFirst) + total(kReplayed) == 0) {
@@ -357,7 +358,8 @@ std::vector<Alert> AlertHistory::update(std::vector<Alert> alerts, WallTime now)
 }
 
 void collect_alerts(const std::vector<Alert>& alerts, Samples& samples) {
-    // Two alerts can have one id, but a scrape must not repeat a series.
+    // Two alerts can have the same ID, but a scrape must not contain a series twice, so only the worst is
+    // reported.
     std::map<std::string, const Alert*> worst_by_id;
     for (const Alert& alert : alerts) {
         const Alert*& worst = worst_by_id[alert.id.text];

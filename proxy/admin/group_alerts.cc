@@ -95,7 +95,8 @@ void check_standby(std::vector<Alert>& out, const Leadership::View& view) {
     }
 }
 
-// A group that has lost a voter works as before, until it loses the next one.
+// A group keeps working after it loses a voter, so without this alert the loss could go unnoticed until the
+// group loses its majority.
 void check_voters(std::vector<Alert>& out, const config::LeadershipSettings& group,
                   const std::map<std::string, bool>& running) {
     Alert alert{.id = {"voters", group.name},

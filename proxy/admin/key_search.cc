@@ -124,7 +124,7 @@ Json entry_json(const std::string& store, const KeyView& entry) {
     out["generation"] = entry.generation;
     out["claimed"] = rfc3339(entry.claimed);
     if (entry.lease_end) out["lease_end"] = rfc3339(*entry.lease_end);
-    // The time is rounded up, so that an operator who has waited for it is not too early.
+    // The time is rounded up to a whole second, so that the deadline has really passed at the time shown.
     if (entry.phase != KeyPhase::kDone)
         out["attempt_end"] = rfc3339({entry.attempt_end.unix_micros + 999'999});
     out["expires"] = rfc3339(entry.expires);

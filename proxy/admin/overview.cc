@@ -14,7 +14,7 @@ namespace outrider::proxy {
 namespace {
 using namespace std::chrono_literals;
 
-// Names of routes are unique within a listener only.
+// Route names are unique only within a listener.
 std::string page_name(const Snapshot& snapshot, const OutcomeTable::Key& route) {
     return snapshot.listeners.size() == 1 ? route.second : route.first + "/" + route.second;
 }
@@ -42,7 +42,8 @@ TrafficCounts counts_of(const ListenerEntry& listener) {
     TrafficCounts sum{listener.unrouted_outcomes->read()};
     for (const auto& worker : listener.handshakes) {
         sum.handshakes += worker[static_cast<std::size_t>(kNone)]->value();
-        // A load balancer's TCP check closes or idles, which is no failure.
+        // A load balancer's TCP check closes the connection or leaves it idle, so those cases do not count as
+        // failures.
         for (const auto kind : {kCertificate, kAlert, kProtocol, kOverflow, kPlainText, kNoIdentity})
             sum.handshakes_failed += worker[static_cast<std::size_t>(kind)]->value();
     }
@@ -122,7 +123,7 @@ Json points_json(const TrafficHour& hour, std::int64_t from, std::int64_t last) 
 
 constexpr std::size_t kRequestsListedMax = 5;
 constexpr std::size_t kMembersListedMax = 20;
-// A file of roots may be a bundle of hundreds.
+// A CA file may be a bundle of hundreds of root certificates.
 constexpr std::size_t kRootsListedMax = 3;
 
 Json expiry_json(const uv::IdentityFiles& certificates, WallTime now) {
@@ -201,7 +202,8 @@ void Overview::sample_routes(Instant now) {
     minute_.sample(TrafficHour::number(now), {all});
 
     std::erase_if(hours_, [&](const auto& hour) { return !charted.contains(hour.first); });
-    // Workers serve before the first sample, so the first charts count from zero.
+    // Workers start serving before the first sample, so the first charts count from zero to include those
+    // requests.
     const bool first = hours_.empty();
     for (const auto& [name, totals] : charted) {
         const auto [hour, added] = hours_.try_emplace(name, now, first ? OutcomeCounts{} : totals);
@@ -225,11 +227,11 @@ void Overview::sample() {
     stores_.poll(server_.stores(), now);
     server_.collect_traffic([this](TrafficReport traffic) {
         traffic_ = std::move(traffic);
-        // Record when each alert begins, even while no page is open.
+        // Evaluate the alerts now, so that their start times are recorded even if the admin UI is not open.
         alerts();
     });
-    // The extra 10 ms keep the next sample out of this step, because a timer may fire up to
-    // a millisecond early.
+    // A timer may fire up to a millisecond early. The extra 10 ms ensure that the next sample falls in the
+    // next step.
     server_.loop().after(TrafficHour::kStep - now.time_since_epoch() % TrafficHour::kStep + 10ms,
                          [this] { sample(); });
 }
@@ -251,7 +253,7 @@ std::vector<Alert> Overview::alerts() {
 }
 
 void Overview::collect(Points points, const std::function<void(Json)>& done) {
-    // A request can arrive before the timer of the first sample.
+    // A request can arrive before the timer has taken the first sample.
     if (hours_.empty()) sample_routes(server_.loop().now());
     const auto respond = [this, points, done] {
         // Each worker handles these two requests in order, so traffic_ is renewed before the JSON is built.

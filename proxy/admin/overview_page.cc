@@ -18,7 +18,7 @@ constexpr const char* kFooter = R"(<footer>
 </footer>
 )";
 
-// Serialises JSON for a script element, escaping '<' so that no value can end the element.
+// Serializes JSON for a script element, escaping '<' so that a value cannot close the element.
 std::string script_data(const Json& json) {
     std::string out;
     for (const char c : json.dump(-1, ' ', /*ensure_ascii=*/false, Json::error_handler_t::replace)) {

@@ -8,11 +8,11 @@ namespace outrider::proxy {
 
 namespace {
 constexpr Duration kQuorumProbeTimeout = std::chrono::seconds(1);
-// An open page asks each second. It gets the last findings while the next probes run.
+// An open admin UI polls every second. It gets the previous findings while the next probes run.
 constexpr Duration kQuorumProbeInterval = std::chrono::seconds(1);
 constexpr Duration kFindingsFreshFor = std::chrono::seconds(3);
-// The findings last this long, so that the alert keeps its `since` for a client that asks a few
-// times a minute.
+// The findings are kept this long, so that the alert's `since` does not reset for a client that polls only a
+// few times a minute.
 constexpr Duration kFindingsKeptFor = std::chrono::seconds(60);
 constexpr std::size_t kFindingsMax = 10;
 constexpr std::size_t kNodeNameMax = 64;
@@ -36,7 +36,7 @@ void QuorumProbe::refresh(std::function<void()> then) {
 
 void QuorumProbe::on_status(std::size_t endpoint, const client::Reply<client::v3::StatusResponse>& reply) {
     const std::string& address = client_.options().endpoints[endpoint];
-    // A node that refuses this call is alive.
+    // Only kUnavailable means that the node is down. A node that rejects the call is still running.
     if (reply.outcome == client::Outcome::kUnavailable) new_findings_.insert(address + " is not responding");
     if (reply.ok() && reply.body.leader() == 0) new_findings_.insert(address + " sees no leader");
     // One endpoint may be a DNS name for all nodes, so each node also reports the voters that

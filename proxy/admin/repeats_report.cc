@@ -33,8 +33,8 @@ namespace {
 
 constexpr std::size_t kRepeatedPathsMax = 10;
 
-// A browser abandons the first request of a double click, so its response is never seen. The sentence
-// therefore never claims that one of the requests failed.
+// A browser abandons the first request of a double click, so Outrider never sees its response. The sentence
+// therefore avoids claiming that one of the requests failed.
 std::string repeats_sentence(const PathRepeats& row) {
     if (row.under_new_key == row.copies())
         return fmt::format("{} {}: {} of {} requests had the same content under a new key", row.method,
@@ -115,8 +115,9 @@ std::string unused_name(std::string name, const std::vector<Named>& taken) {
     return name;
 }
 
-// Returns a match.path for the folded path, or an empty string if the route would not match it. A segment
-// that the route spells out is restored, because folding takes a word such as "v10" for an id.
+// Returns a match.path for the folded path, in which IDs are replaced by a placeholder, or an empty string if
+// the route would not match it. Literal segments of the route's own path are restored, because folding
+// mistakes a word such as "v10" for an ID.
 std::string whole_path(const config::MatchSettings& match, std::string_view folded) {
     if (std::ssize(folded) > kFoldedBytesMax) return {};
     std::string_view own = match.path.empty() ? match.path_prefix : match.path;
@@ -144,9 +145,9 @@ bool covers_other_paths(std::string_view pattern, const PathRepeats& row,
     });
 }
 
-// Gives the route a store. Returns the store's TOML table if the store is new, and otherwise an empty
-// string. It reuses only the store of a route to the same service; a route to another service would then
-// need a namespace too.
+// Gives the route a key store. Returns the store's TOML table if the store is new, and otherwise an empty
+// string. It only reuses a store from a route to the same service, because sharing with another service would
+// also require a namespace.
 std::string choose_store(config::RouteSettings& route, const config::Settings& settings) {
     if (route.idempotency) return {};
     config::IdempotencySettings& keys = route.idempotency.emplace();
@@ -206,8 +207,8 @@ struct Remedy {
     std::string lines{};  // empty if no setting helps
 };
 
-// Returns the advice for a path whose duplicates a new route could not block. It is empty if nothing is left
-// to do.
+// Returns the advice for a path whose duplicates a new route could not block, or an empty string if there is
+// none.
 std::string advice_without_lines(const config::RouteSettings& route, const PathRepeats& row) {
     if (row.under_new_key > row.repeats)
         return "If these are retries, the client must reuse the same idempotency key. No setting can block "
@@ -241,7 +242,7 @@ config::LinesByKey extra_lines_for(const config::Settings& settings, const confi
     const config::IdempotencySettings& keys = *route.idempotency;
     config::LinesByKey lines;
 
-    // In a store of several services, each route must name its namespace, even the empty one.
+    // If several services share a store, each route must set its namespace explicitly, even if it is empty.
     const auto is_foreign = [&](const config::RouteSettings& other) {
         return other.idempotency && other.idempotency->store == keys.store &&
                !config::same_service(route, other);
@@ -291,7 +292,8 @@ config::MatchSettings narrowed_match(config::MatchSettings match, const PathRepe
     return match;
 }
 
-// Returns the route with keys that a reload has put above `present` for the row's requests, or null.
+// Returns the route above `present` that now handles the row's requests with idempotency keys, or null. A
+// reload may have added such a route after the row was recorded.
 const config::RouteSettings* keyed_route_above(const config::Settings& settings,
                                                const config::RouteSettings& present, const PathRepeats& row) {
     const config::MatchSettings match = narrowed_match(present.match, row);

@@ -40,7 +40,7 @@ struct StoreMonitor::Polled {
     bool has_status = false;
     Instant list_at{};
     Instant count_changed_at{};
-    std::string cursor{};  // of an unfinished listing
+    std::string cursor{};  // position in an unfinished listing
     UnknownKeyLog log{};
 };
 
@@ -78,7 +78,7 @@ void StoreMonitor::Polled::on_unknown_keys(idempotency::KeyPage page) {
             report.name, std::max<std::uint64_t>(*report.status.unknown, page.keys.size()));
     }
 
-    // The report shows keys of a listing's first page.
+    // The report includes only keys from the first page of a listing.
     if (page.keys.size() > kReportedMax) page.keys.resize(kReportedMax);
     if (cursor.empty()) report.unknown_keys = std::move(page.keys);
     cursor = std::move(page.cursor);
@@ -197,7 +197,7 @@ Json store_json(const std::string& name, const idempotency::StoreStatus& status,
     if (status.database) {
         out["database"] = status.database->name;
 
-        // Two servers may start in the same second.
+        // Include the microseconds, because two database servers may start in the same second.
         std::string started = rfc3339(status.database->started);
         started.insert(started.find('Z'),
                        fmt::format(".{:06}", status.database->started.unix_micros % 1'000'000));

@@ -14,20 +14,20 @@ namespace {
 
 constexpr std::uint64_t kFailedPercent = 1;
 constexpr std::uint64_t kRetriedPercent = 5;
-// Any client can provoke one or two refusals, so they raise no alert.
+// Any client can cause one or two rejections, so an alert requires at least this many.
 constexpr std::uint64_t kRefusalsMin = 3;
-// Retries and clients that leave are normal in small numbers.
+// A small number of retries and client disconnects is normal.
 constexpr std::uint64_t kSymptomsMin = 10;
 // A search box abandons many of its requests, but a service that hangs causes nearly all of them to be
 // abandoned.
 constexpr std::uint64_t kHungPercent = 90;
-// A long poll gets its first response sooner.
+// Even a long poll gets its first response within this time, so a longer wait means that the service hangs.
 constexpr Duration kHungWait = std::chrono::minutes(2);
 constexpr std::size_t kCausesMax = 5;
 
 using Causes = std::vector<std::pair<Ending, std::uint64_t>>;
 
-// Returns the endings that `wanted` accepts, the commonest first.
+// Returns the endings that `wanted` accepts, the most common first.
 template <typename Predicate>
 Causes causes_of(const OutcomeCounts& counts, Predicate wanted) {
     Causes out;
@@ -90,7 +90,8 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
     const std::uint64_t refusals = sum_of(causes_of(counts, stranger_can_provoke));
     if (failures < kRefusalsMin && refusals == failures) return;
 
-    // A flood of refusals must not hide the failures among the other requests.
+    // Leave out the rejections that any client can cause, so that a flood of them cannot hide a high failure
+    // rate among the other requests.
     const bool others_fail =
         failures > refusals && (failures - refusals) * 100 >= (requests - refusals) * kFailedPercent;
     const Causes causes = causes_of(counts, failed);
@@ -111,7 +112,7 @@ void check_failures(std::vector<Alert>& out, const RouteMinute& route, std::uint
 void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::uint64_t requests) {
     const Causes causes = causes_of(route.counts.outcomes, [](const Ending& ending) {
         if (outcome_of(ending) != RequestOutcome::kRejection) return false;
-        // A sidecar that gets 421 sends its request to another sidecar, so no client notices.
+        // A sidecar that gets 421 resends the request to another sidecar, so the client is not affected.
         if (ending.error) return ending.error != Failure::kStreamEnded && ending.status != 421;
         return ending.client == Ending::Client::kGaveUp || ending.client == Ending::Client::kTooSlow;
     });
@@ -131,8 +132,8 @@ void check_rejections(std::vector<Alert>& out, const RouteMinute& route, std::ui
                    .details = cause_lines(causes)});
 }
 
-// One batch response that cannot be split is enough: the server has done the work, and retries
-// will repeat it.
+// A single batch response that cannot be split raises the alert, because the server has already executed the
+// requests, and retries will execute them again.
 void check_batches(std::vector<Alert>& out, const RouteMinute& route) {
     const Causes causes = causes_of(
         route.counts.outcomes, [](const Ending& ending) { return ending.error == Failure::kBatchResponse; });
@@ -188,7 +189,7 @@ void check_policies(std::vector<Alert>& out, const RouteMinute& route) {
     }
 }
 
-// Covers the clients that fail before they can send a request.
+// Reports clients whose connections fail before they can send a request.
 void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
     const TrafficCounts& counts = route.counts;
     if (counts.shed != 0) {
@@ -198,7 +199,7 @@ void check_connections(std::vector<Alert>& out, const RouteMinute& route) {
                        .action = "The sidecar ran out of file descriptors. Raise its open file limit, or "
                                  "lower runtime.max_connections."});
     }
-    // Scanners fail a few handshakes.
+    // Port scanners cause a few failed handshakes, which should not raise an alert.
     if (counts.handshakes_failed < kRefusalsMin || counts.handshakes_failed * 2 < counts.handshakes) return;
     out.push_back(
         {.id = {"traffic handshakes", route.listener},
@@ -282,7 +283,8 @@ std::vector<Alert> traffic_alerts(std::vector<RouteMinute> routes) {
 
     if (out.size() <= kTrafficAlertsMax) return out;
 
-    // The Prometheus rules and `outrider check` must see the worst alerts.
+    // Keep the worst alerts when truncating the list, because the Prometheus rules and `outrider check` must
+    // see them.
     std::ranges::stable_sort(out, std::greater(), &Alert::harm);
     const auto rest = out.begin() + kTrafficAlertsMax - 1;
     Alert more{.id = {"traffic more"},

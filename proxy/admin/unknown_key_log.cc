@@ -8,7 +8,7 @@ namespace outrider::proxy {
 
 void UnknownKeyLog::add(const idempotency::KeyPage& page) {
     for (const idempotency::KeyView& key : page.keys) {
-        // The request tells two claims of one key apart.
+        // The hash includes the request, to distinguish two claims of the same idempotency key.
         const std::uint64_t claim =
             idempotency::DigestHash{std::hash<std::string>()(key.label.request)}(key.id);
         if (!previous_.contains(claim) && !current_.contains(claim)) waiting_.push_back(key);

@@ -38,7 +38,7 @@ std::string prefetch_name(const config::ClusterSettings& cluster) {
     return named ? name : std::string();
 }
 
-// Browsers leave the default port out, and some servers know their name only in that form.
+// Omits the default port, as browsers do, because some servers recognize their host name only without it.
 std::string https_authority(const std::string& name, const uv::SocketAddress& address) {
     constexpr std::uint16_t kHttpsPort = 443;
     const std::uint16_t port = address.is_unix() ? kHttpsPort : address.port();
@@ -89,7 +89,8 @@ JoinedEndpoints join_endpoints(const std::vector<EndpointAddress>& literals,
 std::string advertised_address(const config::Settings& settings,
                                const std::vector<std::pair<std::string, uv::SocketAddress>>& bound) {
     const config::ListenerSettings* const listener = config::advertised_listener(settings);
-    // During a reload a moved listener is bound twice, and the newer address is the later one.
+    // During a reload, a listener whose address changed is bound twice. Search backward to find the new
+    // address.
     const auto open = std::find_if(bound.rbegin(), bound.rend(), [&](const auto& one) {
         return listener != nullptr && one.first == listener->name;
     });
@@ -98,8 +99,8 @@ std::string advertised_address(const config::Settings& settings,
     return endpoint_id(config::is_wildcard(ip) ? settings.node.address : ip, open->second.port());
 }
 
-// Joins the sources of one cluster. The inherited timer warns if the sources of a reloaded cluster
-// find no endpoint.
+// Merges the endpoints from all sources of one cluster. The Timer base class logs a warning if the sources of
+// a reloaded cluster find no endpoints.
 class Discovery::Cluster final : private Timer {
   public:
     Cluster(Discovery& owner, config::ClusterSettings settings)
@@ -111,7 +112,8 @@ class Discovery::Cluster final : private Timer {
 
     void start() {
         for (const config::HostPort& endpoint : settings_.endpoints) {
-            // A service usually listens on only one address of localhost, so both make one endpoint.
+            // A service usually listens on only one of localhost's two addresses, so they are treated as a
+            // single endpoint.
             if (auto address = uv::SocketAddress::to_connect(endpoint.host, endpoint.port)) {
                 const std::string host = address->is_localhost ? address->ip() : endpoint.host;
                 literals_.push_back({.id = endpoint_id(host, endpoint.port),
@@ -168,7 +170,8 @@ class Discovery::Cluster final : private Timer {
         if (sources_.empty()) return;
         std::set<std::string> unhealthy = owner_->health_.unhealthy(settings_.name);
         if (!unhealthy.empty()) {
-            // A busy endpoint still serves, so its address has not moved.
+            // A busy endpoint still serves requests, so its address has not changed and needs no early DNS
+            // lookup.
             for (const EndpointStatus& status : owner_->health_.health(settings_.name)->statuses()) {
                 if (status.busy) unhealthy.erase(status.id);
             }
@@ -234,7 +237,7 @@ class Discovery::Cluster final : private Timer {
                               });
     }
 
-    // Without this warning a mistyped name would show only at the next start.
+    // Without this warning, a mistyped name would go unnoticed until the next restart.
     void on_timeout(Instant) override {
         if (owner_ == nullptr || !inherited_) return;
         log_warning(
@@ -265,7 +268,8 @@ class Discovery::Cluster final : private Timer {
         set_ = std::move(set);
     }
 
-    // An address stays listed while the configuration or any existing name has it.
+    // An address counts as listed as long as it is in the configuration or belongs to a DNS name that still
+    // exists.
     void mark_unlisted(std::vector<EndpointAddress>& endpoints) const {
         std::unordered_map<std::string_view, Instant> listed_until;  // by id
         for (const DnsSource& source : sources_) {
@@ -280,7 +284,8 @@ class Discovery::Cluster final : private Timer {
         }
     }
 
-    // Only the registry and gossip list sidecars. Other sources may list any server, under any name.
+    // Only the registry and gossip are known to list sidecars of the named service. Other sources may list
+    // any server, under any name.
     void name_service(std::vector<EndpointAddress>& endpoints) const {
         const std::optional<config::Discover>& source = settings_.discover;
         if (!source || (source->kind != config::DiscoverKind::kRegistry &&
@@ -321,7 +326,7 @@ class Discovery::Cluster final : private Timer {
         }
     }
 
-    Discovery* owner_;  // null once unconfigured
+    Discovery* owner_;  // null after removal from config
     config::ClusterSettings settings_;
     std::vector<EndpointAddress> literals_;
     std::list<DnsSource> sources_;
@@ -330,7 +335,7 @@ class Discovery::Cluster final : private Timer {
     EndpointSet set_;
     // Holds the endpoints from inherit(), until the cluster's own sources find one.
     EndpointSet inherited_;
-    bool truncated_ = false;  // too many endpoints; logged
+    bool truncated_ = false;  // endpoint limit warning was logged
 };
 
 Discovery::Discovery(uv::Loop& loop, const HealthChecker& health,

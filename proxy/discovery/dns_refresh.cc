@@ -8,9 +8,11 @@ namespace {
 
 constexpr Duration kLookupIntervalMin = std::chrono::seconds(1);
 constexpr Duration kLookupIntervalMax = std::chrono::seconds(5);
-// A brief error in a DNS zone must not stop the traffic that open connections would carry without a sidecar.
+// How long endpoints are kept after their DNS name disappears. Without a sidecar, open connections would
+// survive a brief error in a DNS zone, so Outrider must not interrupt that traffic either.
 constexpr Duration kMissingNameGrace = std::chrono::seconds(30);
-// A new connection would fail at once without a sidecar, and might reach the next owner of the address.
+// New connections get a shorter grace period. Without a sidecar they would fail immediately, and the address
+// may already belong to another server.
 constexpr Duration kNewConnectionGrace = std::chrono::seconds(5);
 
 }  // namespace

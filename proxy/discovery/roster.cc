@@ -23,7 +23,8 @@ void InstanceRoster::update(Instant now, const Instances& listed, const std::set
     // Failing endpoints are removed first, so that the working ones stay.
     std::stable_partition(lost.begin(), lost.end(), [&](const auto& one) { return failing.contains(one); });
 
-    // The last minute's removals count too, so that several small losses cannot add up to more than half.
+    // Removals from the last minute also count, so that several small losses cannot remove more than half of
+    // the endpoints.
     const std::size_t half = (endpoints_.size() + removed_.size()) / 2;
     const std::size_t ready_count = endpoints_.size() - lost.size();
     const bool enough_ready = ready_count >= lost.size();

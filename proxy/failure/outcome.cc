@@ -6,20 +6,22 @@ namespace outrider::proxy {
 
 RequestOutcome outcome_of(const Ending& ending) {
     using enum RequestOutcome;
-    // A tunnel has no regular end: either side may reset it, or let it idle out.
+    // A tunnel always counts as a success, because it is normal for either side to reset it or let it time
+    // out.
     if (ending.status == 101) return kSuccess;
     if (ending.error) return problem_for(*ending.error).hint.is_rejection ? kRejection : kFailure;
     if (http::is_server_error(ending.status)) return kFailure;
     if (ending.status >= 400 || ending.status == 0 || ending.client != Ending::Client::kStayed)
         return kRejection;
-    // The server does not speak gRPC.
+    // A gRPC error with a successful HTTP status means that the server does not speak gRPC.
     if (ending.code != grpc::Code::kOk) return kFailure;
     return ending.status >= 300 && ending.status != 304 ? kRedirect : kSuccess;
 }
 
 bool stranger_can_provoke(const Ending& ending) {
     if (!ending.error || outcome_of(ending) != RequestOutcome::kFailure) return false;
-    // A real loop still shows, because each earlier pass through this sidecar relays the 502.
+    // A real routing loop still raises an alert, because each earlier pass through this sidecar relays the
+    // 502.
     return ending.error == Failure::kLoop || ending.error == Failure::kDeadlinePassed ||
            !http::is_server_error(problem_for(*ending.error).status);
 }

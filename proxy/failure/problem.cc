@@ -14,7 +14,7 @@ namespace {
 namespace table {
 using enum Failure;
 
-// These two say whether the response has Retry-After.
+// Values for `retry_after`, which determines whether the response has a Retry-After header.
 constexpr bool kRetry = true;
 constexpr bool kFinal = false;
 
@@ -259,7 +259,7 @@ constexpr Problem kProblems[] = {
         "timed out. Retry with the same key.",
         rejection("the original request with the key took too long", "route.idempotency.wait_timeout"),
         "urn:outrider:idempotency:in-flight"),
-    // Some senders take a 409 as final and drop the event. All of them retry a 503.
+    // Some webhook senders treat a 409 as final and drop the event, but all of them retry a 503.
     row(kKeyDeliveryOpen, 503, "destination_unavailable", Flag::kKeyConflict, kRetry,
         "An earlier delivery with this key is in flight or was interrupted. Deliver the event again.",
         rejection("an earlier delivery with the key was still open", "route.idempotency.in_flight"),

@@ -151,7 +151,7 @@ void Gossip::resolve_seeds() {
         ++resolving_;
         resolver_.resolve_addresses(host, [this, i](const uv::Resolution& result) {
             --resolving_;
-            // After a failure the former addresses may still be right.
+            // If the lookup fails, keep the previous addresses, because they may still be valid.
             if (const auto* found = std::get_if<uv::ResolvedAddresses>(&result)) set_seeds(i, found->ips);
             const auto* const error = std::get_if<uv::ResolveError>(&result);
             if (error == nullptr || error->failure == uv::ResolveFailure::kNotFound) unresolved_.erase(i);
@@ -178,7 +178,8 @@ void Gossip::on_packet(const uv::SocketAddress& from, const mesh::Envelopes::Pac
         port_.drop("malformed");
         return;
     }
-    // A packet that does not name this process as its receiver may be a replay, so only a ping is accepted.
+    // A packet that is not addressed to this process may be a replay attack, so it is accepted only if it is
+    // a ping.
     if (!packet.named && message->kind != swim::Message::Kind::kPing) {
         port_.drop("other_receiver");
         return;
@@ -335,7 +336,8 @@ void Gossip::note_endpoint(const swim::Member& member) {
     }
 }
 
-// A name that does not exist leads to no member. So the first pod behind a headless Service is not isolated.
+// A seed name that does not exist means that there are no members to join, so it is not in `unresolved_`. The
+// first pod behind a headless Service therefore does not count as isolated.
 bool Gossip::isolated() const {
     return swim_->isolated() || (swim_->self().joined == 0 && !unresolved_.empty());
 }
@@ -357,7 +359,7 @@ void Gossip::publish() {
         discovery_.set_instances(config::DiscoverKind::kGossip, service, instances);
 }
 
-// ---- shared marks, health checks and texts ----
+// ---- shared marks, health checks and config texts ----
 
 bool Gossip::mark(const std::string& endpoint, std::optional<Duration> avoid_for) {
     if (!swim_->mark(endpoint, avoid_for, loop_.now())) return false;

@@ -25,7 +25,8 @@ void HealthChecker::Cluster::configure(const config::ClusterSettings& settings) 
     settings_ = settings.health.value_or(tcp_check_settings());
     connect_timeout_ = settings.connect_timeout;
 
-    // No probe would correct the last result of a cluster that has moved to other machines.
+    // Only local clusters are probed for this. If the cluster has moved to other machines, the last result
+    // would stay stale forever.
     if (!config::is_local(settings)) listens.reset();
 
     question_ = {.kind = settings_.kind,
@@ -155,7 +156,7 @@ void HealthChecker::Cluster::probe_restart(const EndpointAddress& endpoint) {
         restart.port.start(endpoint.address, checker_.loop_.now() + connect_timeout_);
         return;
     }
-    // A check on another port says nothing about the endpoint's own port.
+    // A successful check on another port does not show that the endpoint's own port responds.
     const bool decides = !checks_other_port(settings_, endpoint);
     restart.check =
         start_probe(checker_.loop_, settings_, endpoint, question_.protocol,

@@ -18,7 +18,7 @@ void ClusterHealth::configure(const config::ClusterSettings& settings) {
     threshold_.store(settings.outlier ? settings.outlier->consecutive_failures : 0,
                      std::memory_order_relaxed);
     OutlierLimits limits;
-    // Without [cluster.outlier], every ejected endpoint returns.
+    // Without [cluster.outlier], the limit is zero, which ends any ejections left from the previous config.
     limits.max_ejected_percent = 0;
     if (settings.outlier) {
         limits = {.consecutive_failures = settings.outlier->consecutive_failures,
@@ -50,7 +50,7 @@ std::vector<std::shared_ptr<EndpointHealth>> ClusterHealth::set_members(const st
     std::unordered_set<std::string_view> kept(ids.size());
     for (const std::string& id : ids) {
         kept.insert(id);
-        // Duplicates of an address share one health state.
+        // If an address is listed more than once, its entries share one health state.
         if (const auto it = known.find(id); it != known.end()) {
             next.push_back(it->second);
             continue;
@@ -79,7 +79,8 @@ void ClusterHealth::record_check(EndpointHealth& endpoint, bool healthy, std::st
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_) return;
-        // A check that passes before healthy_after is reached leaves the reason of the last failure.
+        // An endpoint stays unhealthy until healthy_after checks have passed. Until then, keep the reason for
+        // the last failure.
         const bool failed = !healthy && !reason.empty();
         if (failed && endpoint.unhealthy() && !endpoint.refused() && reason != endpoint.unhealthy_reason_)
             log_info("cluster {}: {} is still unhealthy: {}", name_, endpoint.id_, reason);
@@ -117,7 +118,7 @@ void ClusterHealth::mark_cold(EndpointHealth& endpoint) {
         endpoint.unhealthy_reason_.clear();
         endpoint.clear(EndpointHealth::kNew | EndpointHealth::kUnhealthy | EndpointHealth::kRefused |
                        EndpointHealth::kMisdirected | EndpointHealth::kBusy);
-        // Idle connections could keep a stopping program from exiting.
+        // A new generation closes the idle connections, which could keep a stopping program from exiting.
         endpoint.generation_.fetch_add(1, std::memory_order_relaxed);
         version_.fetch_add(1, std::memory_order_release);
     }
@@ -227,9 +228,10 @@ void ClusterHealth::mark_refused(EndpointHealth& endpoint, Refusal refusal, std:
     {
         const std::lock_guard lock(mutex_);
         const bool misdirected = refusal == Refusal::kMisdirected;
-        // A full accept queue makes connects time out. So an endpoint that still responds is only busy.
+        // Connection attempts time out when the accept queue is full, so an endpoint that still responds to
+        // other requests is only busy.
         const bool busy = refusal == Refusal::kTimeout && checked_ && endpoint.responded_.load();
-        // A refusal is known if the endpoint's state already reflects it.
+        // Ignore a refusal if the endpoint's state already reflects it.
         const bool known = misdirected ? endpoint.misdirected() : endpoint.unhealthy() && !endpoint.busy();
         if (endpoint.removed_ || known || endpoint.cold()) return;
         const bool alive = endpoint.alive_at_.load() > now - kSilenceMax;
@@ -259,7 +261,8 @@ void ClusterHealth::uneject(EndpointHealth& endpoint) {
     endpoint.clear(EndpointHealth::kEjected);
 }
 
-// An ejection assumes that other endpoints do better, so it ends when no other endpoint is usable.
+// Ejecting an endpoint only helps if another one can take its requests, so ejections end when no endpoint is
+// usable.
 void ClusterHealth::keep_one_usable(Instant now) {
     if (usable_without(nullptr)) return;
     for (const auto& member : members_) {
@@ -275,7 +278,7 @@ void ClusterHealth::eject(EndpointHealth& endpoint, std::uint32_t streak, std::s
     {
         const std::lock_guard lock(mutex_);
         if (endpoint.removed_ || endpoint.ejected()) return;
-        // The streak restarts even if the ejection is skipped below.
+        // Reset the failure streak even if the ejection is skipped below.
         endpoint.streak_.store(0, std::memory_order_relaxed);
         if (!usable_without(&endpoint) || !outlier_.on_failure_streak(endpoint.outlier_, now)) {
             ejections_refused_.fetch_add(1, std::memory_order_relaxed);
@@ -284,7 +287,8 @@ void ClusterHealth::eject(EndpointHealth& endpoint, std::uint32_t streak, std::s
 
         endpoint.set(EndpointHealth::kEjected);
         endpoint.probation_.store(false, std::memory_order_relaxed);
-        // One failure is enough right after a return, and with consecutive_failures = 1.
+        // A single failure ejects an endpoint that has just returned from an ejection, or any endpoint if
+        // consecutive_failures = 1.
         endpoint.ejected_reason_ =
             streak == 1 ? "a failure: " : std::to_string(streak) + " failures in a row, most recently: ";
         endpoint.ejected_reason_ += reason;

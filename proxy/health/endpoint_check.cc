@@ -11,10 +11,11 @@ namespace outrider::proxy {
 namespace {
 // A prober's result is valid for this many check intervals.
 constexpr int kProberResultIntervals = 3;
-// A prober that cannot reach an endpoint must not keep it unhealthy for all sidecars. So each sidecar checks
-// an unhealthy endpoint itself after this many intervals.
+// Each sidecar checks an unhealthy endpoint itself after this many intervals. Otherwise, a prober that cannot
+// reach the endpoint would keep it unhealthy for all sidecars.
 constexpr int kRecheckIntervals = 10;
-// A cold standby's starting program is checked this often, because all requests of its group wait for it.
+// While a cold standby's program starts, it is checked at least this often, because all of the group's
+// requests are waiting for it.
 constexpr Duration kStartProbeWaitMax = std::chrono::milliseconds(100);
 
 HealthLimits detector_limits(const config::HealthSettings& s) {
@@ -50,7 +51,8 @@ void HealthChecker::Check::configure() {
     update_subject();
     detector_.configure(detector_limits(cluster_.settings()));
     next_probe_ = std::min(next_probe_, checker_.loop_.now() + cluster_.settings().interval);
-    // A probe in flight has the old timeout, whose expiry would also fail the later probes.
+    // Cancel the probes in flight, which still use the old timeout. If one of them timed out, the later
+    // probes would fail with it.
     if (timeout_ != cluster_.settings().timeout) probes_.clear();
     timeout_ = cluster_.settings().timeout;
     if (question_ != cluster_.question()) {
@@ -77,7 +79,7 @@ void HealthChecker::Check::notice_refusal() {
 
 void HealthChecker::Check::on_pause_changed() {
     probes_.clear();
-    // A new process listens after the pause, so its first success decides.
+    // After the pause, the endpoint is a new process, so a single successful check makes it healthy.
     if (!detector_.healthy()) detector_.on_refused();
     next_probe_ = checker_.loop_.now();
     down_since_ = next_probe_;
@@ -152,7 +154,7 @@ void HealthChecker::Check::send_probe() {
     const Instant now = checker_.loop_.now();
     next_probe_ = now + wait();
     next_overlap_ = now + probe_wait(cluster_.settings().interval, checker_.random_);
-    // The probe is skipped while the prober confirms this sidecar's own result.
+    // Skip the probe while the prober's result agrees with this sidecar's own.
     if (detector_.known() && prober_says(detector_.healthy())) {
         if (prober_healthy_ && last_reason_.empty()) return;
         if (!prober_healthy_ && !health_->busy() &&
@@ -165,9 +167,11 @@ void HealthChecker::Check::send_probe() {
         return;
     }
 
-    // The other sidecars need a whole timeout to confirm a failure, so they begin when a check is late.
+    // Report a failure as soon as a check is late. The other sidecars need a full timeout to confirm it, and
+    // this lets them start early.
     if (shared() && !probes_.empty()) checker_.sharing_.publish(subject_, /*healthy=*/false);
-    // One timeout may decide, and responses from before a freeze must not make the endpoint look busy then.
+    // With overlapping probes, a single timeout can make the endpoint unhealthy. Forget the responses so far,
+    // or they would make an endpoint that has since frozen look merely busy.
     if (may_overlap() && probes_.empty() && detector_.healthy()) health_->take_responded();
 
     probed_at_ = now;
@@ -242,7 +246,7 @@ void HealthChecker::Check::on_result(Probes::iterator probe, ProbeResult result,
         for (std::size_t i = 0; i < checks; ++i)
             detector_.on_failure(refused);
     }
-    // The prober has counted the failures already, so one more is enough.
+    // The prober has already counted enough failures, so one local failure makes the endpoint unhealthy.
     if (!reason.empty() && prober_says(false)) detector_.on_refused();
 
     if (was_healthy && !detector_.healthy()) down_since_ = now;
@@ -254,7 +258,8 @@ void HealthChecker::Check::on_result(Probes::iterator probe, ProbeResult result,
     } else if (!reason.empty() && result != ProbeResult::kTimedOut) {
         only_timeouts_ = false;
     }
-    // A busy endpoint must stay busy, and so keep its requests, while it collects healthy_after successes.
+    // A busy endpoint must stay in that state until healthy_after checks have passed. Otherwise, it would
+    // stop getting requests while it recovers.
     const bool responds = health_->take_responded() || (reason.empty() && health_->busy());
     cluster_.health()->record_check(
         *health_, detector_.healthy(), reason, now, checker_.loop_.wall(),

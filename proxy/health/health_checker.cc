@@ -96,7 +96,8 @@ Readiness::Dependency HealthChecker::dependency(const config::ClusterSettings& s
         why = "connection refused";
     }
 
-    // A single probe cannot tell for how long the service has been down, so the outage counts at once.
+    // A single probe cannot tell how long the service has been down, so the outage affects readiness
+    // immediately, without waiting for `hold`.
     if (!watched && !cluster.checked() && cluster.listens == false) hold = Duration(0);
     if (state == State::kDown && paused_.contains(settings.name)) state = State::kPaused;
     return {.id = "cluster " + settings.name,

@@ -130,9 +130,10 @@ void OutlierPolicy::decay_level(Endpoint& endpoint, Instant now) const {
     endpoint.healthy_since = now;
 }
 
-// Makes the ejections above max_ejected() due at once, beginning with those that would end first.
+// If more than max_ejected() endpoints are ejected, makes the excess ejections expire immediately, starting
+// with those that would end first.
 void OutlierPolicy::release_excess() {
-    std::size_t early = 0;  // due already
+    std::size_t early = 0;  // ejections that already expire immediately
     for (const Endpoint& endpoint : endpoints_) {
         if (endpoint.ejected && endpoint.until == Instant::min()) ++early;
     }

@@ -21,7 +21,8 @@ namespace {
 constexpr int kHandshakeMillisMax = 5;
 constexpr Duration kProtocolTimeout = std::chrono::seconds(30);
 constexpr Duration kProtocolBackoff = std::chrono::seconds(2);
-// On a port for TLS, Go, nginx, Apache and Tomcat respond to plain HTTP with a plain 400.
+// Go, nginx, Apache and Tomcat respond to plain HTTP on a TLS port with an unencrypted 400 that contains one
+// of these strings.
 constexpr const char* kTlsDemands[] = {"request to an HTTPS server", "sent to HTTPS port",
                                        "to an SSL-enabled server", "port requires TLS"};
 
@@ -30,8 +31,8 @@ bool connect_has_ended(int fd, int wait_millis) {
     return ::poll(&entry, 1, wait_millis) == 1;
 }
 
-// Returns 0 if a socket listens, else an error number. As in HAProxy's checks, the handshake's last ACK is
-// delayed, and a reset takes its place. So the connection never enters the accept queue.
+// Returns 0 if a socket is listening, and otherwise an error number. As in HAProxy's checks, the handshake's
+// last ACK is delayed and then replaced by a reset, so the connection never enters the server's accept queue.
 int half_open(int fd, const uv::SocketAddress& address) {
     int error = 0;
     const linger reset{.l_onoff = 1, .l_linger = 0};
@@ -39,7 +40,7 @@ int half_open(int fd, const uv::SocketAddress& address) {
     ::setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &off, sizeof off);
     ::setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
     if (::connect(fd, address.raw(), address.size()) == 0) return 0;
-    // A Unix stream socket refuses a datagram socket with this error, and its owner notices nothing.
+    // A listening Unix stream socket rejects a datagram socket with this error, without the server noticing.
     if (errno == EPROTOTYPE) return 0;
     if (errno != EINPROGRESS) return errno;
     if (!connect_has_ended(fd, kHandshakeMillisMax)) return ETIMEDOUT;
@@ -89,9 +90,10 @@ bool HalfCloseProbe::poll(Instant now) {
     char byte = 0;
     const ssize_t size = ::recv(fd_, &byte, 1, 0);
     if (size >= 0 || errno != EAGAIN) {
-        // Any byte proves a server: HTTP/2 servers send their preface first. One reset proves nothing,
-        // because a closing listener resets its queued connections. But that listener would refuse the next
-        // connection, so two resets in a row prove a server.
+        // Any received byte shows that a server is running, because HTTP/2 servers send their preface first.
+        // A single reset is inconclusive, because a listener that closes resets its queued connections. A
+        // closed listener would refuse the next connection, though, so two resets in a row also mean that a
+        // server is running.
         const bool passed = size > 0 || (stage_ == Stage::kFinSent && (size == 0 || was_reset_));
         close();
         was_reset_ = stage_ == Stage::kFinSent;

@@ -57,12 +57,12 @@ bool says_serving(std::string_view body) {
     return grpc::take_message(body, kProbeBodyMax).bytes.starts_with("\x08\x01");
 }
 
-// Searches a body of any size for a text, and keeps only the bytes in which a match could begin.
+// Searches a body of any size for a string, keeping only the last bytes, in which a match could still begin.
 class BodySearch {
   public:
     explicit BodySearch(std::string text) : text_(std::move(text)), found_(text_.empty()) {}
 
-    // A small body is read to its end, because servers log a client that leaves early.
+    // A small body is read to the end, because servers log an error if the client disconnects early.
     http::FetchStep read(std::string_view piece) {
         bytes_ += piece.size();
         found_ = found_ || tail_.append(piece).find(text_) != std::string::npos;
@@ -107,7 +107,8 @@ bool is_expected(int status, const config::HealthSettings& settings) {
 ProbeOutcome judge_probe(const http::FetchResult& response, const config::HealthSettings& settings,
                          bool has_text) {
     if (response.failure) return judge_failed_probe(*response.failure);
-    // The caller has ruled out a refusal of the service, so any response passes a tcp probe.
+    // The caller has already handled a rejection for reaching the wrong service, so any response passes a TCP
+    // probe.
     if (settings.kind == config::HealthKind::kTcp) return {};
     if (const int status = response.head.status; !is_expected(status, settings))
         return {ProbeResult::kFailed,
@@ -115,7 +116,7 @@ ProbeOutcome judge_probe(const http::FetchResult& response, const config::Health
                             fmt::join(settings.expect_status, " or "))};
     if (!has_text) return {ProbeResult::kFailed, "the body does not contain the expect_body string"};
     if (settings.kind != config::HealthKind::kGrpc) return {};
-    // A call that fails at once has its code in the response headers, and no message.
+    // A gRPC call that fails immediately has its status code in the response headers, and has no message.
     const grpc::Code code = grpc::code_of(response.head)
                                 .value_or(grpc::code_of(response.trailers).value_or(grpc::Code::kUnknown));
     if (code != grpc::Code::kOk)
@@ -147,7 +148,7 @@ std::string probe_authority(const config::HealthSettings& settings, const Endpoi
                                               static_cast<std::uint16_t>(settings.port)});
 }
 
-// Returns the lines of `headers`, and the default lines that `headers` does not replace.
+// Returns the configured `headers` as header lines, plus the default headers that they do not override.
 std::string probe_fields(const config::HealthSettings& settings) {
     std::string fields;
     const auto add_default = [&](std::string_view name, std::string_view value) {
@@ -176,7 +177,7 @@ const char* refusal_reason(const http::FetchFailure& failure) {
 }
 
 bool checks_other_port(const config::HealthSettings& settings, const EndpointAddress& endpoint) {
-    // After a reload, a cluster may still have the Unix socket of its former settings.
+    // After a reload, a cluster may still have a Unix socket endpoint from its previous settings.
     return settings.port != 0 && !endpoint.address.is_unix() && settings.port != endpoint.address.port();
 }
 
@@ -241,8 +242,8 @@ http::Fetch start_probe(uv::Loop& loop, const config::HealthSettings& settings,
             report(ProbeResult::kRefused, std::string(http::service_refusal_reason(response.head)), {});
             return;
         }
-        // Another service has refused a request while this probe was in flight. A bare connection cannot tell
-        // which service listens, so it must not make the endpoint healthy again.
+        // While this probe was in flight, a request found a different service at this address. A connect-only
+        // probe cannot tell which service is listening, so it must not make the endpoint healthy again.
         if (names_service && connect_only && health->misdirected()) {
             report(ProbeResult::kUnknown, {}, {});
             return;

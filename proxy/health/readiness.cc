@@ -38,7 +38,8 @@ void Readiness::observe(const Facts& facts, Instant now) {
 
     all_reasons_ = sidecar_reason_;
     const auto add = [&](const std::string& why) {
-        // A refusal hides the other reasons, because the service of a draining sidecar is expected to stop.
+        // A `refusal`, such as a drain, hides the other reasons, because the service of a draining sidecar is
+        // expected to stop.
         if (!why.empty() && facts.refusal.empty()) all_reasons_ += (all_reasons_.empty() ? "" : "; ") + why;
     };
     add(facts.alone);

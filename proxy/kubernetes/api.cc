@@ -16,14 +16,14 @@ namespace {
 
 constexpr const char* kAccountDirectory = "/var/run/secrets/kubernetes.io/serviceaccount";
 constexpr Duration kWatchConnectTimeout = std::chrono::seconds(5);
-// Each watch asks for a random timeout of one to two periods, so the sidecars do not all list at
-// the same time.
+// Each watch requests a random timeout of one to two periods, so that the sidecars do not all relist at the
+// same time.
 constexpr std::chrono::seconds kWatchPeriod{180};
 // The server sends a bookmark once a minute, so a longer silence means a dead connection or a stuck server.
 constexpr Duration kWatchSilenceMax = std::chrono::seconds(90);
 
-// A silent call gets another attempt after each eighth of its timeout. If one server of three is dead, then
-// one call in 729 loses all its attempts.
+// While a call has no response, another attempt starts after each eighth of its timeout. If one of three API
+// servers is dead, only one call in 729 sends all of its attempts to that server.
 constexpr int kSilencesPerTimeout = 8;
 constexpr std::size_t kCallAttemptsMax = 6;
 constexpr Duration kCallSilenceMin = std::chrono::milliseconds(200);
@@ -96,7 +96,7 @@ Result<void> Api::read_credentials() {
 }
 
 http::Fetch Api::send(http::FetchRequest request, http::FetchSink sink) {
-    // After a failure, the last good credentials may still work.
+    // If the credentials cannot be read, use the previous ones, which may still work.
     static_cast<void>(read_credentials());
     request.authority = authority_;
     request.fields =
@@ -133,7 +133,8 @@ void Api::Call::attempt() {
 }
 
 void Api::Call::on_attempt_done(http::FetchResult& result) {
-    // A conflict may come from another attempt of this call, whose success is still on its way.
+    // A 409 may have been caused by another attempt of this same call, whose successful response has not
+    // arrived yet.
     const bool inconclusive =
         result.failure || result.head.status == 409 || result.head.status == 429 || result.head.status >= 500;
     if (inconclusive && std::ranges::any_of(attempts_, &http::Fetch::in_flight)) return;
@@ -188,8 +189,8 @@ http::Fetch Api::watch(const Resource& resource, const std::string& selector, co
             on_end((*end)->failure);
             return;
         }
-        // A broken connection is no failure of the server, because a load balancer may have closed it. Status
-        // 410 only means that the version is too old.
+        // A broken connection does not count as a server failure, because a load balancer may have closed it.
+        // Status 410 only means that the resource version is too old.
         const bool normal = result.head.status == 200 || result.head.status == 410;
         on_end(normal ? "" : reply_of(resource, server, result).failure);
     };

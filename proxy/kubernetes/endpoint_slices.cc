@@ -14,7 +14,7 @@ namespace outrider::kubernetes {
 
 namespace {
 
-// No name in Kubernetes is longer than this.
+// The maximum length of a Kubernetes name.
 constexpr std::size_t kSliceTextBytesMax = 253;
 constexpr std::size_t kPortsShownMax = 8;
 
@@ -49,7 +49,7 @@ EndpointSlices::Slice EndpointSlices::parse(const nlohmann::json& object) {
     }
 
     for (const nlohmann::json& endpoint : json::items_of(json::at(object, "endpoints"))) {
-        // The API defines no meaning for further addresses.
+        // Only the first address is used, because the API does not define a meaning for the others.
         const auto& addresses = json::items_of(json::at(endpoint, "addresses"));
         std::string ip = addresses.empty() ? "" : slice_text(addresses.front());
         if (!config::is_ip_literal(ip)) continue;
@@ -107,7 +107,7 @@ void EndpointSlices::remember(const Port& port) {
     other_ports_.erase(port.name);
 }
 
-// Applies the four rules at the top of the header.
+// Applies the four rules at the top of endpoint_slices.h.
 EndpointSlices::Choice EndpointSlices::choose_port() {
     std::set<Port> ports;
     bool has_ports = false;
@@ -155,7 +155,8 @@ EndpointSlices::Choice EndpointSlices::choose_port() {
         return {{}, "no pod has a TCP port " + wanted + "; check the Service's ports and their targetPort"};
     const std::string problem = fmt::format(
         "no pod has a TCP port {}; in `discover`, use one of the Service's ports: {}", wanted, known);
-    // A Service that gets a second port must give its first port a name, so only the number may still match.
+    // When a Service gets a second port, Kubernetes requires a name for the first one, so the previous port
+    // may now match only by its number.
     if (numbered && (select(has_last_name) || select(has_last_number)))
         return {last_port_->name, problem + ". The former port stays in use until this sidecar restarts"};
     return {{}, problem};
@@ -163,7 +164,8 @@ EndpointSlices::Choice EndpointSlices::choose_port() {
 
 std::set<std::string> EndpointSlices::addresses(const Choice& port, bool Endpoint::* condition) const {
     std::set<std::string> out;
-    // The two slices of a dual-stack pod change one after the other. Only the preferred one decides.
+    // A dual-stack pod appears in two slices, which are updated at different times. Only the slice of the
+    // preferred address family counts.
     std::set<std::string_view> preferred_pods;
     for (const bool preferred : {true, false}) {
         for (const auto& [name, slice] : slices_) {

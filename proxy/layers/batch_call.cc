@@ -1,4 +1,4 @@
-// Sends the call of a batch, and gives each part its share of the response.
+// Sends a batched call, and gives each part (one client's request) its share of the response.
 #include <algorithm>
 
 #include "base/bytes.h"
@@ -12,7 +12,7 @@ namespace outrider::proxy {
 
 namespace {
 
-// No event tells a batch that a client has left while that client's request goes on.
+// A batch is not notified when a client disconnects but its request continues, so it has to poll.
 constexpr Duration kBatchClientsCheckInterval = std::chrono::seconds(1);
 
 constexpr std::string_view kRefusedWithOthers =
@@ -46,8 +46,8 @@ BatchLayer::Batch::Batch(const Ref<BatchLayer>& layer, const Ref<Group>& group, 
     slots_.reserve(parts.size());
     for (Part* const part : parts) {
         part->enter(*this, outcome);
-        // The body as received may be missing the timestamps that the item was given. An item that is sent
-        // again needs the same timestamps to overwrite itself, so a shared call discards the received form.
+        // The body as received may be missing the timestamps that were added to the item. A resent item needs
+        // the same timestamps to overwrite its first copy, so a shared call discards the body as received.
         if (parts.size() > 1 || !layer->settings_.keeps_format()) part->item.received.clear();
         slots_.push_back({part, part->request, std::move(part->item), part->target});
     }
@@ -79,8 +79,8 @@ void BatchLayer::Batch::begin() {
     call_->start();
 }
 
-// Turns the request headers of one part into those of the batch. An idempotency key is dropped, because it
-// covers only its own request. Accept-Encoding is dropped where this layer must be able to read the response.
+// Turns one part's request headers into those of the batch. The idempotency key is dropped, because it covers
+// only that part's request. Accept-Encoding is dropped if this layer must be able to read the response.
 void BatchLayer::Batch::write_head() {
     const config::BatchSettings& settings = layer_->settings_;
     const auto& idempotency = request_->route->settings->idempotency;
@@ -126,7 +126,7 @@ void BatchLayer::Batch::compose_body() {
     request_->attempt_end.reset();
     for (const Slot& slot : slots_) {
         request_->repeatable = *request_->repeatable && slot.request->repeatable.value_or(false);
-        // One part with a key makes the whole call obey the rules for keys.
+        // If any part has an idempotency key, the whole call follows the rules for requests with a key.
         if (const std::optional<Instant> end = slot.request->attempt_end)
             request_->attempt_end = std::min(request_->attempt_end.value_or(*end), *end);
     }
@@ -142,8 +142,9 @@ void BatchLayer::Batch::compose_body() {
 void BatchLayer::Batch::on_progress(Progress progress) {
     if (queued_size_ != 0) group_->set_stalled(progress == Progress::kWaiting);
 
-    // An exchange whose client has left cancels its request soon after kSent. That request's item would then
-    // be missing if the call is refused and sent again in halves. So the parts do not learn of kSent.
+    // Do not report kSent to the parts. An exchange whose client has disconnected cancels its request soon
+    // after kSent, and that request's item would then be missing if the call is rejected and resent in
+    // halves.
     if (progress == Progress::kSent && may_need_halves()) {
         progress = Progress::kSending;
         layer_->worker_.loop().schedule(clients_check_timer_, kBatchClientsCheckInterval);
@@ -156,7 +157,7 @@ void BatchLayer::Batch::on_progress(Progress progress) {
     }
 }
 
-// Each part is asked, so that all claim their keys at the same time.
+// Asks every part, even after one is not ready, so that they all claim their idempotency keys concurrently.
 bool BatchLayer::Batch::prepare_to_send(SendTime when) {
     bool all_ready = true;
     for (const Slot& slot : slots_) {
@@ -165,7 +166,7 @@ bool BatchLayer::Batch::prepare_to_send(SendTime when) {
     return all_ready;
 }
 
-// ---- parts that leave, and the call's end -----------------------------------------------------------------
+// ---- canceled parts, and the end of the call --------------------------------------------------------------
 
 void BatchLayer::Batch::abandon(const Part& part) {
     std::ranges::find(slots_, &part, &Slot::part)->part = nullptr;
@@ -185,15 +186,15 @@ void BatchLayer::Batch::abandon(const Part& part) {
     } else {
         std::erase_if(slots_, has_left);
         compose_body();
-        // The call may have waited only for the claim of the part that left.
+        // The call may have been waiting only for this part to claim its idempotency key.
         resume_sending();
     }
 
     expire_unless_awaited();
 }
 
-// No new retry is decided after this. A retry that is already scheduled still includes the part, or the
-// outcome of the part's key would stay unknown.
+// Prevents any further retries. A retry that is already scheduled still includes the part, because the
+// outcome of the part's idempotency key would otherwise stay unknown.
 void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
     request_->late = true;
     copy_log_fields(*part.request);
@@ -216,7 +217,7 @@ void BatchLayer::Batch::expire_unless_awaited() {
         layer_->worker_.loop().schedule(call_deadline_, Duration(0));
 }
 
-// A call without a total limit goes on after the route's timeout, but no longer holds up its queue.
+// A call without a total time limit continues after the route's timeout, but no longer blocks its queue.
 void BatchLayer::Batch::on_call_deadline() {
     if (!request_->context.time_left && std::ranges::any_of(slots_, &Slot::awaited)) {
         unblock_queue();
@@ -355,8 +356,8 @@ void BatchLayer::Batch::on_end(std::span<const http::Field> trailers) {
     split_response();
 }
 
-// Formats a head as http::serialize_head() does. The headers in `own`, and a `content_type` that is not
-// empty, replace those of the call's response. Only Set-Cookie headers are combined instead.
+// Formats response headers as http::serialize_head() does. The headers in `own`, and `content_type` unless it
+// is empty, replace those of the call's response. Set-Cookie is the exception: both sets of values are kept.
 std::string BatchLayer::Batch::head_text(int status, std::string_view content_type, const Fields& own) const {
     std::string out(http::reason_phrase(status));
     out += "\r\n";
@@ -385,7 +386,8 @@ void BatchLayer::Batch::fail_all(const Failed& failed) {
         if (slot.part != nullptr) slot.part->fail_later(failed);
 }
 
-// Handles a status other than 2xx. The body may quote any item, so only a part that was alone may see it.
+// Handles a status other than 2xx. The body may quote any client's item, so it is forwarded only if the call
+// had a single part.
 void BatchLayer::Batch::on_refused() {
     if (slots_.size() == 1) {
         if (!content_encoding_.empty()) fields_.emplace_back("Content-Encoding", content_encoding_);
@@ -424,7 +426,7 @@ void BatchLayer::Batch::on_refused() {
 // Returns the parts to the queue, which sends them in two smaller calls. Repeated halving isolates
 // a bad item.
 void BatchLayer::Batch::send_halves() {
-    // The call counts as not executed, except with InfluxDB, which stores the good lines of a refused call.
+    // The call counts as not executed, except with InfluxDB, which stores the valid lines of a rejected call.
     not_executed_ = !request_->other_attempt_sent && layer_->settings_.format != BatchFormat::kInflux;
     std::vector<filters::BatchQueue::Member> members;
     for (Slot& slot : slots_) {
@@ -433,8 +435,8 @@ void BatchLayer::Batch::send_halves() {
             members.push_back(slot.part->member());
             slot.part->wait_again();
         } else if (slot.part != nullptr) {
-            // A part whose client has timed out is not sent again. It does not get the status either, which
-            // another part may have caused.
+            // A part whose client has timed out is not resent. It gets a timeout rather than the call's
+            // status, which another part may have caused.
             slot.part->fail_later({Failure::kRouteTimeout});
         }
     }
@@ -462,7 +464,8 @@ void BatchLayer::Batch::record_proof(bool split) {
         layer_->proofs_.record(slot.target, response, layer_->worker_.loop().now());
 }
 
-// Tries to split a response that has passed through, to learn whether its target can take batches.
+// Tries to split the response to a single request, which was forwarded unchanged, to learn whether its target
+// supports batches.
 void BatchLayer::Batch::check_lone_response() {
     if (status_ / 100 != 2 || body_truncated_ || !inflate_response()) return;
     record_proof(layer_->splitter_.split(items(), response_body_).ok());
@@ -471,7 +474,8 @@ void BatchLayer::Batch::check_lone_response() {
 void BatchLayer::Batch::split_response() {
     const config::BatchSettings& settings = layer_->settings_;
 
-    // A server that says 204 has done the work and has no results. A failure would make clients send again.
+    // A 204 means that the server executed the items and has no results to split. Reporting a failure would
+    // make the clients send them again.
     const bool positional =
         settings.format == BatchFormat::kJsonArray || settings.format == BatchFormat::kNdjson;
     if (status_ == 204 && positional && !settings.envelope) {

@@ -14,10 +14,11 @@ using filters::BatchOutcome;
 
 namespace {
 
-// No event tells a queue that a further endpoint has become usable.
+// A queue is not notified when another endpoint becomes usable, so it has to poll.
 constexpr Duration kEndpointsCheckInterval = std::chrono::milliseconds(100);
 
-// A shorter wait raises no alert: it is normal before a server that flushes once a second.
+// Only a longer wait raises the backlog alert. Shorter waits are normal with a server that flushes once a
+// second.
 constexpr Duration kBacklogWait = std::chrono::seconds(2);
 
 std::string describe_limit(filters::BatchQueue::Limit limit, const config::BatchSettings& settings) {
@@ -29,8 +30,8 @@ std::string describe_limit(filters::BatchQueue::Limit limit, const config::Batch
                        settings.max_in_flight ? std::to_string(*settings.max_in_flight) : "1 to 4");
 }
 
-// Returns a timestamp in nanoseconds, whose microsecond no other request of this process gets. The last three
-// digits are random, to keep sidecars apart.
+// Returns a timestamp in nanoseconds. Each request in this process gets a different microsecond, and the last
+// three digits are random, to avoid collisions between sidecars.
 std::int64_t distinct_unix_nanos(WorkerContext& worker) {
     // If the last timestamp is further ahead than this, the clock was set back.
     constexpr std::int64_t kAheadMicrosMax = 60'000'000;
@@ -116,7 +117,8 @@ void BatchLayer::Group::set_stalled(bool is_stalled) {
         part->sink().on_progress(is_stalled ? Progress::kWaiting : Progress::kSending);
 }
 
-// Each call of a weighted route draws its cluster, so the largest cluster counts.
+// On a weighted route, each call picks its cluster at random, so the cluster with the most endpoints is used
+// here.
 filters::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
     const Request& request = *waiting.begin()->second->request;
     if (request.hooks && request.hooks->required_endpoint()) return {};
@@ -125,12 +127,13 @@ filters::BatchQueue::Endpoints BatchLayer::Group::endpoints() const {
         return !one->address.health || one->address.health->usable();
     };
 
-    // Unhealthy endpoints get calls in panic, and when only busy ones are left.
+    // Unhealthy endpoints get calls below the panic threshold, and when only busy endpoints are left.
     bool uses_unhealthy = false;
     for (std::size_t i = 0; i < request.route->clusters.size(); ++i) {
         if (!request.route->pick && i != request.context.choice) continue;
         const std::size_t index = request.route->clusters[i];
-        // The requests of a group have the same hash key, unless that key is their address.
+        // All requests in a group have the same hash key and therefore use one endpoint, unless the hash key
+        // is the client's address.
         const auto& hashed = request.configuration->shared->clusters[index].settings->hash_key;
         const bool sticks = hashed && hashed->kind != config::Selector::Kind::kSource;
         WorkerCluster& cluster = *request.configuration->clusters[index];
@@ -199,7 +202,7 @@ void BatchLayer::send_from(const Ref<Group>& group) {
     }
 }
 
-// A stalled group waits for its cluster, which has its own alerts.
+// A stalled group is not reported, because it is waiting for its cluster, which has its own alerts.
 void BatchLayer::report_backlog(const Group& group) const {
     if (group.stalled || group.queue.longest_wait(worker_.loop().now()) < kBacklogWait) return;
     metrics_.backlog->record(group.waiting.begin()->second->request->route->settings->name,
@@ -220,7 +223,7 @@ filters::BatchQueue::Member BatchLayer::Part::member() const {
 }
 
 void BatchLayer::Part::on_body_refused(bool too_large) {
-    // A JSON-RPC server takes single requests too.
+    // A JSON-RPC server also accepts single requests, so one that is too large can be sent alone.
     const bool is_large_rpc = too_large && layer_->settings_.format == BatchFormat::kJsonRpc;
     if (layer_->settings_.keeps_format() || is_large_rpc || !content_encoding().empty()) {
         send_alone(too_large ? BatchOutcome::kTooLarge : BatchOutcome::kFull);
@@ -260,8 +263,8 @@ void BatchLayer::Part::on_whole_body() {
         return;
     }
 
-    // A server that does not number its results may respond to a single text without an array. So such
-    // requests count as a separate target, which needs its own proof.
+    // A server that does not number its results may omit the array when it responds to a single string. Such
+    // requests therefore count as a separate target, whose responses must separately prove to be splittable.
     target = filters::key_hash(
         fmt::format("{} {} {} {}", decision.single_text && settings.renumber.empty(), context.choice,
                     context.authority, filters::without_parameters(context.target, settings.ignore_query)));
@@ -273,7 +276,8 @@ void BatchLayer::Part::on_whole_body() {
 
     if (plain || (settings.keeps_format() && item.text != body)) item.received = body;
 
-    // A request that went on alone would hold its memory too, and add a connection to a stalled server.
+    // Fail the request instead of sending it alone, which would use the same memory and also open another
+    // connection to a stalled server.
     if (!charge_item()) {
         fail({Failure::kBatchFull});
         return;
@@ -287,8 +291,9 @@ void BatchLayer::Part::on_whole_body() {
     queue(decision.rest);
 }
 
-// A part waits for the service, and so is never evicted. A stalled route must therefore leave memory for
-// other routes. But each route has a share, so that slow clients elsewhere cannot keep its writers out.
+// A part is never evicted, because it is waiting for the service. A stalled route must therefore stop queuing
+// early, to leave memory for other routes. Within its own share, a route may use the full budget, so that
+// slow clients on other routes cannot lock out its writes.
 bool BatchLayer::Part::charge_item() {
     Budget& budget = loop().budget();
     const std::size_t item_bytes = item.text.capacity() + item.received.capacity();
@@ -318,7 +323,8 @@ void BatchLayer::Part::send_alone(BatchOutcome why) {
 }
 
 void BatchLayer::Part::queue(std::string_view rest) {
-    // The length prefix makes the key unambiguous: a header value cannot pass for a part of `rest`.
+    // The length prefix makes the key unambiguous, so that a header value cannot be mistaken for part of
+    // `rest`.
     group_ = layer_->group_for(
         std::to_string(rest.size()).append(":").append(rest).append(request->context.batch_group));
     if (!group_) {
@@ -334,8 +340,8 @@ void BatchLayer::Part::queue(std::string_view rest) {
     layer_->mark_changed(group_);
     begin_waiting();
 
-    // The item replaces the body. A guarded request keeps its body, because it may have to go
-    // to another leader. So does a request with a key, which starts again if a duplicate displaces it.
+    // The item now holds the data, so the body can be freed, with two exceptions. A guarded request may have
+    // to go to another leader, and a request with an idempotency key starts over if a duplicate displaces it.
     if (request->branch != Request::Branch::kLeader && !request->owns_key())
         request->body.release_retry_buffer();
 }
@@ -410,8 +416,9 @@ void BatchLayer::Part::expire() {
     }
 }
 
-// Behind a backlog, most parts get their call just before their timeout. So the longer wait decides.
-// A client's own deadline may be tiny, and so says nothing about the queue.
+// Attributes a timeout to the queue if the part spent more time there than in its call. With a backlog, most
+// parts are sent just before they time out, so it would be wrong to blame the call. A deadline set by the
+// client is excluded, because it may be arbitrarily short.
 Failed BatchLayer::Part::with_cause(Failed failed) const {
     const bool queue_may_be_cause = group_ && !group_->stalled && !request->client_set_deadline();
     const Instant sent = left_queue_.value_or(loop().now());

@@ -29,8 +29,8 @@ class BufferedRequest final : public Relay, private WholeBody::Owner {
 }  // namespace
 
 ResponseHandle BufferLayer::handle(const Ref<Request>& request, ResponseSink& sink) {
-    // The sidecar that forwarded this request has already buffered the body. A read would send the go-ahead,
-    // and that sidecar would discard its retry buffer too early.
+    // The sidecar that forwarded this request has already buffered the body. Reading the body here would send
+    // that sidecar the go-ahead signal, which would make it discard its retry buffer too early.
     if (request->context.from_member) return next_->handle(request, sink);
     if (request->body.complete() || request->context.grpc || request->head().upgrade)
         return next_->handle(request, sink);

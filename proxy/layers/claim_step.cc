@@ -13,7 +13,7 @@ using filters::KeyOutcome;
 
 constexpr Duration kConflictRetryAfter = std::chrono::seconds(1);
 
-// A full store regains capacity when its oldest key expires, which may take a day. An operator can free space
+// Caps Retry-After for a full store. Its oldest key may take a day to expire, but an operator can free space
 // sooner.
 constexpr Duration kFullRetryAfterMax = std::chrono::minutes(1);
 
@@ -55,7 +55,8 @@ struct ClaimStepChooser {
     }
 
     ClaimStep operator()(const idempotency::OutcomeUnknown& unknown) const {
-        // These keys expire when the service can no longer be processing the request.
+        // With these policies, the key expires once the service can no longer be processing the request, so
+        // the client can retry then.
         if (policy == KeyPolicy::kWebhook || policy == KeyPolicy::kContent) {
             const Failure failure =
                 policy == KeyPolicy::kWebhook ? Failure::kKeyDeliveryOpen : Failure::kKeyInFlight;
@@ -85,8 +86,8 @@ struct ClaimStepChooser {
     }
 
     ClaimStep without_response(const idempotency::Conflict& done) const {
-        // A sender retries its delivery until it gets a 2xx. A key that an operator has resolved may have no
-        // status.
+        // A webhook sender retries until it gets a 2xx, so respond with one. A key that an operator has
+        // resolved may have no status.
         if (policy == KeyPolicy::kWebhook) {
             const std::uint16_t status = done.status / 100 == 2 ? done.status : 200;
             return idempotency::Replay{status, status_only_response(status)};

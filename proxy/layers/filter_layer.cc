@@ -60,7 +60,7 @@ bool passes_key_on(const filters::Context& context) {
 
 }  // namespace
 
-// Delivers a filter's refusal or response, or waits out a filter's delay.
+// Delivers a filter's rejection or response, or waits for a filter's delay to end.
 class FilterLayer::StoppedRequest final : public Relay {
   public:
     StoppedRequest(FilterLayer& layer, const Ref<Request>& request, ResponseSink& sink, Stop stop)
@@ -101,7 +101,8 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
           body_(*this, request, sink, size_max().value, WholeBody::WhenFull::kWait) {}
 
     void start() override {
-        // The exchange arms its own timer only after the filters.
+        // The exchange starts its own timer only after the filters have run, so reading the body needs a
+        // separate deadline.
         const Duration spent = layer_.worker_.loop().now() - request_->began;
         loop().schedule(body_deadline_,
                         std::max(request_->context.route->timeout_or_default() - spent, Duration(0)));
@@ -146,7 +147,7 @@ class FilterLayer::BufferingRequest final : public Relay, private WholeBody::Own
         }
 
         if (!too_large) {
-            // No store was asked, but the metric counts a full memory budget like a full store.
+            // The store was not involved, but the metric counts an exhausted memory budget like a full store.
             request_->context.key_outcome = filters::KeyOutcome::kStoreError;
             sink().on_failed({Failure::kBodyBudgetFull});
             return;
@@ -175,7 +176,7 @@ ResponseHandle FilterLayer::handle(const Ref<Request>& request, ResponseSink& si
         return ResponseHandle(new StoppedRequest(*this, request, sink, std::move(*stop)));
     }
 
-    // The call of a batch carries no key, so the upstream could not recognise its retry.
+    // A batched call has no idempotency key, so the upstream could not recognize its retry as a duplicate.
     const filters::Context& context = request->context;
     if (context.route->upstream_deduplicates && context.batch_group.empty() && passes_key_on(context)) {
         request->repeatable = true;

@@ -20,8 +20,8 @@ namespace outrider::proxy {
 
 namespace {
 
-// A safe request goes to at most this many further leaders, because the request itself may be
-// what crashes them.
+// A safe request is retried on at most this many other leaders, because the request itself may be what
+// crashes them.
 constexpr unsigned kLeaderRetriesMax = 2;
 
 // A waiting request checks this often whether its partition has a usable leader.
@@ -44,7 +44,7 @@ bool may_wait_for_go_ahead(const http::RequestHead& head) {
 
 }  // namespace
 
-// Pins a call to the leader. The failure kNotLeading asks the layer for another call.
+// Pins a call to the leader. Failing with kNotLeading makes the layer start a new call.
 class ForwardLayer::Hooks final : public CallHooks {
   public:
     Hooks(const Request& request, WorkerCluster& cluster)
@@ -59,16 +59,16 @@ class ForwardLayer::Hooks final : public CallHooks {
         return !leader() && !cluster_.no_endpoint();
     }
 
-    // After a refusal, single requests probe whether the leader accepts requests again. Returns true if this
-    // request becomes such a probe.
+    // After the leader has rejected a request, one request at a time probes whether it accepts requests
+    // again. Returns true if this request becomes the probe.
     bool take_probe() {
         is_probe_ = state_.refusals.recent(now()) && state_.refusals.take_probe(now());
         return is_probe_ && !waits_in_layer();
     }
     bool knows_leader() const { return !state_.leader().empty(); }
 
-    // Starts to count the time against `hold`. Call this whenever the request waits. A planned handover
-    // resets the count.
+    // Starts counting the waiting time against `hold`. Call this whenever the request waits. A planned
+    // handover resets the count.
     void count_wait() {
         if (state_.hands_over() || state_.refusals.planned(now())) {
             clock_.restart(now());
@@ -102,7 +102,7 @@ class ForwardLayer::Hooks final : public CallHooks {
         if (asks_go_ahead_) out.field(http::kGoAheadField, "?1");
     }
 
-    // The other sidecar responds with 421 if it does not lead, or if it has another secret.
+    // The other sidecar responds with 421 if it is not the leader, or if it has a different secret.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint& from) override {
         if (head.status != 421 && leads(from)) state_.on_leader_responded();
         const std::string_view why = head.status == 421 ? head.value_of(http::kMemberField) : "";
@@ -237,7 +237,8 @@ void ForwardLayer::ForwardedRequest::call_or_wait() {
     loop().schedule(leader_check_timer_, std::min(left, kLeaderCheckInterval));
 }
 
-// A body that awaits the go-ahead is neither complete nor blocked, so no timeout of its connection runs.
+// While the body waits for the leader's go-ahead signal, it is neither complete nor blocked, so the
+// connection's own timeouts do not run. Without this deadline, the request could wait indefinitely.
 void ForwardLayer::ForwardedRequest::arm_go_ahead_deadline() {
     if (request_->body.complete()) return;
     const Duration limit = request_->read_timeout(request_->cluster());
@@ -263,14 +264,15 @@ void ForwardLayer::ForwardedRequest::on_informational(http::ResponseHead& head) 
     request_->body.on_go_ahead();
 }
 
-// Returns true if the request gets another call after `failure`, and counts a retry that follows
-// a lost leader.
+// Returns true if the request should be sent again after `failure`. Only retries after a lost leader count
+// against kLeaderRetriesMax.
 bool ForwardLayer::ForwardedRequest::decide_retry(Failure failure) {
     if (response_began_ || !request_->body.replayable()) return false;
     if (failure == Failure::kNotLeading) return true;
     hooks_->count_wait();
     if (found_no_connection(failure)) return hooks_->hold_left() > Duration(0);
-    // Without a successor, kLeaderLost comes only after `hold`, so the request must not wait again.
+    // If there is no new leader, kLeaderLost is reported only after `hold` has expired, so the request must
+    // not wait again.
     const bool lost = failure == Failure::kMisdirected || failure == Failure::kUpstreamReset ||
                       (failure == Failure::kLeaderLost && hooks_->knows_leader());
     if (!lost || !may_repeat_at_next_leader(*request_)) return false;
@@ -297,7 +299,8 @@ void ForwardLayer::ForwardedRequest::on_failed(const Failed& failed) {
     loop().schedule(leader_check_timer_, Duration(0));
 }
 
-// The client learns whether its request may have reached a leader, not what happened between the sidecars.
+// Translates the failure for the client, which needs to know whether its request may have reached a leader,
+// but not what happened between the sidecars.
 void ForwardLayer::ForwardedRequest::fail(Failure failure, std::string_view detail) {
     stop_waiting();
     const bool sent = request_->sent;

@@ -1,5 +1,5 @@
-// Claims a request's idempotency key, and then forwards the request, replays a response or refuses.
-// idempotency_owner.cc follows a forwarded request to its end.
+// Claims a request's idempotency key, and then forwards the request, replays a response or rejects the
+// request. idempotency_owner.cc handles a request after it has been forwarded.
 #include "proxy/layers/idempotency_layer.h"
 
 #include <algorithm>
@@ -24,10 +24,11 @@ using filters::KeyOutcome;
 
 namespace {
 
-// A key needs the whole request, which the client of a duplex stream ends only after it has got responses.
+// Claiming an idempotency key requires the whole request, but the client of a bidirectional stream waits for
+// responses before it ends its request. A gRPC request that is silent for this long is therefore rejected.
 constexpr Duration kGrpcSilenceMax = std::chrono::seconds(10);
 
-// gRPC-Web counts too.
+// Returns true for gRPC and for gRPC-Web.
 bool speaks_grpc(const Request& request) {
     return request.context.grpc || grpc::is_web_type(request.head().value_of(http::FieldId::kContentType));
 }
@@ -45,7 +46,7 @@ idempotency::KeyLabel key_label_of(const Request& request) {
                  .service = service.empty() ? context.idempotency_settings()->key_namespace : service})};
 }
 
-// A header that a filter has removed counts too: the fingerprint covers what the client sent.
+// Also finds a header that a filter has removed, because the fingerprint covers what the client sent.
 std::optional<std::string_view> sent_content_type(const http::RequestHead& head) {
     for (const http::FieldRef& field : head.all()) {
         if (field.id == http::FieldId::kContentType) return head.value(field);
@@ -53,8 +54,8 @@ std::optional<std::string_view> sent_content_type(const http::RequestHead& head)
     return std::nullopt;
 }
 
-// A store may deliver thousands of replays in one event, during which nothing is evicted. Large replays give
-// way first, so that they cannot make the budget refuse new requests.
+// A store may deliver thousands of replays in one event, and eviction runs only between events. Large replays
+// are rejected first, so that they cannot exhaust the memory budget and cause new requests to be rejected.
 bool has_room_for_replay(const Budget& budget, std::size_t bytes) {
     if (bytes <= http::kStreamBytes) return true;
     return !budget.above(bytes > BodyQueue::kSmallMax ? Budget::Level::kEviction
@@ -66,8 +67,8 @@ std::size_t whole_body_max(const filters::Context& context) {
                                        context.idempotency_settings()->max_request.value);
 }
 
-// Returns the digest that reveals a key's reuse for another request. `body` is the whole body, or the start
-// of an upload. A `spelling` that is not empty replaces the path.
+// Returns the digest that detects when an idempotency key is reused for a different request. `body` is the
+// whole body, or the start of an upload. `spelling` replaces the path unless it is empty.
 idempotency::Digest fingerprint_of(const filters::Context& context, std::string_view spelling,
                                    std::string_view range_key, std::string_view body) {
     if (context.idempotency_settings()->webhook() || context.key->from_content)
@@ -77,7 +78,7 @@ idempotency::Digest fingerprint_of(const filters::Context& context, std::string_
     std::string_view target = head.path_and_query();
     if (!spelling.empty()) target = context.arena->join({spelling, target.substr(head.path().size())});
 
-    // A line break is a safe separator, because no target contains one.
+    // A line break is a safe separator, because a request target cannot contain one.
     if (!range_key.empty()) target = context.arena->join({target, "\n", range_key});
     if (body.size() <= whole_body_max(context))
         return idempotency::request_fingerprint(head.method_text(), target, content_type, body);
@@ -219,9 +220,9 @@ void IdempotentRequest::ask_store() {
     store().arrive(*this, keyed_, terms, now());
 }
 
-// Executes a duplicate because the stored response may belong to another guest. The request claims the key
-// again, so that its own duplicates are recognized. It tries that only once, or many guests would be served
-// one after the other.
+// Executes a duplicate, because the stored response may belong to another anonymous user. The request claims
+// the key again, so that its own duplicates are recognized. It does so only once; otherwise, many anonymous
+// users would be served one at a time.
 void IdempotentRequest::execute_copy() {
     if (request_->context.key->cookie_changed) {
         forward_unprotected();
@@ -257,7 +258,7 @@ void IdempotentRequest::take_result(const idempotency::ClaimResult& result) {
     if (debug_log_enabled())
         log_debug("request {}: idempotency key: {}", request_->context.request_id, claim_text(result));
     if (!has_sink()) {
-        // The client has left during the claim. If the store has granted the key, the key must be released.
+        // The client disconnected during the claim. If the store granted the key, it must be released.
         if (claim_.is_owner()) {
             decide(OwnerEvent::kNotSent);
         } else {
@@ -266,8 +267,8 @@ void IdempotentRequest::take_result(const idempotency::ClaimResult& result) {
         return;
     }
 
-    // Before a reload, a wider route may have fingerprinted the path as the client spelled it. So the claim
-    // is repeated with that spelling.
+    // Before a reload, a broader route may have computed the fingerprint from the path as the client wrote
+    // it. Repeat the claim with that path, so that a valid retry is not rejected as a mismatch.
     if (std::holds_alternative<idempotency::Mismatch>(result) && !spelling_.empty()) {
         spelling_ = {};
         claim();
@@ -297,8 +298,8 @@ void IdempotentRequest::forward(const idempotency::Forward& allowed) {
     start_inner(*layer_.next_);
 }
 
-// A route that forwards after a store's error keeps its claims, because all waiting duplicates of a released
-// key would be executed if the store failed.
+// A route that fails open keeps its claims while it waits. If it released a key and the store then failed,
+// all waiting duplicates of that key would be executed.
 bool IdempotentRequest::prepare_to_send(SendTime when) {
     const bool keeps_claim = rules_of(policy_).on_wait == PolicyRules::kKeepClaim ||
                              settings().on_store_error == config::OnStoreError::kForward || request_->late;
@@ -307,8 +308,8 @@ bool IdempotentRequest::prepare_to_send(SendTime when) {
     return claim_.may_send();
 }
 
-// A client that keeps timing out would otherwise fill the queue with duplicates of one request. The oldest
-// one is kept, because it is closest to the front.
+// Drops waiting duplicates whose clients have disconnected. Otherwise, a client that keeps timing out would
+// fill the queue with duplicates of one request. The oldest is kept, because it is closest to the front.
 void IdempotentRequest::drop_abandoned_copies() {
     const auto oldest = layer_.owners_.lower_bound(keyed_.key);
     if (oldest == owners_entry_) return;
@@ -381,7 +382,8 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
     const bool supplied = head.starts_with(kSuppliedHead);
     if (supplied) head = request_->arena.join({http::reason_phrase(replay.status), head});
 
-    // A supplied response has no grpc-status.
+    // A supplied response (from outrider.mark() or an operator) has no grpc-status, so it cannot be replayed
+    // to a gRPC client.
     http::StoredHead stored;
     if (!stored.parse(head, replay.status) || (supplied && speaks_grpc(*request_))) {
         act_on(idempotency::Conflict{idempotency::ConflictReason::kDoneNotReplayable, replay.status});
@@ -395,11 +397,12 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
             execute_copy();
             return;
         }
-        // This guest now has the new cookie, so a later request with the old cookie is not a duplicate.
+        // This anonymous user now has the new cookie, so a later request with the old cookie is not a
+        // duplicate.
         if (!buffer_.client_left()) overtake_own_person();
     }
 
-    // An owner that gets the response of its mark still counts as executed.
+    // A request that owns the key still counts as executed if it gets the response stored with its own mark.
     if (!response_of_mark)
         request_->context.key_outcome = waited_for_duplicate_ ? KeyOutcome::kWaited : KeyOutcome::kReplayed;
     request_->context.flags.set(filters::Flag::kReplayed);
@@ -418,8 +421,8 @@ void IdempotentRequest::replay_response(const idempotency::Replay& replay) {
 
 void IdempotentRequest::forward_without_store() {
     if (policy_ == KeyPolicy::kContent) {
-        // The store has missed this write, and might still replay the person's
-        // earlier response (overtake_layer.h).
+        // The store has missed this write, so it might still replay the user's earlier response (see
+        // overtake_layer.h).
         request_->route->idempotency->store->missed_writes.add(request_->context.key->person, now());
         overtake_own_person();
     }

@@ -1,5 +1,5 @@
-// Follows a request that owns its idempotency key: reports the outcome to the store, and goes on if the
-// client leaves. idempotency_layer.h has the rules.
+// Handles a request that owns its idempotency key: reports the outcome to the store, and continues if the
+// client disconnects. idempotency_layer.h describes the rules.
 #include <algorithm>
 
 #include <fmt/format.h>
@@ -14,12 +14,12 @@ namespace outrider::proxy {
 
 namespace {
 
-// A stream that has no client and cannot be stored gets this long to end by itself. A large unary gRPC
-// response looks like a stream, and its result comes only with its end.
+// If a stream cannot be stored and its client has disconnected, it gets this long to finish before it is
+// closed. A large unary gRPC response looks like a stream, and its status arrives only at the end.
 constexpr Duration kUnusedStreamGrace = std::chrono::seconds(1);
 
-// Returns true if the next sidecar says that an attempt with this key may still be running. That sidecar
-// guards the key, and only a retry can fetch its response.
+// Returns true if the upstream sidecar reports that an attempt with this idempotency key may still be
+// running. That sidecar prevents a second execution, and only a retry can fetch its response.
 bool in_flight_upstream(const Request& request, const http::ResponseHead& head) {
     if (!request.deduplicated) return false;
     return (head.status == 409 && proxy_asks_for_retry(head)) ||
@@ -76,7 +76,8 @@ void IdempotentRequest::on_head(http::ResponseHead& head) {
     // recorded the response, as the last byte of a body would be.
     if (response_.grpc_status || !buffer_.expects_body()) return;
 
-    // The response of a mark can replace only an error that has not begun to stream.
+    // The response stored with a mark can replace a server error, but only if the error has not begun
+    // streaming to the client.
     const bool mark_may_overrule = head.status >= 500 && !response_.is_stream &&
                                    rules_of(policy_).on_server_error == PolicyRules::kAskMark;
     if (buffer_.too_large()) {
@@ -92,8 +93,9 @@ void IdempotentRequest::on_body(std::span<const std::string_view> slices, SliceL
     if (!has_sink()) limit_unused_stream();
 }
 
-// The service has accepted an upload before its end. The client may wait for this response before it
-// continues. The record waits for on_end(), because the upload may still be interrupted.
+// The service has responded before the upload ended. Forward the response now, because the client may wait
+// for it before sending the rest. It is recorded only in on_end(), because the upload may still be
+// interrupted.
 bool IdempotentRequest::on_early_end(std::span<const http::Field> trailers) {
     if (request_->body.complete()) return false;
     buffer_.begin_streaming();
@@ -114,14 +116,15 @@ void IdempotentRequest::on_end(std::span<const http::Field> trailers) {
     finish_if_ready();
 }
 
-// The store learns of the failure first. The client gets its error after the report. Only a client that
-// already has a part of the response is aborted at once.
+// Reports the failure to the store before sending the error to the client. The exception is a client that has
+// already received part of the response, which is aborted immediately.
 void IdempotentRequest::on_failed(const Failed& failed) {
     failed_ = failed;
     ended_ = true;
     buffer_.cancel_timer();
 
-    // An unsent upload may yet go to another leader, so the bytes that arrive during the report must be kept.
+    // An unsent upload may still go to another leader, so the body bytes that arrive while the failure is
+    // being reported must be kept.
     if (!request_->body.complete()) release_inner();
     if (claim_.is_owner()) decide(failed.may_have_executed ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
     if (buffer_.streaming()) {
@@ -203,7 +206,8 @@ void IdempotentRequest::on_settled(idempotency::Settled settled, bool durable) {
     finish_if_ready();
 }
 
-// Sends what was withheld from the client, once the response has ended and the store has the report.
+// Sends the withheld part of the response to the client, once the response has ended and the store has
+// recorded the outcome.
 void IdempotentRequest::finish_if_ready() {
     if (!ended_ || claim_.phase != ClaimPhase::kDone || !has_sink()) return;
     const bool mark_overrules = response_of_mark && (failed_ || response_of_mark->status != response_.status);
@@ -216,11 +220,11 @@ void IdempotentRequest::finish_if_ready() {
     }
 }
 
-// ---- timeouts, and clients that leave ---------------------------------------------------------------------
+// ---- timeouts and client disconnects ----------------------------------------------------------------------
 
-// Returns true if the request ignores its timeout. As without a key, the default timeout cuts neither a
-// stream nor an upload. An upload may then send bytes after attempt_end, which is safe only if no retry can
-// take over its key.
+// Returns true if the timeout does not apply to this request. As for a request without an idempotency key,
+// the default timeout does not interrupt a stream or an upload. An upload may then send bytes after
+// attempt_end, which is safe only if a retry cannot take over its key.
 bool IdempotentRequest::outlasts_timeout() const {
     if (request_->route->settings->timeout.has_value() ||
         request_->context.time_left != request_->route->settings->timeout_or_default())
@@ -240,7 +244,8 @@ void IdempotentRequest::expire() {
 }
 
 void IdempotentRequest::on_overdue(const Failed& failed) {
-    // The response headers have determined what is reported, so the rest of the response is not needed.
+    // The outcome was already reported based on the response headers, so the rest of the response is not
+    // needed.
     if (!claim_.is_owner()) {
         inner_.reset();
         on_failed(failed);
@@ -272,12 +277,13 @@ void IdempotentRequest::cancel() {
         return;
     }
 
-    // The upload was interrupted. A service may act on the part that it got.
+    // The upload was interrupted, but the service may still act on the part that it received.
     Relay::cancel();
     decide(request_->sent ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
 }
 
-// Lets the owner go on until the request's timeout, or until attempt_end if the request is late.
+// Lets the key's owner continue until the request's timeout, or until attempt_end if that timeout has already
+// passed.
 void IdempotentRequest::continue_without_client() {
     cancel_response_timers();
     limit_unused_stream();
@@ -289,13 +295,14 @@ void IdempotentRequest::continue_without_client() {
 
     loop().schedule(attempt_deadline_, std::max(*request_->attempt_end - now(), Duration(0)));
 
-    // The client's connection and the operator's metrics must not wait for a hung service.
+    // Free the client's stream slot and count the request now, so that neither has to wait for a hung
+    // service.
     request_->stream_slot.reset();
     if (request_->client) request_->count();
 }
 
-// A response without a client is of no use once it exceeds max_response. A full budget alone is no reason to
-// interrupt the service.
+// Schedules closing a response that has no client and exceeds max_response, because it can be neither
+// delivered nor stored. An exhausted memory budget alone does not justify interrupting the service.
 void IdempotentRequest::limit_unused_stream() {
     if (!claim_.is_owner() || !buffer_.exceeds_max() || unused_stream_timer_.scheduled()) return;
     if (fate_of(OwnerEvent::kUnwanted, response_, policy_))
@@ -328,7 +335,8 @@ void IdempotentRequest::on_attempt_deadline() {
     decide(OwnerEvent::kBrokenOff);
 }
 
-// The timeout fails an unsent request, which frees its key. A sent request would go on as a late one.
+// Expiring the request fails it if it is still unsent, which releases its key. A request that was already
+// sent would keep waiting for a late response, so it is ended explicitly.
 void IdempotentRequest::give_up() {
     if (claim_.is_owner() && !request_->late) inner_->expire();
     if (!claim_.is_owner()) return;
@@ -337,7 +345,8 @@ void IdempotentRequest::give_up() {
 }
 
 void give_up_detached_requests(WorkerContext& worker) {
-    // A request that gives up may leave the list, but is freed only after the event.
+    // Iterate over a copy, because give_up() may remove a request from the list. The pointers stay valid,
+    // because requests are freed only after the current event.
     std::vector<IdempotentRequest*> requests;
     for (const uv::DeferredDeletable::Link& link : worker.detached_requests())
         requests.push_back(static_cast<IdempotentRequest*>(&link.object));
@@ -345,7 +354,7 @@ void give_up_detached_requests(WorkerContext& worker) {
         request->give_up();
 }
 
-// The store has made its last callback, and nobody needs the rest of the response.
+// Called after the store's last callback, when the rest of the response is no longer needed.
 void IdempotentRequest::end_without_client() {
     Relay::cancel();
     // If the sink still holds the handle, the release of that handle frees this object instead.

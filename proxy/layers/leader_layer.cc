@@ -44,7 +44,8 @@ bool has_key(const Request& request) {
     return (keys && keys->content() && request.head().method_text() == "POST") || may_bring_key(request);
 }
 
-// True if an abort would leave the request's key to a person, or would let a retry take effect again.
+// Returns true if aborting the request would leave its idempotency key for an operator to resolve, or would
+// let a retry execute it twice.
 bool has_key_at_stake(const Request& request) {
     if (!may_bring_key(request)) return false;
     const config::RouteSettings& route = *request.route->settings;
@@ -81,7 +82,7 @@ class LocalHooks final : public CallHooks {
     }
     Instant send_deadline() const override { return guard_.until(); }
     std::optional<Failure> check_change(const LeaderChange& change, CallState call) const override {
-        // A guard that is not closed belongs to a newer term.
+        // If the guard is still open, it belongs to a newer term, which this change does not affect.
         if (change.partition != state_.group() || !guard_.closed()) return {};
         const bool ends = change.scope == AbortScope::kAdmitted || !call.sent || call.stream;
         return fail_if(ends || guard_.expired(), call.sent);
@@ -103,8 +104,8 @@ class LocalHooks final : public CallHooks {
         out.text("\r\n");
     }
 
-    // The service may report its applied position and the last fencing token that it has seen. A token above
-    // the current one makes the sidecar acquire the leadership again.
+    // The service may report its applied position and the last fencing token that it has seen. If that token
+    // is higher than the current one, the sidecar acquires leadership again.
     std::optional<Failure> on_head(http::ResponseHead& head, const Endpoint&) override {
         if (is_guarded_write()) guard_.on_write_response();
         if (const std::string_view applied = head.value_of(http::kAppliedField); !applied.empty()) {
@@ -142,18 +143,18 @@ class LocalHooks final : public CallHooks {
     std::optional<std::uint32_t> partition_;
 };
 
-// With reads = "followers", the local service may serve a read. Returns the position that its response must
-// prove, or no value if only the leader may serve the request.
+// With reads = "followers", the local service may serve a read. Returns the minimum position that its
+// response must report, or nullopt if only the leader may serve the request.
 std::optional<leadership::Position> follower_read_position(const Request& request, const Reads& reads) {
     const http::RequestHead& head = request.head();
     const config::RouteSettings& route = *request.route->settings;
     const bool read = head.method == http::Method::kGet || head.method == http::Method::kHead;
     if (!reads.by_followers() || !read || head.upgrade || head.framing != http::Framing::kNone) return {};
 
-    // A batch's response has no position for each of its requests.
+    // The response to a batched call does not report a position for each request.
     if (route.batch) return {};
 
-    // A store of idempotency keys would record a stale response before this layer could reject it.
+    // The key store would record a stale response before this layer could reject it.
     if (const auto& keys = request.context.idempotency_settings()) {
         const auto is_read = [](const std::string& method) { return method == "GET" || method == "HEAD"; };
         if (std::any_of(keys->methods.begin(), keys->methods.end(), is_read)) return {};
@@ -164,8 +165,8 @@ std::optional<leadership::Position> follower_read_position(const Request& reques
     return reads.min_position(field != nullptr ? &session : nullptr);
 }
 
-// Returns how many body bytes the leader may read before it refuses the request. The retry buffer must
-// hold that many.
+// Returns how many body bytes the leader may read before it rejects the request. The retry buffer must hold
+// that many, so that the request can be sent to the next leader.
 std::size_t collected_body_max(const Request& request) {
     const config::RouteSettings& route = *request.route->settings;
     std::size_t bytes = RequestBody::kBeforeGoAhead;
@@ -226,7 +227,7 @@ class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
     }
     LeaderState& state() const { return *request_->route->leader_states[request_->partition]; }
 
-    // Only a request with a key is worth another try after its client has gone.
+    // After the client has disconnected, only a request with an idempotency key is worth retrying.
     bool is_worth_retrying() const { return !request_->client || request_->context.key != nullptr; }
 
     LeaderLayer& layer_;
@@ -235,7 +236,7 @@ class LeaderLayer::GuardedRequest final : public Relay, private LeaderObserver {
 
     // Holds the context from before the local branch's filters, while the request is on that branch.
     std::optional<filters::Context> unfiltered_;
-    std::optional<leadership::Position> min_position_;  // of a follower read
+    std::optional<leadership::Position> min_position_;  // only for a follower read
     bool response_began_ = false;
 };
 
@@ -289,9 +290,9 @@ void LeaderLayer::GuardedRequest::serve_locally(Request::Branch branch, const Le
     start_inner(*layer_.local_);
 }
 
-// Gives up the local branch while a layer still buffers the body, so that a handover need not wait for a slow
-// client. Such a request is in no batch yet. An upload that has claimed its key stays, because it must first
-// report to the store.
+// Abandons the local branch if a layer is still buffering the body, so that a handover does not have to wait
+// for a slow client. Such a request has not joined a batch yet. An upload that has claimed its idempotency
+// key stays on the branch, because it must first report to the store.
 void LeaderLayer::GuardedRequest::on_leader_change(const LeaderChange& change) {
     const bool collects_body = unfiltered_ && !response_began_ && !request_->sent &&
                                !request_->body.complete() && !request_->claims_key;
@@ -347,7 +348,7 @@ void LeaderLayer::GuardedRequest::on_head(http::ResponseHead& head) {
     sink().on_head(head);
 }
 
-// A handover does not wait until a slow client has read a complete response.
+// Releases the hooks now, so that a handover does not wait for a slow client to read a complete response.
 void LeaderLayer::GuardedRequest::on_end(std::span<const http::Field> trailers) {
     leave_list();
     request_->hooks.reset();
@@ -385,7 +386,7 @@ void LeaderLayer::GuardedRequest::on_failed(const Failed& failed) {
         }
     }
 
-    // The last call sent nothing, but an earlier batch with this request did.
+    // The last call sent nothing, but an earlier batched call that contained this request was sent.
     if (lead_lost && failed.may_have_executed && !request_->is_read_only()) {
         sink().on_failed({.failure = Failure::kLeaderLost, .may_have_executed = true});
         return;
@@ -402,7 +403,7 @@ void LeaderLayer::GuardedRequest::cancel_local_branch(std::string_view why) {
     unfiltered_.reset();
     loop().cancel(follower_check_timer_);
     enter_forward_branch();
-    // The local branch is still on the stack, so the next call starts in a later event.
+    // The local branch is still on the call stack, so the next call starts in a later event.
     loop().schedule(forward_start_timer_, Duration(0));
 }
 

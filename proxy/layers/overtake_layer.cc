@@ -14,11 +14,12 @@ namespace {
 
 struct PersonInStore {
     idempotency::Digest person;
-    const RouteEntry* route = nullptr;  // has the store
+    const RouteEntry* route = nullptr;  // the route with the store
     bool recorded = false;
 };
 
-// True if the claim of this request, or the leader that gets the request, tells the route's store.
+// Returns true if the route's store learns of this write anyway, either from this request's own claim or from
+// the leader that receives the request.
 bool store_learns_anyway(const Request& request, const RouteEntry& route, const idempotency::Digest& person) {
     if (request.route->forwards) return route.idempotency->store_is_shared;
     const filters::IdempotencyKey* const key = request.context.key;
@@ -26,7 +27,7 @@ bool store_learns_anyway(const Request& request, const RouteEntry& route, const 
            request.route->idempotency->store == route.idempotency->store;
 }
 
-// Holds a write back until all stores have replied, or until the deadline.
+// Delays a write until all stores have replied, or until the deadline.
 class OvertakingRequest final : public Relay {
   public:
     OvertakingRequest(Layer& next, const Ref<Request>& request, ResponseSink& sink,

@@ -45,7 +45,7 @@ void ResponseBuffer::end(std::span<const http::Field> trailers) {
             trailers_.push_back({request_.arena.copy(field.name), request_.arena.copy(field.value)});
     }
 
-    if (!length_) body_.shrink_to_fit();  // stored for the key's window
+    if (!length_) body_.shrink_to_fit();  // stored for the key's TTL
     record_ = std::make_shared<const idempotency::StoredResponse>(
         idempotency::StoredResponse{std::move(head_), std::move(body_)});
 }
@@ -73,7 +73,8 @@ void ResponseBuffer::begin_streaming() {
     stream(body_);
 }
 
-// The last byte would end a response of known length, so the latest byte is always withheld.
+// If the length is known, the last byte would complete the response before the store has recorded it. The
+// most recent byte is therefore always withheld.
 void ResponseBuffer::stream(std::string_view slice) {
     if (slice.empty()) return;
     if (!length_) {

@@ -19,7 +19,7 @@ void WholeBody::collect() {
     const http::RequestHead& head = request_->head();
     RequestBody& body = request_->body;
 
-    // The header is gone if an outer layer has sent 100 Continue.
+    // The header has already been dropped if an outer layer has sent 100 Continue.
     http::FieldRef* const expect = head.find(http::FieldId::kExpect);
     if (expect != nullptr) expect->dropped = true;
     if (body.size() > max_) {
@@ -38,12 +38,13 @@ void WholeBody::collect() {
     if (make_room()) read();
 }
 
-// Returns the most that this object will hold. An unknown length counts only once the body is large.
+// Returns the maximum number of bytes that this object will buffer. A body of unknown length is assumed to
+// reach the limit only once it has grown large.
 std::size_t WholeBody::expected_size() const {
     const http::RequestHead& head = request_->head();
     const std::string_view text = request_->body.text();
 
-    // The read that exceeds the limit is kept too.
+    // The read that exceeds the limit is also buffered, so allow for one more read.
     const std::size_t most = max_ + uv::TcpStream::kLargeRead;
     if (max_ <= BodyQueue::kSmallMax) return max_;
     if (head.framing == http::Framing::kLength) return std::min<std::size_t>(head.content_length, most);
@@ -59,7 +60,8 @@ bool WholeBody::make_room() {
     BodyQueue& queue = request_->body_queue();
     BodyQueue::Reservation& reservation = request_->body_reservation;
 
-    // A body that does not wait need not reserve ahead.
+    // A body that may wait for memory reserves its whole expected size up front, so that partly read bodies
+    // cannot block each other. A body that is rejected instead of waiting reserves only what has arrived.
     const std::size_t bytes = when_full_ == WhenFull::kWait ? expected_size() : request_->body.size();
     if (bytes <= std::max(BodyQueue::kSmallMax, reservation.bytes)) return true;
 
@@ -109,7 +111,8 @@ void WholeBody::stop() {
 
 void WholeBody::refuse(bool too_large) {
     stop();
-    // The owner may still send the request, and its upstream must then ask for the body.
+    // Restore the Expect header. The owner may still forward the request, and the upstream must then send the
+    // 100 Continue that the client is waiting for.
     if (owes_continue_) {
         for (http::FieldRef& field : request_->head().all()) {
             if (field.id == http::FieldId::kExpect) field.dropped = false;

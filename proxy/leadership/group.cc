@@ -17,7 +17,7 @@ namespace {
 // A handover checks its progress this often.
 constexpr Duration kHandOverCheckInterval = std::chrono::milliseconds(5);
 
-// The loop's clock may stand still while the machine sleeps, so the timer never waits longer than this.
+// The loop's clock may stop while the machine is suspended, so the timer never waits longer than this.
 constexpr Duration kWakeupDelayMax = std::chrono::seconds(1);
 
 const char* name_of(leadership::State state) {
@@ -154,12 +154,13 @@ void Leadership::Group::set_reach(const leadership::ReachStatus& reach) {
 void Leadership::Group::report_health(Instant now) {
     const bool program_fit = !standby_ || standby_->program().may_lead();
     const bool fit = healthy_ && program_fit;
-    // A program that has failed its checks is stopped in any case, but it may finish its requests first.
+    // A program that has failed its health checks is stopped either way, but it may finish its requests
+    // first.
     const bool may_finish =
         program_fit || standby_->program().phase() == leadership::ColdStandby::Phase::kFailed;
     HandOver kind = may_finish ? HandOver::kUnhealthy : HandOver::kUrgent;
-    // A service that stops together with its sidecar fails its checks, but finishes its requests. So a
-    // handover during a drain stays a planned one.
+    // A service that shuts down together with its sidecar fails its health checks, but still finishes its
+    // requests. A handover during a drain therefore counts as planned.
     if (fit || (owner_.draining_ && !standby_)) kind = HandOver::kPlanned;
     const bool leaving = (standby_ && standby_->program().leaving()) || only_votes();
     candidacy().set_healthy(fit && !leaving, now, kind);
@@ -189,15 +190,15 @@ leadership::MemberStatus Leadership::Group::own_status() const {
 }
 
 void Leadership::Group::read_statuses(Instant now) {
-    // A mismatch is only reported. A hot member may still lead: its program may be running, so a cold member
-    // must not start a second one.
+    // A mismatch is only logged. A hot standby may still become the leader, because its program may already
+    // be running, and a cold standby must not start a second one.
     const std::string mismatch =
         leadership::standby_mismatch(self_, standby_.has_value(), backend_->statuses());
     if (mismatch != standby_mismatch_ && !mismatch.empty())
         log_warning("{}: {}; give all members the same value", name_, mismatch);
     standby_mismatch_ = mismatch;
 
-    // Partitions has its own rule for stores.
+    // This is skipped for a partition, because the Partitions class handles the loss of a key store itself.
     if (name_ == group_) transfers_.set_store(owner_.store_watches_.at(group_).state());
     advance_transfers(now);
     candidacy().set_eligible(compare_positions(now).stands && transfers_.stands(), now);
@@ -230,7 +231,8 @@ const SuccessionRunner::Decision& Leadership::Group::compare_positions(Instant n
 
 void Leadership::Group::advance_standby(Instant now) {
     standby_->advance(candidacy(), now);
-    // A member that cannot read its Lease keeps the last leader, which may be gone.
+    // A member that cannot read its Lease still remembers the last leader, which may be gone, so ignore the
+    // leader while the backend has a problem.
     if (const auto leader = candidacy().leader(now);
         leader && leader->name != self_ && backend_->problem().empty())
         standby_->program().on_other_lead(now - leader->since);
@@ -257,7 +259,7 @@ void Leadership::Group::set_program_health(bool healthy, const std::string& star
     advance();
 }
 
-// 3. Admitting requests, which TermGate does
+// 3. Admitting requests (see TermGate)
 
 bool Leadership::Group::reserve(Duration time) {
     return gate_.reserve(candidacy(), time, uv::read_boot_clock());
@@ -270,7 +272,8 @@ void Leadership::Group::drain(Duration successor_wait) {
     advance();
 }
 
-// Without a successor, a release would only make the last requests wait for a leader that may never come.
+// A draining leader keeps its lease until there is a successor or `drain_by_` has passed. Releasing it
+// earlier would only make the last requests wait for a leader that may never be elected.
 void Leadership::Group::advance_drain(Instant now) {
     if (drain_by_ && (!routed_ || !gate_.admits() || backend_->has_successor() || now >= *drain_by_)) {
         drain_by_.reset();
@@ -283,7 +286,7 @@ void Leadership::Group::step_down_after_loss(Instant now) {
     const leadership::Token term = leader_state_->term()->token;
     candidacy().transfer(now, HandOver::kUrgent);
 
-    // Each term reports its loss only once.
+    // Report lost writes only once per term.
     if (term == loss_term_) return;
     loss_term_ = term;
     const leadership::ReportedPositions reported = leader_state_->reads.reported();
@@ -326,8 +329,8 @@ void Leadership::Group::advance_transfers(Instant now) {
     if (decision.hands_over) candidacy().transfer(now);
     if (decision.campaigns) candidacy().invite(now);
     if (!decision.warning.empty()) log_warning("{}: {}", name_, decision.warning);
-    // The callback is posted, because it responds to a client whose next request could re-enter this
-    // class at once.
+    // The callback is posted, because it responds to a client whose next request could re-enter this class
+    // immediately.
     if (decision.result)
         owner_.loop_.post(
             [done = std::exchange(transfer_done_, nullptr), result = *decision.result] { done(result); });
@@ -356,18 +359,20 @@ void Leadership::Group::advance_hand_over(Instant now) {
         return;
     }
 
-    // wind_down() comes last: a transfer can be refused until then, but a stopped program never resumes.
+    // wind_down() must come last. Until then, a transfer can still be rejected, but a stopped program cannot
+    // resume.
     if (compare_positions(now).releases && transfers_.may_release(now) && wind_down(now))
         candidacy().on_quiesced(now);
 }
 
 leadership::RequestWait::Patience Leadership::Group::patience() const {
-    // A drain has a deadline, and a cold standby's program must be stopped to recover. Without statuses, this
-    // member cannot know whether another one may lead.
+    // The default Patience applies in three cases: a drain has a deadline, a cold standby's program must be
+    // stopped in order to recover, and without statuses this member cannot know whether another one may lead.
     if (owner_.draining_ || standby_ || !backend_->has_statuses()) return {};
     const bool other_may_lead =
         std::ranges::any_of(backend_->statuses(), [](const auto& other) { return other.second.may_lead; });
-    // A leader that has recovered can succeed itself, so one request that hangs must not block the group.
+    // A leader that has recovered can be elected again. It then counts as a possible successor, so that one
+    // hung request cannot block the group.
     return {.check_interval = check_interval_, .nobody_may_lead = !other_may_lead && !willing()};
 }
 

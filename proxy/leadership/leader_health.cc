@@ -11,7 +11,8 @@ bool may_serve_group(const Snapshot& snapshot, const std::string& group, MemberC
     const auto& routes = snapshot.settings.routes;
     const auto route = std::ranges::find(routes, group, &config::RouteSettings::leader_guard);
     if (route == routes.end()) return true;
-    // No follower could reach a leader without a valid certificate. A group's routes share one listener.
+    // A member needs a valid certificate to lead, because followers could not connect to it otherwise. All of
+    // a group's routes share one listener.
     const tls::Mode mode = snapshot.listener(route->listener)->settings->tls;
     return member.has_version &&
            (mode == tls::Mode::kOff || mode == tls::Mode::kOptional || member.has_certificate);
@@ -35,14 +36,15 @@ void report_leader_health(Leadership& leadership, const Snapshot& snapshot, cons
             }
         }
 
-        // A cold member may lead without a running service.
+        // A cold standby may become the leader while its service is not running.
         const bool cold = group.standby == config::Standby::kCold;
         const bool fit = (cold || healthy) && may_serve_group(snapshot, group.name, member);
         leadership.set_health(group.name, fit, check_interval);
 
         const bool routed =
             contains(snapshot.settings.routes, group.name, &config::RouteSettings::leader_guard);
-        // A cluster or an endpoint that a reload has just added must not stop a running program.
+        // Report only after a health check has run. Otherwise, a cluster or endpoint that a reload has just
+        // added would stop a running program.
         if (cold && routed && checked) leadership.set_program_health(group.name, healthy, start_failure);
     }
 }

@@ -69,7 +69,8 @@ class LeaderPoll::Group final : private Timer {
     }
 
   private:
-    // Three polls in each lease period show that the leader can be reached. Positions may need more.
+    // Three polls per lease period are enough to show that the leader is reachable. Tracking its position may
+    // require more.
     Duration interval() const {
         const bool positions =
             leader_state_->reads.by_followers() || leader_state_->reads.newest().token != 0;

@@ -10,7 +10,7 @@
 namespace outrider::proxy {
 namespace {
 
-// After an orderly change of leader, the former leader's last responses get this long to arrive.
+// After an orderly change of leader, the former leader's last responses have this long to arrive.
 constexpr Duration kLastResponsesGrace = std::chrono::seconds(1);
 
 }  // namespace
@@ -42,18 +42,19 @@ void LeaderPublisher::publish_leader(ElectionBackend& backend, bool admits, Dura
     hooks_.leader_changed();
     if (address) hooks_.abort_requests(AbortScope::kUnsent);
 
-    // Each change restarts the wait for former leaders. Without a successor the former leader may still work,
-    // so the wait then includes `hold`.
+    // Each change restarts the wait for responses from former leaders. If there is no successor, the former
+    // leader may still be working, so the wait also includes `hold`.
     abort_forwarded_at_ = now + kLastResponsesGrace + (address ? Duration(0) : hold);
 }
 
-// The log follows the token, because the leader of a group without a route has no address.
+// Detects a change by the token rather than the address, because the leader of a group without a route has no
+// address.
 void LeaderPublisher::log_change(const std::optional<leadership::Leader>& leader) {
     const leadership::Token token = leader ? leader->token : 0;
     if (token == logged_token_) return;
     logged_token_ = token;
 
-    // A record that does not prove the group's secret has no name.
+    // The name is empty if the leader's record is not authenticated with the group's secret.
     if (!leader || leader->name.empty()) {
         log_info("{}: there is no leader", state_.group());
     } else if (leader->name != self_) {

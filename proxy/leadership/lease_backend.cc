@@ -1,5 +1,5 @@
-// Elects through Kubernetes: runs leadership::LeaseElection on the Lease that has the group's name, in the
-// pod's namespace. control/leadership/lease_record.h describes the Lease.
+// Leader election through Kubernetes: runs leadership::LeaseElection on the Lease that has the group's name,
+// in the pod's namespace. control/leadership/lease_record.h describes the Lease.
 #include <utility>
 
 #include <fmt/format.h>
@@ -22,10 +22,11 @@ namespace {
 
 using leadership::LeaseRecord;
 
-// After a watch has ended, a read and another watch follow. So without a watch the Lease is read this often.
+// When a watch ends, the backend waits this long, reads the Lease, and starts a new watch. If watches keep
+// failing, this is therefore the polling interval.
 constexpr Duration kLeaseWatchBackoff = std::chrono::milliseconds(500);
 
-// A watch that has not failed again within this time works, even if the Lease is quiet.
+// A watch counts as working if it has not failed again within this time, even if the Lease has not changed.
 constexpr Duration kLeaseWatchProvenAfter = std::chrono::seconds(3);
 
 leadership::LeaseElection::Settings lease_election_settings(const ElectionContext& context) {
@@ -147,8 +148,8 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     }
 
   private:
-    // Says why the leader would refuse this member's secret, or returns an empty string. A member with the
-    // wrong secret stays unready, which stops a rolling update.
+    // Returns why the leader would reject this member's secret, or an empty string. A member with the wrong
+    // secret stays unready, which stops a rolling update.
     std::string secret_mismatch() const {
         const LeaseRecord& record = election_.record();
         const std::string node = leadership::node_of_holder(record.holder);
@@ -190,7 +191,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
             write_failure_.clear();
         }
 
-        // A watch can fall silent without ending. A watch that has missed this version is replaced.
+        // A watch can stop delivering events without ending. If it has missed this version, replace it.
         if (record->version != watched_version_) watch_.cancel();
         on_record(*record);
         forget_write_failure();
@@ -213,8 +214,8 @@ class LeaseBackend final : public ElectionBackend, private Timer {
             return;
         }
 
-        // Another member may have written first. If that member has created the Lease, the API server refuses
-        // this PUT for lacking a version.
+        // Another member may have written first. If that member created the Lease, the API server rejects
+        // this PUT because it has no resource version.
         const bool lost_race = reply.status == 409 || (creates && reply.version_refused);
         if (lost_race) {
             election_.on_failed(uv::read_boot_clock());
@@ -232,14 +233,15 @@ class LeaseBackend final : public ElectionBackend, private Timer {
         election_.on_failed(uv::read_boot_clock());
     }
 
-    // A follower writes nothing, so no successful write would ever clear its earlier failure.
+    // Clears the write failure of a follower. A follower never writes, so the failure would otherwise be
+    // reported forever.
     void forget_write_failure() {
         const Instant now = uv::read_boot_clock();
         if (election_.leader(now) && !election_.lead(now)) write_failure_.clear();
     }
 
-    // Watches from `version`, although the version of a quiet Lease may be too old for that. Version 0 is
-    // never too old, but an API server on etcd 3.4 refuses it.
+    // Watches from `version`, even though it may be too old if the Lease has not changed for a while. Version
+    // 0 is never too old, but an API server on etcd 3.4 rejects it.
     void watch(const std::string& version) {
         watched_version_ = version;
         watch_ =
@@ -272,7 +274,7 @@ class LeaseBackend final : public ElectionBackend, private Timer {
     const std::string group_;
     const std::string name_;
     const config::HostPort address_;
-    const std::vector<std::string> secrets_;  // from the file
+    const std::vector<std::string> secrets_;  // from the local config file
     std::string workload_;                    // empty: ownership is not checked
     leadership::LeaseElection election_;
     const std::function<void()> changed_;

@@ -24,7 +24,7 @@ std::string advertised_host(const std::string& listener, const std::string& node
 std::string forwarding_host(const std::string& advertised, const std::string& source,
                             const std::vector<std::string>& resolved) {
     if (!config::is_ip_literal(advertised)) return source;
-    // Another machine's loopback address would lead to this machine.
+    // Do not use another machine's loopback address, which would connect to this machine instead.
     if (config::is_loopback(advertised) && !config::is_loopback(source)) return source;
     if (!config::is_wildcard(advertised)) return advertised;
 

@@ -60,8 +60,8 @@ leadership::MemberStatus Partitions::own_status() const {
     return out;
 }
 
-// Writes this member's division if the control plane has none, and otherwise reads the stored one in the same
-// transaction.
+// Writes this member's partitioning settings (`division`) if the control plane has none, and otherwise reads
+// the stored ones in the same transaction.
 void Partitions::compare_division() {
     const std::string key = settings_.keys + "partitions";
     v3::TxnRequest txn;
@@ -121,7 +121,7 @@ void Partitions::on_update(const client::WatchUpdate& update) {
         }
     }
 
-    // The first update has all keys, so a partition without an event has no leader.
+    // The first update lists all existing keys, so a partition that is missing from it has no leader.
     if (update.why == client::WatchUpdate::Why::kFirst) {
         v3::Event absent;
         absent.set_type(v3::Event::DELETE);
@@ -159,8 +159,9 @@ bool Partitions::is_in_placement() const {
     return std::binary_search(members_.begin(), members_.end(), settings_.self);
 }
 
-// A member that has lost its store leaves the placement if another member's store works. It returns when its
-// own store works, or no other member may lead. So a later outage for all moves no partition.
+// A member that has lost its key store leaves the placement if another member's store works. It rejoins only
+// when its own store works again, or when no other member may lead. As a result, partitions do not move if
+// the outage later spreads to all members.
 void Partitions::compare_stores() {
     const leadership::StoreState store = stores_.state();
     if (store == leadership::StoreState::kWorking || stores_.empty() || members_.empty())

@@ -30,15 +30,16 @@ namespace v3 = client::v3;
 // Outrider's control plane extends a shorter lease to this time. So does etcd with its default timeouts.
 constexpr Duration kQuorumLeaseMin = 2s;
 
-// A partition has this takeover delay until the placement is known.
+// The takeover delay of a partition until the placement is known.
 constexpr Duration kNever = 24h * 365;
 
-// A partition reads its keys only once in this many lease periods, because a group has many partitions, and
-// the watch seldom fails.
+// A partition polls its keys only once in this many lease periods, because a group has many partitions, and
+// the watch rarely fails.
 constexpr int kPartitionPollLeases = 12;
 
-// Bounds the in-flight requests of campaigns. If all members campaigned for all free partitions at once,
-// renewals would time out behind those requests and free more partitions. The group would never recover.
+// Limits the number of campaign requests in flight. If all members campaigned for all free partitions at
+// once, lease renewals would time out behind those requests and free even more partitions. The group would
+// never recover.
 constexpr unsigned kCampaignsMax = 8;
 
 leadership::KeyElection::Settings key_election_settings(const ElectionContext& context) {
@@ -60,7 +61,7 @@ std::uint64_t token_of(std::string_view text) {
     std::uint64_t token = 0;
     const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), token);
     const bool whole = error == std::errc() && end == text.data() + text.size();
-    // A token near the maximum counts as garbage, because later tokens could not rise above it.
+    // A token near the maximum is treated as invalid, because it would leave no room for higher tokens.
     return whole && token < leadership::kTokenMax / 4 * 3 ? token : 0;
 }
 
@@ -142,7 +143,8 @@ class QuorumBackend final : public ElectionBackend {
             return "the control plane's key " + keys_ +
                    "leader is not authenticated with the group's secret, and blocks elections";
 
-        // A pod that restarts at a new address finds its former lease, which expires without help.
+        // A pod that restarts at a new address finds its own former lease. That lease expires by itself, so
+        // wait before reporting a name conflict.
         if (!leader || !has_same_name(*leader) || now - leader->since < 2 * std::max(lease_, kQuorumLeaseMin))
             return {};
         return fmt::format(
@@ -250,7 +252,7 @@ class QuorumBackend final : public ElectionBackend {
                          if (closed_) return;
                          const Instant now = uv::read_boot_clock();
                          if (reply.outcome == client::Outcome::kRefused) {
-                             // An expired lease needs no operator.
+                             // An expired lease is not reported, because it needs no action from an operator.
                              if (reply.code != static_cast<int>(grpc::Code::kNotFound))
                                  refusal_ = reply.reason;
                              election_.on_refused(round, now);
@@ -301,14 +303,14 @@ class QuorumBackend final : public ElectionBackend {
     }
 
     // A record's proof shows that its writer knows the group's secret. A record without a valid proof counts
-    // as a leader without name, address or lease. It blocks the election, but gets no requests.
+    // as a leader with no name, address or lease. It blocks the election, but gets no requests.
     void read_leader(const v3::KeyValue& record, leadership::Keys& out) {
         out.leader.emplace();
         if (!leadership::is_proven(secrets_, record.key(), record.lease(), record.value())) return;
 
         const leadership::Leader leader = leader_from(record.value());
-        // Any client can grant an ended lease again, and replay its record. A real member would have written
-        // a higher token.
+        // Ignore a replayed record. Any client can grant an expired lease again and rewrite its record, but a
+        // real member would have written a higher token.
         if (leader.token <= proven_token_ && record.mod_revision() > proven_revision_) return;
         if (leader.token > proven_token_) {
             proven_token_ = leader.token;
@@ -361,7 +363,7 @@ class QuorumBackend final : public ElectionBackend {
     const config::HostPort address_;
     const Duration lease_;
     const std::vector<std::string> secrets_;
-    // If false, Partitions watches the keys and calls on_leader_event().
+    // If false, the Partitions class watches the keys and calls on_leader_event().
     const bool watches_;
     const std::string keys_;  // prefix of `leader` and `token`
     client::Client& quorum_;
@@ -370,7 +372,7 @@ class QuorumBackend final : public ElectionBackend {
     const std::function<void()> changed_;
     std::optional<Roster> roster_;
     leadership::Token proven_token_ = 0;  // the highest so far
-    std::int64_t proven_revision_ = 0;    // of that token's record
+    std::int64_t proven_revision_ = 0;    // revision that wrote that token
     std::string failure_;                 // why the latest call failed
     bool secret_refused_ = false;         // the cause of failure_
     // Says why the control plane refused the latest write. It is cleared as soon as there is a leader.

@@ -67,14 +67,14 @@ void Roster::on_event(const client::v3::Event& event) {
     }
 
     published_ = status;
-    // This member writes its status again if the stored one is missing or old: a write that timed out may
-    // take effect after a newer one. The valid status of another process with this name stays, or the two
-    // would overwrite each other without end.
+    // Write this member's status again if the stored one is missing or outdated, because a write that timed
+    // out may take effect after a newer one. Leave a valid status from another process with the same name
+    // alone, or the two processes would overwrite each other forever.
     const bool own = lease_ && record.lease() == lease_->id().value;
     if (!put || !proven || (own && record.value() != own_record())) dirty_ = true;
 
-    // A process with this name and another secret restores its own status too. The backoff slows
-    // that contest down.
+    // A process with the same name and a different secret also keeps restoring its own status. The backoff
+    // limits how fast the two overwrite each other.
     if (put && !proven && !backoff_timer_.scheduled()) quorum_.loop().schedule(backoff_timer_, kRosterRetry);
 }
 

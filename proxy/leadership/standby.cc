@@ -50,7 +50,8 @@ void Standby::probe() {
     probes_ = hooks_.probe([this](ProbeResult result, const std::string&, const std::string&) {
         const bool passed = result == ProbeResult::kPassed;
         --probes_pending_;
-        // One passed check decides at once. A failure counts only when all checks have ended.
+        // A single successful check is reported immediately. A failure is reported only after all checks have
+        // ended.
         if (probes_pending_ != 0 && !passed) return;
         program_.on_probed(passed);
         hooks_.changed();

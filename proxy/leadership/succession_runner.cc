@@ -55,7 +55,7 @@ void SuccessionRunner::check() {
     pending_ = checks_.size();
     if (pending_ != 0) return;
 
-    // The service has no health checks, which counts as a response without a position.
+    // The service has no health checks. Treat this like a check whose response has no position.
     const Instant now = uv::read_boot_clock();
     core_.on_checked(Position{}, now);
     decision_.wake_at = now;
@@ -64,7 +64,7 @@ void SuccessionRunner::check() {
 void SuccessionRunner::on_check_done(ProbeResult result, const std::string& applied) {
     reads_.on_checked(applied, group_);
     std::optional<Position> position = leadership::parse_position(applied);
-    // A service without any write has no position to report.
+    // A service that has not applied any writes has no position to report.
     if (!position && result == ProbeResult::kPassed) position = Position{};
     position_ = std::max(position_, position);
 

@@ -48,9 +48,9 @@ void TermGate::step_down_if_outdated(leadership::Candidacy& candidacy, Instant n
     candidacy.outdated(state_.known_token(), now);
 }
 
-// For waiting requests, a handover counts as planned unless it began as an urgent one or follows a failed
-// start. Without the second exception, a program that fails to start on every member would keep those
-// requests waiting.
+// Tells waiting requests whether the handover is planned. It counts as planned unless it began as an urgent
+// one or follows a failed start. Without the second exception, a program that fails to start on every member
+// would keep those requests waiting.
 void TermGate::publish_hand_over(std::optional<leadership::HandOver> hand_over, Duration time_max,
                                  Instant now) {
     if (!hand_over) planned_until_.reset();

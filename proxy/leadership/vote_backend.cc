@@ -1,5 +1,5 @@
-// Elects among the members, without a control plane: runs leadership::Election over encrypted datagrams. An
-// outgoing message waits until the token that it depends on is durable in [node] state.
+// Leader election among the members, without a control plane: runs leadership::Election over encrypted
+// datagrams. An outgoing message waits until the token that it depends on is durable in [node] state.
 #include <utility>
 
 #include "base/log.h"
@@ -29,8 +29,8 @@ leadership::Settings election_settings(const ElectionContext& context) {
     return out;
 }
 
-// Returns the notice that tells a process with other settings that this group is running. The receiver then
-// does not begin to vote.
+// Returns the message that tells a process with different settings that this group is already running, so
+// that the process does not start voting.
 leadership::Message notice_of(const leadership::Settings& settings) {
     leadership::Message out;
     out.kind = leadership::Message::Kind::kRefuse;
@@ -136,7 +136,8 @@ class VoteBackend final : public ElectionBackend, private Timer {
     void send_statuses() {
         const Instant now = uv::read_boot_clock();
         for (const auto& [to, message] : exchange_.take_due(now)) {
-            // A status echoes what other members sent, so an oversized one is dropped rather than fatal.
+            // A status includes data that other members sent, so an oversized one is dropped instead of
+            // terminating the process.
             if (const std::string bytes = leadership::encode(message); bytes.size() <= mesh::kPayloadMax)
                 mesh_.send(to, bytes);
         }
@@ -158,8 +159,8 @@ class VoteBackend final : public ElectionBackend, private Timer {
 
         const std::optional<leadership::Message> message = leadership::decode(payload);
         if (!message || message->from != from || closed_) return;
-        // A reply, which is marked by `asked`, has no wall time in the older protocol. Its sender's clock
-        // would seem to show 1970.
+        // In the older protocol, a reply (identified by `asked`) has no wall time, so its sender's clock
+        // would appear to be at 1970.
         if (message->asked != 0 && message->wall == 0) {
             static LogThrottle throttle;
             if (throttle.allows(loop_.now()))
@@ -205,8 +206,8 @@ class VoteBackend final : public ElectionBackend, private Timer {
         }
     }
 
-    // One write runs at a time, and only the latest Accept waits. Resent proposals would otherwise queue up
-    // writes at a slow disk.
+    // Only one write runs at a time, and only the latest Accept waits for it. Otherwise, resent proposals
+    // would pile up writes on a slow disk.
     void write_token(leadership::Effects::Outgoing accept) {
         const std::uint64_t token = *accept.durable;
         const bool write_in_flight = waiting_accept_.has_value();
@@ -236,14 +237,14 @@ class VoteBackend final : public ElectionBackend, private Timer {
     uv::Loop& loop_;
     const std::string group_;
     const std::string self_;
-    const std::string own_host_;  // of the guarded listener
+    const std::string own_host_;  // the guarded listener's host
     // A slower write of a token may prevent an election; election.h gives the bound.
     const Duration write_time_max_;
 
     TokenFiles& files_;
     std::uint64_t durable_token_;                                  // highest durable token
     std::optional<leadership::Effects::Outgoing> waiting_accept_;  // set during a write
-    std::string vote_error_;                                       // of the latest write
+    std::string vote_error_;                                       // the latest write's error
     const leadership::Message notice_;
     leadership::Election election_;
     leadership::StatusExchange exchange_;

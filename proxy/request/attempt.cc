@@ -11,7 +11,8 @@ namespace outrider::proxy {
 
 namespace {
 
-// An older outrider sends no go-ahead, so the wait needs a limit. curl waits equally long for 100 Continue.
+// Older versions of Outrider do not send the go-ahead signal, so the wait needs a limit. curl waits just as
+// long for 100 Continue.
 constexpr Duration kGoAheadWaitMax = std::chrono::seconds(1);
 
 struct OutcomeMetric {
@@ -131,8 +132,8 @@ void Attempt::end(AttemptOutcome outcome, bool failed) {
         pipeline_group_ = PipelineGroup::kNone;
     }
 
-    // A late attempt counts as failed. A success would reset the failure streak of an endpoint that is always
-    // too slow.
+    // An attempt that outlived its timeout counts as failed. Otherwise, it would reset the failure streak of
+    // an endpoint that is always too slow.
     failed |= late();
     LateAttempt::leave_list();
     if (healthy_status_ && !failed) cluster_->record_success(*endpoint_);
@@ -154,15 +155,16 @@ void Attempt::trace(AttemptOutcome outcome, bool failed) const {
     if (status_) entry.status = *status_;
     entry.failed = failed;
 
-    // A request reads the wall clock once. With a second reading an attempt could seem to begin
-    // before its request.
+    // Derive the time from the request's single wall clock reading. With a second reading, an attempt could
+    // appear to begin before its request.
     entry.ended = {context.received.unix_micros +
                    (loop.now() - call_.request().began) / std::chrono::microseconds(1)};
     entry.duration = loop.now() - began_;
     call_.worker().traces().add(attempt_span(entry, *context.trace));
 }
 
-// The upstream's spans become children of the attempt's span, which tells retries from the first attempt.
+// The upstream's spans become children of the attempt's span, so that a trace distinguishes retries from the
+// first attempt.
 void Attempt::begin_sending() {
     head_sent_ = true;
     if (filters::TraceIds* const ids = call_.request().context.trace) ids->set_parent(span_);
@@ -202,8 +204,8 @@ void Attempt::fail_invalid_response(const char* reason) {
 
 void Attempt::cancel(AttemptOutcome outcome, bool failed) {
     http::ClientStream& stream = *stream_;
-    // A cancelled request may keep its connection, but no byte may be sent after attempt_end. So a late
-    // attempt counts as a timeout, which abandons the stream.
+    // A canceled request may keep its connection, but no bytes may be sent after attempt_end. A late attempt
+    // is therefore treated as a timeout, which abandons the stream.
     if (late() && outcome == AttemptOutcome::kCanceled) outcome = AttemptOutcome::kTimeout;
     end(outcome, failed);
     if (outcome == AttemptOutcome::kCanceled) {
@@ -224,8 +226,8 @@ void Attempt::record_status(int status) {
 void Attempt::record_result(int status) {
     status_ = status;
     healthy_status_ = !http::is_server_error(status);
-    // An error at the gRPC deadline does not count, or a client with short deadlines could
-    // eject every endpoint.
+    // An error at the gRPC deadline is not recorded. Otherwise, a client with short deadlines could get every
+    // endpoint ejected.
     if (!healthy_status_ && !late() && !call_.request().at_grpc_deadline(call_.worker().loop().now())) {
         cluster_->record_failure(*endpoint_, "status " + std::to_string(status),
                                  call_.worker().loop().wall());
@@ -274,7 +276,8 @@ void Attempt::resume_sending() {
     if (awaits_claim_) call_.worker().fine_timers().schedule(send_timer_, Duration(0));
 }
 
-// A request without a key would wait in the same queue for its response, so this is no connect timeout.
+// This is reported as a read timeout, not a connect timeout, because a request without an idempotency key
+// would wait in the same accept queue and get a read timeout.
 void Attempt::give_up_on_accept() {
     const http::ClientFailure failure{.error = http::ClientError::kReadTimeout};
     cluster_->record_failure(*endpoint_, classify_error(failure.error).text, call_.worker().loop().wall());
@@ -306,7 +309,8 @@ void Attempt::on_response_head(http::ResponseHead& head) {
         sets_new_cookie(request.head(), head))
         cluster_->record_new_cookie(request.pipeline_user());
 
-    // This response is not a rejection, so no rejection can follow, and the rest of the body can be sent.
+    // The upstream has responded without rejecting the request, so send the rest of the body without waiting
+    // for the go-ahead signal.
     if (go_ahead_timer_.scheduled()) call_.worker().loop().schedule(go_ahead_timer_, Duration(0));
     if (head.status == RequestBody::kGoAheadStatus && go_ahead_due_) {
         go_ahead_due_ = false;
@@ -346,9 +350,10 @@ std::size_t Attempt::response_capacity() {
 }
 
 void Attempt::on_failed(const http::ClientFailure& failure) {
-    // One pipelined connection ended. Its returned requests do not each count against the endpoint.
+    // A pipelined connection has ended and returned its requests. That is a single event, so the requests do
+    // not count as separate failures of the endpoint.
     if (failure.returned) {
-        // A reload to pooled connections removes the counter.
+        // The counter no longer exists if a reload has switched the cluster to pooled connections.
         const bool counted = cluster_->metrics().pipeline.returned != nullptr;
         end(counted ? AttemptOutcome::kReturned : AttemptOutcome::kCanceled, /*failed=*/false);
         call_.attempt_failed(failure);
@@ -363,21 +368,23 @@ void Attempt::on_failed(const http::ClientFailure& failure) {
     } else if (failure.error == http::ClientError::kConnectTimeout) {
         cluster_->record_connect_timeout(*endpoint_, error.text, wall);
     } else if (suggests_other_service(failure)) {
-        // The effect of a connect timeout fits: the endpoint becomes unhealthy, but keeps its connections.
+        // Record this as a connect timeout, which has the desired effect: the endpoint becomes unhealthy, but
+        // keeps its connections.
         cluster_->record_connect_timeout(*endpoint_, error.text, wall);
     } else if (!local && is_endpoint_fault(failure)) {
         cluster_->record_failure(*endpoint_, error.text, wall);
     }
 
-    // Even if this request cannot be resent, the probe's result makes later requests wait.
+    // Probe the endpoint even if this request cannot be resent. If the endpoint is down, later requests then
+    // wait instead of failing.
     if (failure.closed_new_connection) cluster_->request_probe(*endpoint_);
     const bool refused = failure.unprocessed && failure.error == http::ClientError::kReset;
     end(refused ? AttemptOutcome::kRefused : error.outcome, !local && !refused);
     call_.attempt_failed(failure);
 }
 
-// Handles a timeout of the stream. Returns true if the stream must stay open, because the attempt may go on
-// as a late one.
+// Handles a stream timeout. Returns true if the stream must stay open, because the attempt may keep waiting
+// for a late response.
 bool Attempt::on_stalled(const http::ClientFailure& failure) {
     if (!call_.request().owns_key()) return false;
     uv::Loop& loop = call_.worker().loop();
@@ -401,15 +408,15 @@ bool Attempt::is_endpoint_fault(const http::ClientFailure& failure) const {
     if (failure.reused && failure.error == http::ClientError::kReset) return false;
     const Request& request = call_.request();
     if (request.at_grpc_deadline(call_.worker().loop().now())) return false;
-    // The client chose a protocol that the cluster need not speak.
+    // If the client chose a protocol other than the cluster's, the endpoint may simply not support it.
     const bool other_protocol = request.protocol(request.cluster()) != request.cluster().protocol;
     return !other_protocol || (request.context.grpc && head_sent_) ||
            failure.error == http::ClientError::kReadTimeout;
 }
 
-// Returns true if a failed handshake of TLS or HTTP/2 suggests that another service now has this address.
-// That service's sidecar cannot send its refusal without a handshake. The last usable endpoint is never
-// suspected, so that clients see the real error.
+// Returns true if a failed TLS or HTTP/2 handshake suggests that another service now has this address.
+// Without a handshake, that service's sidecar cannot send its usual rejection. The last usable endpoint is
+// never suspected, so that clients see the real error.
 bool Attempt::suggests_other_service(const http::ClientFailure& failure) const {
     const bool no_handshake =
         failure.is_tls_error() || (failure.unprocessed && failure.error == http::ClientError::kProtocol);
@@ -423,7 +430,7 @@ void Attempt::on_per_try_timeout() {
         return;
     }
 
-    // The body was too large to keep, so no retry could follow this attempt.
+    // The body was too large to buffer, so a retry is impossible. Let this attempt continue instead.
     if (head_sent_ && !call_.request().body.replayable()) return;
 
     // A wait for the store or for the client is not the endpoint's fault.

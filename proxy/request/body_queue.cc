@@ -3,11 +3,13 @@
 namespace outrider::proxy {
 namespace {
 
-// Slow bodies must not keep others waiting while memory is free. Besides, a front proxy may be unable to
-// deliver a reserved body until a waiting one moves, because both share its client's connection.
+// If the oldest reserved body has been read for this long, waiting bodies may use spare memory. Slow bodies
+// must not keep others waiting while memory is free. Also, a front proxy may be unable to deliver a reserved
+// body until a waiting body is read, because both share one client connection.
 constexpr Duration kStalledAfter = std::chrono::seconds(1);
 
-// Reserved bodies are never evicted, so they must leave an eighth of the budget to the requests that can be.
+// Bodies with a reservation are never evicted, so they must leave an eighth of the budget for requests that
+// can be evicted.
 bool has_spare_room(const Budget& budget, std::size_t bytes) {
     return !budget.above(Budget::Level::kEviction, static_cast<std::size_t>(budget.bytes_max()) / 8 + bytes);
 }
@@ -26,7 +28,8 @@ bool BodyQueue::reserve_or_wait(Reader& reader, std::size_t bytes) {
         return true;
     }
 
-    // Readers that waited with a smaller reservation could block each other.
+    // Give up the current reservation while waiting. Otherwise, readers with partial reservations could
+    // deadlock.
     reader.since_ = loop_.now();
     waiting_.push_back(reader);
     resize(reader.reservation_, 0);
@@ -79,7 +82,8 @@ void BodyQueue::on_timeout(Instant now) {
         } else if (Reader* const slow = find_too_slow(now)) {
             expire(*slow);
         } else {
-            // Nothing reports that the budget has grown, or that the first reader has left.
+            // Poll, because there is no notification when memory becomes available or the first reader
+            // leaves.
             loop_.schedule(*this, std::chrono::milliseconds(250));
             return;
         }

@@ -11,16 +11,17 @@ namespace outrider::proxy {
 namespace {
 
 // If an upstream closes a keep-alive connection just as a request is sent, the outcome is unknown. Servers
-// close connections after some idle seconds, so a request that cannot be resent takes a recently used
-// connection or a new one.
+// close connections after a few idle seconds, so a request that cannot be resent uses a connection that has
+// been idle for at most this long, or a new one.
 constexpr Duration kIdleMaxWithoutRetry = std::chrono::seconds(1);
 
-// A late attempt charges this to the budget, for the request state that no client connection accounts for.
+// An attempt that continues after its timeout charges this much to the memory budget, because its request
+// state is no longer counted as part of a client connection.
 constexpr std::size_t kLateAttemptBytes = 16 * 1024;
 
-// Limits the retry buffer of a request that the upstream deduplicates, and equals the default of
-// `max_request`. The next sidecar claims the key of a larger body before the body is complete. A broken
-// connection then makes the key's outcome unknown, so a retry would not help.
+// Limits the retry buffer of a request that the upstream deduplicates. It equals the default of
+// `max_request`. For a larger body, the next sidecar claims the idempotency key before the body is complete.
+// A broken connection then leaves the key with an unknown outcome, so a retry would not help.
 constexpr std::size_t kDeduplicatedBodyMax = 1024 * 1024;
 
 WaitsFor queued_for(Admission why, const RouteEntry& route) {
@@ -56,7 +57,8 @@ void Call::start() {
 
     filters::Context& context = request_->context;
     if (request_->route->pick) {
-        // A client that has logged in with NTLM or Negotiate must always draw the same cluster.
+        // A client that has logged in with NTLM or Negotiate must always get the same cluster, so its ID
+        // seeds the random choice.
         Random client_random(context.pin_id);
         Random& random = context.pin_id != 0 ? client_random : worker_.random();
         context.choice = static_cast<std::uint32_t>(request_->route->pick->draw(random));
@@ -80,12 +82,12 @@ void Call::start() {
     const bool may_resend =
         request_->retryable() || request_->no_implicit_retry() || protocol_ == config::Protocol::kHttp2;
 
-    // The LeaderLayer has set the bound for a forwarded body.
+    // For a request that is forwarded to the leader, the LeaderLayer has already set the limit.
     if (may_resend && !request_->route->forwards) request_->body.set_retry_buffer_limit(retry_buffer_limit());
 
-    // A pipelined request starts while the previous response is still ending. Until that end, the upstream
-    // connection with the client's login is busy. So the request of a pinned client (downstream.h) waits for
-    // the loop's next turn.
+    // A pipelined request starts while the previous response is still finishing, and until then the upstream
+    // connection that holds the client's login is busy. The request of a pinned client (see downstream.h)
+    // therefore waits for the next loop iteration.
     if (context.pin_id != 0 && !request_->head().http2) {
         back_off(Duration(0));
         return;
@@ -94,7 +96,8 @@ void Call::start() {
     begin_attempt();
 }
 
-// The whole body of a batch or of a request with a key is already buffered, under a bound of its own.
+// The body of a batch, or of a request with an idempotency key, is already fully buffered under a separate
+// limit.
 std::size_t Call::retry_buffer_limit() const {
     static const std::size_t default_limit = config::RetrySettings{}.max_body.value;
     if (body_is_buffered_) return std::numeric_limits<std::size_t>::max();
@@ -116,7 +119,7 @@ StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
     StreamOptions options;
     options.client = request_->downstream.get();
 
-    // Another member's connection carries the requests of many clients, unless one of them has pinned it.
+    // A connection from another member carries the requests of many clients, unless one client has pinned it.
     options.last_of_client = !request_->head().keep_alive || (context.from_member && context.pin_id == 0);
     options.connect_timeout = cluster.connect_timeout;
     options.read_timeout = request_->read_timeout(cluster);
@@ -124,7 +127,8 @@ StreamOptions Call::stream_options(const Endpoint& endpoint, bool fresh) const {
 
     options.sent_once = request_->no_implicit_retry() || !request_->retryable();
 
-    // A new connection is cheap only on this host. A pinned client would lose its login with the old one.
+    // Avoid connections that the upstream may be about to close as idle. Opening a new one is cheap only for
+    // a local endpoint, and a pinned client would lose the login on its old connection.
     const bool avoids_idle_close =
         request_->no_implicit_retry() || (endpoint.local && (options.sent_once || !fits_retry_buffer()));
     if (avoids_idle_close && context.pin_id == 0 && endpoint.may_connect())
@@ -147,7 +151,7 @@ Admission Call::admit(Ref<Endpoint>& endpoint) {
                            request_->batch_calls);
 }
 
-// A request that does not come from the cluster's queue must not overtake the waiters.
+// A new request must not overtake the requests that are waiting in the cluster's queue.
 void Call::begin_attempt(AttemptOptions options) {
     if (!expect(!responded() && !attempt_.active(), "a call has one attempt at a time")) {
         fail(Failure::kInternal);
@@ -161,7 +165,8 @@ void Call::begin_attempt(AttemptOptions options) {
 
     if (!options.released && cluster_->waiting() != 0) cluster_->release_waiting();
 
-    // A waiter that failed just now may have closed the connection that it shares with this request.
+    // Releasing the queue may have failed another request, which may have closed the client connection that
+    // it shares with this one.
     if (!has_sink()) return;
 
     Ref<Endpoint> endpoint;
@@ -171,7 +176,8 @@ void Call::begin_attempt(AttemptOptions options) {
         admission = cluster_->admit_to(endpoint, protocol_, request_->downstream.get());
     if (admission == Admission::kYes && !options.released && cluster_->waiting() != 0) {
         admission = Admission::kConnectionsBusy;
-        // Earlier waiters may need a whole connection, while this request only needs a stream.
+        // The requests ahead in the queue may need a whole connection, while this one only needs an HTTP/2
+        // stream, so check the queue again soon.
         if (protocol_ == config::Protocol::kHttp2) cluster_->release_soon();
     }
 
@@ -188,7 +194,7 @@ void Call::begin_attempt(AttemptOptions options) {
     try_endpoint(endpoint, options.fresh);
 }
 
-// Returns why the request must not be sent: its attempt_end has come, or its hooks forbid it.
+// Returns why the request must not be sent: its attempt_end has passed, or its hooks forbid it.
 std::optional<Failure> Call::why_forbidden() const {
     if (request_->attempt_end && worker_.loop().now() >= *request_->attempt_end)
         return Failure::kRouteTimeout;
@@ -205,7 +211,8 @@ bool Call::abort_if_revoked() {
 void Call::on_leader_change(const LeaderChange& change) {
     if (!hooks_) return;
 
-    // A response that has begun ends or fails by itself, unless it is a stream.
+    // Once a response has begun, it completes or fails on its own, so only a stream still counts as waiting
+    // on the endpoint.
     const bool waits = !responded() || response_ == Response::kTunnel ||
                        response_ == Response::kEventStream || request_->context.grpc;
     const StreamKind kind = stream_kind();
@@ -235,7 +242,8 @@ void Call::try_endpoint(const Ref<Endpoint>& endpoint, bool fresh) {
     attempt_.start(cluster_, endpoint, stream_options(*endpoint, fresh), per_try_timeout());
 }
 
-// Aborting a request that cannot be repeated would gain nothing, and make its outcome unknown.
+// The timeout applies only to requests that can be retried. Aborting any other request would gain nothing,
+// and would make its outcome unknown.
 Duration Call::per_try_timeout() const {
     return route().retry && request_->retryable() ? route().retry->per_try_timeout : Duration(0);
 }
@@ -259,7 +267,8 @@ const Endpoint* Call::endpoint() const {
 void Call::wait_for(Admission why) {
     const Instant now = worker_.loop().now();
 
-    // A request that was already held must not be refused when many waiters are released at once.
+    // A request that was already held must not be rejected just because many waiting requests are released at
+    // once.
     const bool held = within_hold();
     if (why == Admission::kRequestsBusy && !held) {
         cluster_->metrics().overflow_requests->add();
@@ -281,7 +290,7 @@ void Call::wait_for(Admission why) {
         }
     }
 
-    // Safe requests must be able to pass those that a pause holds.
+    // Requests held by a pause stay out of the queue, so that safe requests can pass them.
     const bool has_room = paused ? cluster_->reserve_pending() : cluster_->wait(*this, why);
     if (!has_room) {
         cluster_->metrics().overflow_pending->add();
@@ -344,7 +353,7 @@ void Call::on_hold_deadline() {
         return;
     }
 
-    // This attempt finds no endpoint, and so fails the call.
+    // This attempt will find no endpoint, which fails the call.
     stop_waiting();
     begin_attempt({.released = true});
 }
@@ -356,7 +365,7 @@ void Call::on_backoff_end() {
     begin_attempt({.fresh = fresh});
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------
+// ---- ending the call --------------------------------------------------------------------------------------
 
 void Call::stop_work(bool failed) {
     stop_waiting();
@@ -368,9 +377,9 @@ void Call::stop_work(bool failed) {
     request_->body.start_discarding();
 }
 
-// A missing response counts against the endpoint only if the endpoint had the whole request, and at least
-// half of the route's timeout. The endpoint is not to blame for a slow client, a short deadline or a wait
-// in our queue.
+// A timeout counts against the endpoint only if the endpoint had the whole request, and at least half of the
+// route's timeout to respond. The endpoint is not to blame for a slow client, a short deadline or a wait in
+// Outrider's queue.
 void Call::expire() {
     if (attempt_.late()) return;
     uv::Loop& loop = worker_.loop();
@@ -385,13 +394,15 @@ void Call::expire() {
     fail(Failure::kRouteTimeout);
 }
 
-// Lets a sent attempt go on after a timeout. Returns false if the call must fail instead.
+// Lets an attempt that was already sent continue after a timeout, so that its response can still be stored.
+// Returns false if the call must fail instead.
 bool Call::continue_late(Failure timeout) {
     if (!request_->owns_key() || !attempt_.in_flight() || response_ == Response::kTunnel ||
         upload_ == Upload::kOutlivesResponse)
         return false;
 
-    // A client stops its upload when it gets the error, so the upstream would wait in vain.
+    // A client stops uploading when it gets the error, so the upstream would never receive the rest of the
+    // body.
     if (!request_->body.complete()) return false;
     if (worker_.budget().sockets_scarce() ||
         worker_.budget().above(Budget::Level::kNearlyFull, kLateAttemptBytes) ||
@@ -406,8 +417,8 @@ bool Call::continue_late(Failure timeout) {
     return true;
 }
 
-// A leadership handover waits until the call's hooks are released. That release must not wait for a slow
-// client, which may keep an ended call for a long time.
+// A leadership handover waits until the call's hooks are released. Release them now, because a slow client
+// may keep a finished call alive for a long time.
 void Call::unregister() {
     link_.leave_list();
     hooks_.reset();
@@ -418,8 +429,8 @@ void Call::fail_with(Failed failed) {
     unregister();
     stop_work(/*failed=*/false);
 
-    // The response has already ended, so only the upload fails. But a layer must not record a success for
-    // an incomplete body.
+    // The response has already ended, so only the upload fails. The exception is an incomplete body with an
+    // idempotency key, which must not be recorded as a success.
     if (upload_ == Upload::kOutlivesResponse && (!request_->owns_key() || request_->body.complete())) {
         sink().on_end({});
         return;

@@ -1,5 +1,5 @@
-// Holds, recalls and resumes a call during `outrider pause`. pause_policy.h defines the stages
-// and their terms.
+// Holds, recalls (interrupts in order to resend) and resumes a call during `outrider pause`. pause_policy.h
+// defines the stages and their terms.
 #include "proxy/request/call.h"
 #include "proxy/request/worker_context.h"
 
@@ -14,7 +14,7 @@ constexpr Duration kHoldAfterPauseMin = std::chrono::seconds(5);
 constexpr Duration kRecalledSpread = std::chrono::milliseconds(500);
 }  // namespace
 
-// A follower read has its own limit, and goes to the leader instead of waiting.
+// A follower read has its own hold limit, and goes to the leader instead of waiting for the pause to end.
 bool Call::obeys_pause() const {
     return !(hooks_ && hooks_->hold_until());
 }
@@ -32,7 +32,7 @@ bool Call::on_pause_stage(const PauseStage& stage) {
     const StreamKind kind = stream_kind();
     const bool safe = is_safe();
 
-    // A safe gRPC stream may go on as long as a download. Then the stream must end, since a watch would keep
+    // A safe gRPC stream gets as much time as a download. It must then be ended, because a watch would keep
     // its server from exiting.
     const bool safe_stream = safe && kind == StreamKind::kStreamedResult;
     if (safe_stream && stage.awaits_downloads) return true;
@@ -47,11 +47,12 @@ bool Call::on_pause_stage(const PauseStage& stage) {
     return attempt_.active();
 }
 
-// A recalled request does not count against max_pending, or many long polls would keep all visitors out.
+// A recalled request does not count against max_pending. Otherwise, a large number of long polls would cause
+// all new requests to be rejected.
 void Call::recall() {
     debug("interrupted by a pause; will be sent again");
     attempt_.cancel(AttemptOutcome::kCanceled, /*failed=*/false);
-    --history_.attempts;  // costs no retry
+    --history_.attempts;  // not counted as a retry
     if (!obeys_pause()) {
         begin_attempt();
         return;

@@ -1,5 +1,5 @@
 // Handles a call's failed attempts and error responses. filters::next_step (filters/retry/next_step.h)
-// decides whether the request is sent again, and this file carries the decision out.
+// decides whether the request is sent again, and this file carries out the decision.
 #include "filters/retry/next_step.h"
 #include "proxy/request/call.h"
 #include "proxy/request/classify.h"
@@ -16,8 +16,9 @@ void Call::attempt_failed(const http::ClientFailure& failure) {
     resend_or_fail(failure, classify_failure(failure));
 }
 
-// A "busy" server has accepted the connection, but has not sent its HTTP/2 SETTINGS. The call waits longer at
-// each further one, because all servers may need more than connect_timeout.
+// Returns true if the call should give up on a busy server, one that has accepted the connection but has not
+// sent its HTTP/2 SETTINGS. The call waits longer for each successive server, because all of them may need
+// more than connect_timeout.
 bool Call::leaves_busy_server() {
     const Duration wait_min = history_.busy_servers * request_->cluster().connect_timeout;
     return history_.busy_servers < filters::kBusyServersMax &&
@@ -70,8 +71,8 @@ void Call::resend_or_fail(const http::ClientFailure& failure, const filters::Att
                             failure.error == http::ClientError::kProtocol || failure.stream_error;
     Failed failed{error.failure, has_detail ? failure.reason : ""};
 
-    // gRPC clients retry UNAVAILABLE, which they would not get from a live server that has processed the
-    // call.
+    // Report the code that a direct client would see. gRPC clients retry UNAVAILABLE, which they would not
+    // get from a running server that has processed the call.
     if (failure.stream_error) {
         failed.code = grpc::code_for_reset(*failure.stream_error);
     } else if (failure.error == http::ClientError::kProtocol && response_ == Response::kGrpc) {
@@ -86,7 +87,8 @@ void Call::attempt_misdirected(std::string_view reason) {
                  reason, Failure::kOnlyOtherService);
 }
 
-// As when file descriptors run out, the endpoint has not failed, and one of its connections may soon be free.
+// This is handled like running out of file descriptors: the endpoint has not failed, and one of its existing
+// connections may soon be free.
 void Call::attempt_unlisted() {
     hold_or_fail({.end = filters::AttemptEnd::kNoResources, .delivery = filters::Delivery::kNotSent},
                  "its DNS name no longer exists", Failure::kNoEndpoint);
@@ -169,7 +171,7 @@ void Call::resend(const filters::Step& step) {
     back_off(*step.backoff);
 }
 
-// The hooks have recognized a response which says that the endpoint executed nothing.
+// Called when the hooks have recognized a response that means that the endpoint did not execute the request.
 void Call::attempt_refused(Failure why) {
     attempt_.cancel(AttemptOutcome::kDiscarded, /*failed=*/false);
     mark_not_delivered();

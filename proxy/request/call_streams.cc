@@ -18,14 +18,15 @@ constexpr std::size_t kOwnFieldsMax = 512;
 
 constexpr const char* kNoGrpcStatus = "the response to a gRPC call has no grpc-status";
 
-// A client that names localhost or an IP address means this sidecar, and no public server knows that name.
+// If the Host is localhost or an IP address, it refers to this sidecar, and a public server would not
+// recognize it.
 bool is_localhost_or_ip(std::string_view authority) {
     const std::string_view host = authority.substr(0, authority.find(':'));
     return host.starts_with('[') || host.find_first_not_of("0123456789.") == std::string_view::npos ||
            iequals(host, "localhost");
 }
 
-// Returns the Host that `endpoint` gets.
+// Returns the Host header to send to `endpoint`.
 std::string_view authority_for(const filters::Context& context, const EndpointAddress& endpoint) {
     if (!endpoint.public_authority.empty() && context.route->rewrite.host.empty() &&
         is_localhost_or_ip(context.authority))
@@ -39,7 +40,7 @@ std::string_view authority_for(const filters::Context& context, const EndpointAd
 // ---- the request ------------------------------------------------------------------------------------------
 
 void Call::attempt_ready() {
-    // Connecting may have taken long, so the permission to send is checked again.
+    // Connecting may have taken a long time, so check again that the request may be sent.
     if (const std::optional<Failure> why = why_forbidden()) {
         fail(*why);
         return;
@@ -72,16 +73,17 @@ void Call::attempt_ready() {
     }
 }
 
-// Keeps the body for a resend, in case a sidecar of another service refuses the request
-// (base/http/service_field.h). Only a new connection can lead to another service. Returns true if the body
-// may be too large to keep, so that the attempt must ask for a go-ahead.
+// Keeps the body for a resend, in case the endpoint turns out to be another service's sidecar and rejects the
+// request (base/http/service_field.h). That can happen only on a new connection. Returns true if the body may
+// be too large to keep, in which case the attempt must ask for a go-ahead signal before sending all of it.
 bool Call::keep_body_for_refusal() {
-    // The ForwardLayer has its own go-ahead.
+    // The ForwardLayer handles the go-ahead for the requests that it forwards.
     if (body_is_buffered_ || request_->route->forwards) return false;
     RequestBody& body = request_->body;
     const bool may_be_refused = !attempt_.endpoint()->address.service.empty() && !attempt_.stream().reused();
 
-    // A body that an earlier attempt has left waiting needs a go-ahead on any connection.
+    // If an earlier attempt left the body waiting for a go-ahead, this attempt must ask for one even on a
+    // reused connection.
     if (!may_be_refused && !body.awaits_go_ahead()) return false;
     body.await_go_ahead();
     const http::RequestHead& head = request_->head();
@@ -92,13 +94,14 @@ bool Call::keep_body_for_refusal() {
     return true;
 }
 
-// The upstream's socket has taken the body, so the next large body may be read.
+// The body has been written to the upstream's socket, so the next large body may be read.
 void Call::attempt_drained() {
     request_->end_body_reservation();
 }
 
-// The deadline headers state only a total limit, because the upstream ends its whole response at that time.
-// per_try_timeout and the default timeout end earlier, and would cut a stream that makes progress.
+// The deadline headers carry only a total time limit, because the upstream ends its whole response at that
+// time. per_try_timeout and the default timeout are not sent, because they would cut off a stream that is
+// still making progress.
 void Call::write_head(bool asks_go_ahead) {
     const EndpointAddress& address = attempt_.endpoint()->address;
     const std::string_view service = address.service;
@@ -110,7 +113,7 @@ void Call::write_head(bool asks_go_ahead) {
             out.field(field.name, field.value);
         if (hooks_) hooks_->write_fields(out);
         if (!claim.empty()) out.field(http::kClaimField, claim);
-        // The receiver ignores this header unless it follows every Via.
+        // The receiver ignores this header unless it comes after every Via header.
         if (!service.empty()) out.field(http::kServiceField, service);
         if (asks_go_ahead) out.field(http::kGoAheadField, "?1");
         if (context.grpc) out.field("te", "trailers");
@@ -187,7 +190,7 @@ void Call::attempt_head(http::ResponseHead& head) {
             attempt_refused(*refusal);
             return;
         }
-        // The response headers themselves may show that this replica must not lead.
+        // Check again, because the response headers may have just revealed that this replica must not lead.
         if (abort_if_revoked()) return;
     }
 
@@ -199,11 +202,12 @@ void Call::attempt_head(http::ResponseHead& head) {
     const int status = effective_status(*request_, head);
     attempt_.record_status(status);
 
-    // No rule discards a response below 400, so the usual response needs no decision.
+    // Responses below 400 are never discarded, so the common case skips the retry decision.
     if ((head.status >= 400 || status >= 400) && discard_response(head)) return;
     accept(kind_of(head), head.status);
 
-    // The client must learn of the close from this response's headers.
+    // Pass the service's `Connection: close` on now, because the client must learn of it from this response's
+    // headers.
     if (!head.keep_alive && attempt_.endpoint()->local && request_->downstream && !request_->late &&
         request_->body.complete())
         request_->downstream->on_application_close(head_at_);
@@ -220,7 +224,7 @@ Call::Response Call::kind_of(const http::ResponseHead& head) const {
     return http::is_event_stream(head) ? Response::kEventStream : Response::kPlain;
 }
 
-// Makes the attempt's response the call's response. No retry follows.
+// Makes the attempt's response the call's response. The request cannot be retried after this.
 void Call::accept(Response kind, int status) {
     response_ = kind;
     request_->waits_for = kind == Response::kPlain ? WaitsFor::kResponseBody : WaitsFor::kStream;
@@ -233,7 +237,7 @@ void Call::accept(Response kind, int status) {
 }
 
 void Call::begin_tunnel(http::ResponseHead& head) {
-    // The rest of the request's body would be taken for tunnel data.
+    // The rest of the request body would be mistaken for tunnel data.
     if (!request_->body.complete()) {
         attempt_.cancel(AttemptOutcome::kProtocolError, /*failed=*/true);
         fail(Failure::kUpstreamProtocol, "the upstream switched protocols before the request had ended");
@@ -243,15 +247,16 @@ void Call::begin_tunnel(http::ResponseHead& head) {
     attempt_.record_status(101);
     accept(Response::kTunnel, 101);
 
-    // The client's first bytes arrive within on_head().
+    // Switch the body to tunnel mode first, because on_head() delivers the client's first tunnel bytes.
     request_->body.begin_tunnel();
     sink().on_head(head);
 }
 
-// A service may acknowledge an upload first and read it afterwards. Returns true if the upload goes on.
+// A service may respond to an upload first and read it afterward. Returns true if the upload continues.
 bool Call::attempt_early_end(std::span<const http::Field> trailers) {
     if (upload_ == Upload::kEndsWithResponse) return false;
-    // A sink that has buffered the whole body waits for on_end(), which brings no trailers any more.
+    // A sink that has buffered the whole body waits for on_end(). That later call has no trailers, so the
+    // upload can continue only if there are none.
     const bool goes_on = sink().on_early_end(trailers) || (request_->body.complete() && trailers.empty());
     if (goes_on) upload_ = Upload::kOutlivesResponse;
     return goes_on;
@@ -300,8 +305,9 @@ StreamKind Call::stream_kind() const {
                                .runs_to_completion = request_->runs_to_completion()});
 }
 
-// After a complete response, an EventSource discards a partial event and reconnects (HTML, "Server-sent
-// events"). After a broken response it may stay closed. Every other stream must look truncated.
+// Only a subscription is ended cleanly. After a complete response, an EventSource discards a partial event
+// and reconnects (HTML, "Server-sent events"), whereas after a broken response it may stay closed. Every
+// other stream must look truncated to its client.
 void Call::end_stream() {
     if (response_ == Response::kTunnel || stream_kind() != StreamKind::kSubscription) {
         fail(Failure::kStreamEnded);
@@ -312,11 +318,11 @@ void Call::end_stream() {
     sink().on_end({});
 }
 
-// A reload may remove a client from the route's `callers`. This function then fails that client's upload or
-// stream, and returns true. `response_flows` says that the response has begun.
+// If a reload has removed the client from the route's `callers`, fails that client's upload or stream and
+// returns true. `response_flows` is true once the response has begun.
 //
-// A complete request that awaits its response continues, since a 403 would wrongly deny its execution. A
-// complete request with `runs_to_completion` continues too.
+// A complete request that is waiting for its response continues, because a 403 would wrongly suggest that it
+// was not executed. So does a complete request with `runs_to_completion`.
 bool Call::end_if_caller_removed(bool response_flows) {
     if (request_->configuration == worker_.snapshot()) [[likely]]
         return false;

@@ -52,8 +52,8 @@ ErrorClass classify_error(http::ClientError error) {
 }
 
 filters::AttemptResult classify_failure(const http::ClientFailure& failure) {
-    // A TLS 1.3 server refuses our certificate after we have sent the request, but reads nothing
-    // of that request.
+    // A TLS 1.3 server rejects the client certificate only after the request was sent, but it does not read
+    // that request.
     const bool sent = failure.request_sent && !failure.is_connect_error();
     filters::Delivery delivery = sent ? filters::Delivery::kMaybeExecuted : filters::Delivery::kNotSent;
     if (failure.unprocessed) delivery = filters::Delivery::kUnprocessed;

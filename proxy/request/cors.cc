@@ -8,8 +8,8 @@
 namespace outrider::proxy {
 namespace {
 
-// True if the header carries an idempotency key, and a page of another origin can send the header only after
-// a preflight.
+// Returns true if the header carries an idempotency key, and a cross-origin page can send it only after a
+// preflight request.
 bool is_preflighted_key(const filters::Context& context, std::string_view name) {
     if (iequals(name, "Idempotency-Key")) return true;
     if (context.route == nullptr || !context.idempotency_settings() ||

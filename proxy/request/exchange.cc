@@ -18,7 +18,7 @@
 namespace outrider::proxy {
 namespace {
 
-// The buffer for the response headers gets this many bytes beyond the size of the headers themselves.
+// Extra bytes to reserve in the buffer for the response headers.
 constexpr std::size_t kResponseHeadMargin = 64;
 
 }  // namespace
@@ -68,8 +68,8 @@ void Exchange::identify_caller() {
     const tls::Session* const session = client_->transport().tls_session();
     context().secured = session != nullptr;
     if (session == nullptr || context().listener->tls == tls::Mode::kPublic) return;
-    // Another member of the leadership group names its client's identity in a header. That header counts only
-    // with the member's certificate, since the password may have traveled in plain text.
+    // A member of the leadership group passes its client's identity in a header. Trust that header only if
+    // the member presented its certificate, because the password may have been sent in plain text.
     const bool forwarded = context().from_member && session->peer_has_own_identity();
     context().caller = request_->arena.copy(forwarded ? request_->head().value_of(http::kCallerField)
                                                       : std::string_view(session->caller()));
@@ -89,8 +89,8 @@ void Exchange::on_request() {
     request_->is_poll = named.is_probe;
     request_->from_sidecar = named.match == http::NamedService::Match::kOwn;
 
-    // This check comes first. Any other error would reach the caller's client, although the right service
-    // could serve the request.
+    // This check must come first. The calling sidecar would pass any other error on to its client, instead of
+    // retrying the request at the right service.
     if (named.match == http::NamedService::Match::kOther) {
         refuse_other_service();
         return;
@@ -172,7 +172,7 @@ std::optional<Failed> Exchange::check_head() {
 std::optional<Failed> Exchange::check_path() {
     const Result<void> settled = settle_path(*request_->listener, request_->head(), request_->arena);
     if (!settled) {
-        if (!request_->head().http2) client_->close_after();  // as for every invalid request
+        if (!request_->head().http2) client_->close_after();  // like any invalid request
         return Failed{Failure::kAmbiguousPath, settled.error().message};
     }
     context().target = request_->head().path_and_query();
@@ -205,7 +205,8 @@ void Exchange::route_request() {
     worker_.open_requests().push_back(*request_);
     http::RequestHead& head = request_->head();
 
-    // Servers that decline an upgrade may read its body as the next request.
+    // Ignore an upgrade that has a body, because a server that declines the upgrade may read the body as the
+    // next request.
     if (head.framing != http::Framing::kNone && !route->settings->upgrade_with_body) head.upgrade = false;
     if (!allows_caller(*route, context().caller)) {
         fail({Failure::kCallerNotAllowed});
@@ -230,7 +231,8 @@ void Exchange::route_request() {
     response_->start();
 }
 
-// A request that changes its branch in a LeaderLayer passes filters twice, and gets a new time limit.
+// This may be called twice. A request that switches branches in a LeaderLayer passes through the filters
+// again, and gets a new time limit.
 void Exchange::on_filters_passed() {
     delivery_.filters_passed = true;
     arm_timeout();
@@ -297,7 +299,7 @@ void Exchange::on_head(http::ResponseHead& head) {
     const std::size_t fields_bytes_max = http::HeadWriter::bound(head) + added.bytes() + kResponseHeadMargin;
     client_->start_response(head.status, head.reason(), head.framing, head.content_length, fields_bytes_max,
                             write_fields);
-    context().response = nullptr;  // the source owns the head
+    context().response = nullptr;  // the source owns the headers
 
     // This must come last: it delivers the bytes that the client has already sent.
     if (tunnel) client_->start_tunnel();
@@ -319,14 +321,14 @@ bool Exchange::on_early_end(std::span<const http::Field> trailers) {
 }
 
 // Reads and discards the rest of an upload that the upstream no longer wants. The response headers did not
-// announce a close, so a close could collide with the client's next request.
+// announce a close, so closing the connection instead could race with the client's next request.
 void Exchange::discard_upload(std::span<const http::Field> trailers) {
     if (!delivery_.ended_early) on_early_end(trailers);
     delivery_.discards_upload = true;
     request_->body.start_discarding();
 
-    // Many clients read the response only after their last byte. So the upload of a replayed request keeps
-    // its ordinary deadline.
+    // Many clients read the response only after sending their last byte, so the upload of a replayed request
+    // keeps its normal deadline.
     if (!context().flags.has(filters::Flag::kReplayed)) {
         worker_.loop().cancel(request_deadline_);
         worker_.loop().schedule(linger_deadline_, http::Linger::kMin);
@@ -363,7 +365,8 @@ void Exchange::on_failed(const Failed& failed) {
     }
 
     if (failed.may_have_executed && says_not_executed(failed.failure) && !request_->is_read_only()) {
-        // Only the last attempt was not executed, so the client must not be told that nothing happened.
+        // The last attempt was not executed, but an earlier one may have been, so the client must not be told
+        // that nothing happened.
         context().flags |= problem_for(failed.failure).flags;
         fail({Failure::kRetryRefused});
         return;
@@ -372,7 +375,7 @@ void Exchange::on_failed(const Failed& failed) {
     fail(failed);
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------
+// ---- ending the exchange ----------------------------------------------------------------------------------
 
 // Returns true while the request waits for an endpoint, a connection, or the upstream's 100 Continue. No idle
 // timeout covers these waits.
@@ -412,11 +415,13 @@ void Exchange::on_request_deadline() {
 }
 
 Exchange::Holding Exchange::holding() const {
-    // The BodyQueue bounds the size and the time of a reserved body. Its cost would include its time in that
-    // queue, so each body would be evicted as soon as its turn came.
+    // A body with a reservation is not counted, because the BodyQueue already limits its size and time. Its
+    // eviction cost would include its wait in that queue, so each body would be evicted as soon as its turn
+    // came.
     const bool is_reserved = request_->body_reservation.bytes != 0;
 
-    // A request with a key goes on without its client, so an eviction would not free its response.
+    // A request with an idempotency key continues without its client, so evicting it would not free its
+    // response.
     const bool ends_with_client = request_->upstream != nullptr && !request_->runs_to_completion();
     return {.bytes = (is_reserved ? 0 : request_->body.memory()) + request_->reserved_bytes() +
                      request_->arena.memory(),
@@ -473,7 +478,7 @@ void Exchange::on_closed() {
     client.head_status = client_->response_status();
     if (context().grpc) count_grpc(client);
 
-    // A response that did not reach its client completely is no success, whatever its status.
+    // A response that did not fully reach its client does not count as a success, regardless of its status.
     client.status = context().flags.has(filters::Flag::kClientClosed) ? 0 : client.head_status;
     client.bytes_in = client_->request_bytes();
     client.bytes_out = client_->response_bytes();
@@ -481,7 +486,7 @@ void Exchange::on_closed() {
     record_ending(client);
 
     // on_head() misses two signs that the service is down: a canceled request, and an error in gRPC trailers.
-    // In both cases only an HTTP/2 connection is left to drain.
+    // In both cases, only an HTTP/2 connection is still open and needs draining.
     if (request_->downstream->speaks_http2() && (client.status == 0 || http::is_server_error(client.status)))
         drain_if_application_is_down();
     if (request_->route != nullptr) count_path(worker_, *request_);
@@ -496,7 +501,8 @@ void Exchange::on_closed() {
                                   http::kStreamBytes + http::large_head_bytes(client_->request().bytes_size));
     }
 
-    // The stream is reused at once, but the request lives at least until the event ends.
+    // The request takes over the headers, because the stream is reused immediately, while the request lives
+    // at least until the event ends.
     client_->release_head(request_->own_head(), request_->own_storage());
     client_ = nullptr;
     if (!response_) {

@@ -1,6 +1,6 @@
 // Handles a request whose client closes the connection without waiting for the response. Such a client
-// expects the request to run, as it would without a proxy. These rules say when the request is dropped,
-// which means cancelled:
+// expects the request to run, as it would without a proxy. These rules say when the request is dropped
+// (canceled):
 //   * A request with an idempotency key always continues.
 //   * Any other request is dropped when it has to wait for an endpoint or a connection.
 //   * Otherwise a complete request is sent, and is dropped kUpstreamGrace later.
@@ -45,13 +45,13 @@ Instant Exchange::drop_time() const {
     return expires ? delivery_.sent_at + kUpstreamGrace : Instant::max();
 }
 
-// Returns true if the request must go on although the client's stream has just closed.
+// Returns true if the request must continue even though the client's stream has just closed.
 bool Exchange::must_deliver() const {
     return delivery_.client_gone && response_ && delivery_.filters_passed && request_->body.complete() &&
            (!client_->response_started() || delivery_.ended_early) && drop_time() > worker_.loop().now();
 }
 
-// Even a drop that is due waits for the timer, because on_progress() must not release the source.
+// Always use the timer, even if the drop is already due, because on_progress() must not release the source.
 void Exchange::schedule_drop() {
     worker_.loop().timers().schedule(drop_timer_, drop_time());
 }

@@ -7,7 +7,7 @@ namespace outrider::proxy {
 
 void Exchange::begin_grpc_response(http::ResponseHead& head) {
     record_grpc_code(grpc::code_of(head));
-    // Trailers must be able to follow at any point.
+    // Use chunked framing, so that trailers can be sent at any point.
     if (head.framing == http::Framing::kLength) head.framing = http::Framing::kChunked;
 }
 

@@ -1,5 +1,5 @@
-// Writes the responses that come from no upstream: outrider's own errors, and those of a route's
-// `respond` or `redirect`.
+// Writes the responses that Outrider generates itself: its own errors, and those of a route's `respond` or
+// `redirect`.
 #include <algorithm>
 #include <cmath>
 
@@ -12,10 +12,11 @@ namespace outrider::proxy {
 
 namespace {
 
-// The main thread learns of an outage from a request, so that request fails a moment before /ready does.
+// The main thread learns of an outage from a failed request, so that request fails slightly before /ready
+// does. This allows for that gap.
 constexpr Duration kReadinessLag = std::chrono::milliseconds(250);
 
-// A healthy service can miss a shorter deadline, so such a timeout counts against the caller.
+// Even a healthy service can miss a deadline shorter than this, so such a timeout counts against the caller.
 constexpr Duration kFairDeadlineMin = std::chrono::milliseconds(10);
 
 Failure counted_failure(Failure failure, const Request& request) {
@@ -26,9 +27,9 @@ Failure counted_failure(Failure failure, const Request& request) {
 
 }  // namespace
 
-// Drains the client's connection while the service is down, so that the client moves to another replica. A
-// balancer leaves open connections alone, and without a sidecar they would have ended with the service. Call
-// this for a failed or canceled request, if possible before the response headers.
+// Drains the client's connection while the service is down, so that the client moves to another replica. Load
+// balancers do not close established connections, and without a sidecar these would have closed with the
+// service. Call this for a failed or canceled request, if possible before the response headers are sent.
 void Exchange::drain_if_application_is_down() {
     if (worker_.loop().now() + kReadinessLag >= worker_.application_fails_at()) request_->downstream->drain();
 }
@@ -56,7 +57,7 @@ void Exchange::respond_with_problem(const Problem& problem, const Failed& failed
     const std::string_view detail = failed.detail.empty() ? problem.detail : std::string_view(failed.detail);
     const std::string_view settings = problem_for(failed.failure).hint.settings;
 
-    // 421 is for the sidecar that forwarded the request, not for its client.
+    // A 421 is meant for the sidecar that forwarded the request, so it is not converted to a gRPC error.
     if (context().grpc && status != 421) {
         std::string message(detail);
         if (request_->attempts == 0 && !settings.empty()) message += " (see " + std::string(settings) + ")";
@@ -123,7 +124,6 @@ void Exchange::on_local_response(const filters::LocalResponse& response) {
     send_local_response(response.status, response.body);
 }
 
-// Sends a complete, locally generated response.
 void Exchange::send_local_response(int status, std::string_view body, http::Framing framing) {
     request_->head_wait = worker_.loop().now() - request_->last_received;
     request_->body.start_discarding();

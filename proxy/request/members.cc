@@ -34,7 +34,7 @@ std::optional<int> serve_member_poll(Request& request) {
     constexpr std::string_view kPath = "/leader/";
     const http::RequestHead& head = request.head();
 
-    // Unlike a poll, a forwarded request has X-Forwarded-For.
+    // A forwarded client request for the same path has X-Forwarded-For, which distinguishes it from a poll.
     if (!head.path().starts_with(kPath) || head.find(http::FieldId::kXForwardedFor) != nullptr) return {};
     for (const std::shared_ptr<LeaderState>& leader_state : request.listener->leader_states) {
         if (leader_state->group() != head.path().substr(kPath.size())) continue;
@@ -46,7 +46,8 @@ std::optional<int> serve_member_poll(Request& request) {
         if (complete && last.token != 0)
             request.context.response_fields.add(http::kAppliedField,
                                                 request.arena.copy(leadership::to_text(last)));
-        // Without positions in health checks, a follower cannot prove that it keeps up.
+        // Send the last position only if health checks report positions. Otherwise, a follower could not show
+        // that it has caught up.
         if (const auto reported = leader_state->reads.reported();
             reported.in_checks && reported.highest.token != 0)
             request.context.response_fields.add(kLastPositionField,
@@ -60,7 +61,8 @@ std::optional<int> serve_member_poll(Request& request) {
 Failed refuse_wrong_member(Request& request, Instant now) {
     filters::Context& context = request.context;
 
-    // A restarted leader gets its members' requests before it has read the secret from the Lease.
+    // A restarted leader may get requests from other members before it has read the secret from the Lease.
+    // Respond with 421, so that they try again.
     for (const std::shared_ptr<LeaderState>& leader_state : request.listener->leader_states) {
         if (!leader_state->password().empty()) continue;
         context.response_fields.add(http::kMemberField, kMemberAside);

@@ -79,12 +79,12 @@ void Pause::end_by(Instant deadline) {
     deadline_ = std::min(deadline_, deadline);
 }
 
-// Every stream ends early enough for the pause to succeed.
+// After a quarter of the timeout, streamed results are also ended, early enough for the pause to succeed.
 StreamKind Pause::streams_to_end(Instant now) const {
     return now - began_ >= timeout_ / 4 ? StreamKind::kStreamedResult : StreamKind::kSubscription;
 }
 
-// With a short timeout, both graces shrink to fit into its first half.
+// With a short timeout, both grace periods shrink to fit into its first half.
 PauseStage Pause::stage(Instant now) const {
     const bool holds_all = holds_all_since_.has_value();
     const bool recalls = holds_all && now - *holds_all_since_ >= std::min(kSafeRequestGrace, timeout_ / 8);

@@ -99,11 +99,12 @@ void Request::begin_batch(const Request& part) {
 }
 
 bool Request::not_executed(int status, bool retry_after, std::optional<grpc::Code> code) const {
-    // A forged webhook gets a status other than 2xx, and must not occupy the key of the genuine delivery.
+    // A forged webhook delivery gets a status other than 2xx, and must not use up the idempotency key of the
+    // genuine one.
     if (route->settings->idempotency->webhook()) return status / 100 != 2;
     const std::vector<std::string>& listed = route->settings->idempotency->not_executed;
     if (!context.grpc && idempotency::lists_status(listed, status, retry_after)) return true;
-    // A server that does not speak gRPC sends no code, but its client reads one from these statuses.
+    // A server that does not speak gRPC sends no code, but a gRPC client derives one from these statuses.
     if (context.grpc && !code && (status == 401 || status == 403 || status == 404))
         code = grpc::code_seen_for(status);
     return code && contains(listed, grpc::kCodeNames[static_cast<std::size_t>(*code)]);
@@ -141,8 +142,8 @@ void Request::count() {
     if (context.key_outcome != filters::KeyOutcome::kNone)
         route->idempotency->metrics[worker][static_cast<std::size_t>(context.key_outcome)]->add();
 
-    // Any untrusted client can send a request without a key. Only the service's 2xx shows that it was
-    // genuine.
+    // Any untrusted client can send a request without an idempotency key, so record it only if the service's
+    // 2xx shows that it was genuine.
     if (!context.why_keyless.empty() && client->head_status / 100 == 2)
         route->idempotency->keyless.record(route->settings->name, context.why_keyless, context.received);
     const bool observed_repeat = observed && end_observation();
@@ -165,9 +166,9 @@ void Request::count() {
     if (worker_.access_log() != nullptr || context.trace != nullptr) log_line(observed_repeat);
 }
 
-// Many people can share one certificate, or a credential that the route adds. So those values change
-// the digest, but leave the request anonymous. The listener counts too, because it may be closed to
-// another listener's clients.
+// Many users can share one certificate, or a credential that the route adds. Those values therefore change
+// the digest, but the request stays anonymous. The digest also includes the listener, because one listener
+// may be off limits to another's clients.
 PipelineUser Request::pipeline_user() const {
     const std::uint64_t seed = configuration->shared->seed;
     PipelineUser user{chained_hash(chained_hash(seed, context.listener->name), context.caller)};

@@ -1,5 +1,5 @@
 // Describes a request for `observe_duplicates` (proxy/telemetry/repeats.h). Requests are compared as in
-// content-based deduplication, where equal requests of one person are duplicates
+// content-based deduplication, where identical requests from the same user are duplicates
 // (docs/recipes/double-clicks.md).
 #include <algorithm>
 #include <vector>
@@ -13,14 +13,13 @@
 namespace outrider::proxy {
 namespace {
 
-// Headers in which well-known clients send an idempotency key. The list is fixed because its names end up in
-// config snippets, which a client must not be able to write.
+// Headers in which well-known clients send an idempotency key. The list is fixed because these names appear
+// in suggested config snippets, whose content a client must not control.
 constexpr std::string_view kKnownKeyHeaders[] = {
     "Idempotency-Key",     "X-Idempotency-Key", "Idempotency-Token",
     "X-Idempotency-Token", "Idempotence-Key",   "X-Idempotence-Key",
     "X-Parse-Request-Id",  "PayPal-Request-Id", "Repeatability-Request-ID"};
 
-// Returns the first of kKnownKeyHeaders that the request has, or an empty view.
 std::string_view known_key_header(const http::RequestHead& head) {
     for (const std::string_view name : kKnownKeyHeaders) {
         if (!head.value_of(name).empty()) return name;
@@ -28,7 +27,7 @@ std::string_view known_key_header(const http::RequestHead& head) {
     return {};
 }
 
-// Mixes the name into the seed byte by byte, which ignores its case without a copy.
+// Mixes the name into the seed byte by byte, which makes it case-insensitive without a copy.
 std::uint64_t observed_field_digest(std::uint64_t seed, const filters::ContentField& field) {
     constexpr std::uint64_t kMultiplier = 33;  // as in Bernstein's hash
     constexpr char kLowerCaseBit = 0x20;
@@ -44,7 +43,7 @@ struct ObservedSender {
 };
 
 // Identifies the request's sender, and appends the digests of all other headers to `fields`. Unless the route
-// says how to recognize a person, all cookies and credentials together identify the sender.
+// says how to identify a user, all cookies and credentials together identify the sender.
 ObservedSender observe_sender(const filters::Context& context, std::uint64_t seed,
                               std::string_view key_header, std::vector<ObservedField>& fields) {
     const auto& keys = context.idempotency_settings();
@@ -57,7 +56,7 @@ ObservedSender observe_sender(const filters::Context& context, std::uint64_t see
     const auto add = [&](const filters::ContentField& field) {
         if (iequals(field.name, key_header) || (keys && keys->key_in_field(field.name))) return;
         const std::uint64_t digest = observed_field_digest(seed, field);
-        // Each guest's browser sends Sec-Fetch-User, which only looks like a credential.
+        // Sec-Fetch-User looks like a credential, but browsers also send it for anonymous users.
         if (person || field.kind != filters::FieldKind::kCredential ||
             iequals(field.name, "Sec-Fetch-User")) {
             fields.push_back({.name = field.name, .digest = digest});
@@ -76,8 +75,8 @@ ObservedSender observe_sender(const filters::Context& context, std::uint64_t see
 
     sender.is_person = route_names_people ? person.has_value() : has_credential || !sender.cookies.empty();
 
-    // Many guests have equal cookies, such as consent=yes, so the client's address counts too. The addresses
-    // after the first belong to proxies.
+    // Many anonymous users have identical cookies, such as consent=yes, so include the client's address. Only
+    // the first address is the client's; the rest belong to proxies.
     if (!sender.is_person || (!person && !has_credential)) {
         const std::string addresses = filters::claimed_address(context);
         sender.digest =
@@ -103,7 +102,8 @@ PassReason pass_reason(const Request& request) {
 
 void Request::begin_observation() {
     const http::Method method = head().method;
-    // An equal PUT or DELETE is harmless by its definition, unless its client says otherwise with a key.
+    // PUT and DELETE are idempotent by definition, so their duplicates matter only if the client sends an
+    // idempotency key.
     const bool repeat_matters = method == http::Method::kPost || method == http::Method::kPatch ||
                                 (!http::is_safe(method) && !head().value_of("Idempotency-Key").empty());
     observed = repeat_matters && !head().upgrade;
@@ -111,7 +111,7 @@ void Request::begin_observation() {
 }
 
 bool Request::end_observation() {
-    // The leader observes a forwarded request, because only its service gets that request.
+    // A forwarded request is observed by the leader instead, because only the leader's service receives it.
     if (branch == Branch::kForward) return false;
     const int status = grpc_result ? grpc_result->status : client->head_status;
     ObservedRequest seen{
@@ -141,7 +141,7 @@ bool Request::end_observation() {
     const bool forwarded = sent || (!context.batch_group.empty() && upstream_time);
     if (forwarded && !key.empty()) seen.key = chained_hash(route->seed, key);
     if (forwarded && body.complete()) {
-        // The list keeps its memory for the worker's next request.
+        // The list is thread-local so that its memory is reused for the worker's next request.
         thread_local std::vector<ObservedField> fields;
         fields.clear();
         const ObservedSender sender = observe_sender(context, route->seed, key_header, fields);

@@ -36,8 +36,8 @@ PathRequest path_request(const Request& request, const http::ServerStream& clien
     const bool got_own_error = request.ending.error && !request.ending.cut;
     if (request.head_wait && !got_own_error) [[likely]] {
         out.wait = wait;
-        // Both times are too long: `upstream_time` includes the upload, and `wait` includes our own queues.
-        // So the smaller one counts.
+        // Both times overestimate the service's response time: `upstream_time` includes the upload, and
+        // `wait` includes Outrider's own queues. Use the smaller one.
         if (!http::is_server_error(client.response_status()))
             out.response_time = std::min(wait, request.upstream_time.value_or(Duration(0)));
     } else if (!asks_for_stream(request, client) && !awaits_upload(request, client)) {
@@ -56,8 +56,8 @@ PathRequest path_request(const Request& request, const http::ServerStream& clien
     return out;
 }
 
-// The layers and the call say what they wait for. Only the client's stream knows when the client
-// is the cause.
+// The layers and the call record what they are waiting for, but only the client's stream shows whether the
+// client is the cause.
 WaitsFor what_request_waits_for(const Request& request) {
     const http::ServerStream* const client = request.body.client();
     if (client == nullptr || request.waits_for == WaitsFor::kStream) return request.waits_for;

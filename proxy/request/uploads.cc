@@ -28,7 +28,7 @@ Exchange* Uploads::longest_stalled() {
         }
         if (!first->upload_is_overdue()) break;
         if (first->stalled_since()) return first;
-        // Backpressure holds this upload, so its client gets more time.
+        // This upload is stalled by backpressure, not by its client, so the client gets more time.
         first->begin_upload_window();
     }
     return nullptr;

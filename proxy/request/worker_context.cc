@@ -17,7 +17,8 @@ WorkerContext::~WorkerContext() = default;
 
 void WorkerContext::for_each_call(FunctionRef<void(Call&)> visit) {
     const uv::Loop::Event event(loop_);
-    // A call that ends leaves whichever list it is in.
+    // A visit may end any call, which removes that call from whichever list it is in. Moving calls between
+    // two lists keeps the iteration safe.
     List<Call::Link> unvisited;
     while (Call::Link* const link = open_calls_.front())
         unvisited.push_back(*link);

@@ -52,7 +52,8 @@ void RegistryWatch::publish() {
     published_ = {};
     for (const auto& [key, registration] : registrations_) {
         published_ = std::max(published_, registration.modified);
-        // A new pod may have the address of a dead one whose lease still runs.
+        // A new pod may have the address of a dead pod whose lease has not expired, so the newest
+        // registration wins.
         store::Revision& seen = newest[registration->address];
         if (registration.modified < seen) continue;
         seen = registration.modified;
@@ -64,7 +65,8 @@ void RegistryWatch::publish() {
 }
 
 void RegistryWatch::save(const Instances& instances) {
-    // A failing control plane may let all registrations expire first, although their replicas still work.
+    // Do not save an empty list over an earlier one. A failing control plane may let all registrations
+    // expire, although their replicas still work.
     if (instances.empty() && saved_) return;
     std::string lines;
     for (const auto& [address, ready] : instances) {
@@ -91,7 +93,7 @@ void RegistryWatch::on_error(const std::string& reason) {
     error_ = reason;
 }
 
-// A watch that resumes without new events calls no callback, so a timer checks for recovery.
+// A watch that resumes without new events does not invoke a callback, so a timer checks for recovery.
 void RegistryWatch::on_timeout(Instant) {
     if (watch_.streaming()) {
         error_.clear();

@@ -15,15 +15,16 @@ using namespace std::chrono_literals;
 constexpr Duration kQuorumCallTimeout = 4s;
 constexpr Duration kResolveTimeout = 5s;
 constexpr Duration kDeregisterTimeout = 500ms;
-// No event announces that the sidecar has become ready, or that a name has resolved, so both are polled.
+// There is no notification when the sidecar becomes ready or a name resolves, so both are polled.
 constexpr Duration kFastPoll = 50ms;
 constexpr Duration kSlowPoll = 1s;
-// With a renewal every 3.3 s, an idle sidecar calls the control plane less than once in three seconds.
+// This is long enough that, together with a lease renewal every 3.3 s, an idle sidecar calls the control
+// plane less than once every three seconds.
 constexpr Duration kWatchCheck = 37s;
 // A timer may fire a little early, so this is less than kSlowPoll.
 constexpr Duration kHealthEvery = 900ms;
-// The first observation waits this long. Otherwise the alerts of an ordinary start would stay in the report
-// for 5 s.
+// The first health report waits this long. Otherwise, the transient alerts of a normal start would stay in
+// the report for 5 s.
 constexpr Duration kFirstHealth = 3s;
 
 }  // namespace
@@ -95,7 +96,8 @@ void Rollouts::on_timeout(Instant now) {
     if (gossip_ != nullptr) announce(now);
     log_changes(condition.address);
     keep_seen(now, condition);
-    // Renewals detect a stalled node within seconds, long before the watch's own check.
+    // Move the watch if the client has switched nodes. Lease renewals detect a stalled node within seconds,
+    // long before the watch's own check.
     if (watch_ && watch_->streaming() && watch_->endpoint() != quorum_.picker().pick(now).index) watch();
     if (!participant_->busy()) discovery_.forget_prepared();
 
@@ -104,7 +106,8 @@ void Rollouts::on_timeout(Instant now) {
     if (on_closed_) deregister();
 }
 
-// A change of readiness is written anyway, so the health that explains it joins that write.
+// A readiness change causes a write anyway, so health is observed immediately, to include the explanation in
+// that write.
 void Rollouts::observe_health(Instant now, bool ready) {
     if (health_ready_ == ready && now < health_due_) return;
     health_ready_ = ready;
@@ -125,8 +128,8 @@ void Rollouts::inspect_own_file() {
     participant_->on_digests(loop_.now(), hooks_.digests());
 }
 
-// The key is deleted when the drain begins, so a sidecar that is killed in a long drain is not
-// shown as vanished.
+// The "seen" key is deleted when the drain begins, so that a sidecar that is killed during a long drain is
+// not shown as vanished.
 void Rollouts::keep_seen(Instant now, const Participant::Condition& condition) {
     if (condition.draining || on_closed_) {
         seen_.release();
@@ -147,8 +150,8 @@ void Rollouts::take_lease() {
         refresh();
     };
     const auto on_lost = [this](const std::string& reason) {
-        // set_failure logs only the first failure of an outage, so forget that one: the operator must see
-        // a registration end.
+        // set_failure() logs only the first failure of an outage. Clear the earlier failure, so that the end
+        // of the registration is logged too.
         if (participant_->presence().registered() && !secret_refused_) failure_.clear();
         set_failure("the registration has ended: " + reason, lease_->secret_refused());
         participant_->presence().on_lease({});
@@ -176,7 +179,7 @@ void Rollouts::set_failure(const std::string& reason, bool secret_refused) {
     if ((failure_.empty() && !reason.empty()) || secret_refused) log_warning("control: {}", reason);
     if (!failure_.empty() && reason.empty()) {
         log_info("control: the control plane is responding again");
-        // The watch may back off for seconds after its failures, which would delay a rollout.
+        // Restart the watch now. After its failures it may back off for seconds, which would delay a rollout.
         if (watch_ && !watch_->streaming()) watch();
     }
     failure_ = reason;
@@ -201,7 +204,7 @@ void Rollouts::carry_out(const Participant::SendTxn& ask) {
         if (const auto older = presence.take_predecessor(); !older->process.empty()) {
             log_info("took over the name {} from an older process at {}", name_,
                      config::printable(older->address));
-            // If the older process is still alive, the end of its lease tells it of the takeover.
+            // If the older process is still alive, revoking its lease tells it that its name was taken over.
             client::v3::LeaseRevokeRequest revoke;
             revoke.set_id(older.lease.value);
             quorum_.call(revoke, {}, [](const auto&) {});
@@ -246,10 +249,11 @@ void Rollouts::log_changes(const std::string& address) {
     logged_refusal_ = report.why;
 }
 
-// ---- versions ----
+// ---- config versions ----
 
 void Rollouts::announce(Instant now) {
-    // Another sidecar must begin to report this one before the registration expires.
+    // Announce this sidecar as unregistered once half of its lease has passed, so that another sidecar starts
+    // reporting it before the registration expires.
     const bool registered =
         participant_->presence().registered() && lease_->expires() > now + rollout::kLease / 2;
     gossip_->announce({participant_->serving().id.number, registered, participant_->offer()},
@@ -296,7 +300,8 @@ void Rollouts::carry_out(const Participant::Check& check) {
     // A sidecar that has just started must record its alerts before a canary phase, or they would be
     // attributed to the new config version.
     if (check.trial) health_due_ = {};
-    // The commit records the file that the vote reports.
+    // Refresh the digests first, because the commit records the local config file that this sidecar reports
+    // with its vote.
     if (check.proposed) participant_->on_digests(loop_.now(), hooks_.digests());
 
     Findings found = hooks_.check(check);
@@ -369,8 +374,8 @@ void Rollouts::close(std::function<void()> done) {
     refresh();
 }
 
-// Callers must see "not ready" before the keys are deleted. During a rollout the keys stay until the lease
-// expires: they tell `ctl` that this sidecar has drained, and has not crashed.
+// Other sidecars must see "not ready" before the keys are deleted. During a rollout, the keys stay until the
+// lease expires, because they tell `ctl` that this sidecar has drained rather than crashed.
 void Rollouts::deregister() {
     if (!connected()) {
         finish();

@@ -79,9 +79,9 @@ class RedirectWalk {
         return prefix + (rest.starts_with('/') ? "" : "/") + rest;
     }
 
-    // Returns whether the redirect sends the client away from these routes. Behind a balancer that terminates
-    // TLS, a redirect to https comes back to the same plain listener. Only a condition on a header, or a
-    // listener with TLS, shows that the next request differs.
+    // Returns true if the redirect sends the client away from these routes. Behind a load balancer that
+    // terminates TLS, a redirect to https comes back to the same plain listener. Only a header condition, or
+    // a listener with TLS, shows that the next request will differ.
     bool leaves(const config::RouteSettings& route) const {
         const config::RedirectSettings& to = *route.redirect;
         if (!to.host.empty() && (to.host != host_name(to) || !hosts_.contains(to.host))) return true;
@@ -136,8 +136,8 @@ GuardedSettings guarded_by(const std::string& group, const config::Settings& set
     return out;
 }
 
-// Returns the groups that get the requests of an unguarded route of `before`. If the search takes too long,
-// it returns all groups.
+// Returns the groups that, in `after`, get the requests of a route that was unguarded in `before`. If the
+// search takes too long, returns all groups.
 std::set<std::string> inheriting_groups(const config::Settings& before, const config::Settings& after) {
     std::set<std::string> out;
     std::size_t work = 0;

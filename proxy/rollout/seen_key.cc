@@ -35,7 +35,8 @@ void SeenKey::keep(Instant now, store::LeaseId registered, const rollout::Regist
                                 .success = {rollout::put(key_, rollout::encode(registration), lease_->id())},
                                 .failure = {}};
     client::transact(quorum_, txn, kSeenCallTimeout, [start_over](const Result<rollout::TxnResult>& reply) {
-        // A restored control plane does not know the lease, and the next renewal may be 20 minutes away.
+        // A control plane that was restored from a backup does not know the lease. Start over now, because
+        // the next renewal may be 20 minutes away.
         if (!reply) start_over(reply.error().code == Error::Code::kNotFound);
     });
 }

@@ -82,7 +82,8 @@ Result<rollout::Saved> VersionFiles::read_saved() const {
     return out;
 }
 
-// An empty text removes the file. An unchanged file costs no sync; most saves change only one.
+// Writes `text` to the file, or removes the file if `text` is empty. An unchanged file is skipped to avoid a
+// sync, because most saves change only one file.
 Result<void> VersionFiles::write(const std::string& name, const std::string& text) const {
     wal::FileSystem& files = wal::posix_files();
     if (read(name) == text) return {};
@@ -93,7 +94,8 @@ Result<void> VersionFiles::write(const std::string& name, const std::string& tex
     return {};
 }
 
-// Each step runs even after a failure. On a full disk, removing the old text keeps a restart from serving it.
+// Each step runs even if an earlier one failed. On a full disk, removing the old config version keeps a
+// restart from serving it.
 Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
     Result<void> result;
     const auto put = [&](const std::string& name, const std::string& text) {
@@ -114,7 +116,7 @@ Result<void> VersionFiles::write_all(const rollout::Saved& saved) const {
     put("versions", owner_ + served + signature + version_line("accepted", saved.accepted.id));
     put("trying", version_line("trying", saved.trying));
 
-    // A text that cannot be removed now is found again by the next save.
+    // Errors are ignored, because the next save tries again to remove the file.
     std::vector<std::string> names;
     (void)wal::posix_files().list(directory_, names);
     for (const std::string& name : names) {
@@ -147,7 +149,7 @@ void VersionFiles::save_endpoints(const rollout::Keys& service, const std::strin
     if (!writer_) return;
     const std::string name = kEndpointsFile + service.service;
     endpoints_[name] = std::make_shared<const std::string>(service.registry() + "\n" + lines);
-    // A slow disk skips each text that a newer one has replaced.
+    // If the disk is slow, skip any list that a newer one has replaced in the meantime.
     writer_->submit([this, name, newest = std::weak_ptr(endpoints_[name])] {
         const auto text = newest.lock();
         if (!text) return;

@@ -16,11 +16,13 @@ constexpr Duration kWatchInterval = std::chrono::seconds(1);
 // A refused connection costs little, and frequent probes notice the end of a short restart promptly.
 constexpr Duration kQuickWatchInterval = std::chrono::milliseconds(100);
 
-// Returns the clusters on which readiness depends. The cluster of `run --to` counts wherever it runs.
+// Returns the clusters on which readiness depends. The cluster of `run --to` is included even if it is not
+// local.
 std::vector<const config::ClusterSettings*> application_of(const Snapshot& snapshot, bool has_file) {
     const config::Settings& settings = snapshot.settings;
     std::vector<const config::ClusterSettings*> out;
-    // A cold standby runs no program, so its wrapper (`outrider exec`) stands for the whole service.
+    // A cold standby does not run its program, so readiness depends on its wrapper (`outrider exec`) instead
+    // of on a cluster.
     if (contains(settings.leadership, config::Standby::kCold, &config::LeadershipSettings::standby))
         return out;
     for (const config::ClusterSettings& cluster : settings.clusters) {
@@ -103,7 +105,7 @@ bool ApplicationWatch::is_dead() const {
     return !clusters_.empty() && std::ranges::all_of(clusters_, dead);
 }
 
-// Tests whether the service speaks plain HTTP. In a pod, its port may be a guess of `outrider inject`. If any
+// Tests whether the service speaks plain HTTP. In a pod, `outrider inject` may have guessed the port. If any
 // open port made the pod ready, a wrong guess would let Kubernetes replace all working pods.
 void ApplicationWatch::probe_protocols() {
     if (check_path_.empty()) return;
@@ -151,8 +153,8 @@ bool ApplicationWatch::closes(const std::string& listener, bool is_closed) const
     return std::ranges::all_of(found->second, [&](const config::ClusterSettings* cluster) {
         if (health_.paused(cluster->name)) return false;
         if (health_.ports_closed(cluster->name)) return true;
-        // A closed port stays closed until an endpoint is usable, because callers that returned earlier
-        // would get 503.
+        // A closed port stays closed until an endpoint is usable. If it reopened earlier, the returning
+        // callers would get 503.
         return is_closed && cluster->panic_percent == 0 &&
                std::ranges::none_of(health_.health(cluster->name)->statuses(), &EndpointStatus::usable);
     });

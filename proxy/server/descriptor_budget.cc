@@ -13,7 +13,7 @@ namespace outrider::proxy {
 
 namespace {
 
-// These open files are reserved, so that /live responds whatever clients do.
+// This many file descriptors are reserved, so that /live responds no matter what clients do.
 constexpr std::uint64_t kDescriptorsReserved = 64;
 
 // The kernel assigns the lowest free descriptor, so its number tells how many are open.
@@ -43,7 +43,7 @@ std::int64_t DescriptorBudget::connections_max(std::uint32_t wanted) {
     if (warned_max_ == wanted) return static_cast<std::int64_t>(fits);
 
     warned_max_ = wanted;
-    // The default adapts to the limit: only a number that the user chose deserves a warning.
+    // The default adapts to the limit, so warn only if the user has configured the number.
     if (wanted == config::RuntimeSettings{}.max_connections) {
         log_info("the limit of {} open files allows {} client connections", open_files_.all, fits);
     } else {
@@ -62,7 +62,7 @@ std::int64_t DescriptorBudget::sockets_max() const {
     return static_cast<std::int64_t>(std::min<std::uint64_t>(left, INT32_MAX));
 }
 
-// These connections may take half of the descriptors that the client connections leave over.
+// Reserved idle connections may use half of the descriptors that remain after the client connections.
 std::size_t DescriptorBudget::reserved_idle_max(std::int64_t clients_max, unsigned workers) const {
     if (open_files_.all == 0) return SIZE_MAX;
     const std::uint64_t taken = set_aside_ + static_cast<std::uint64_t>(clients_max);

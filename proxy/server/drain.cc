@@ -13,7 +13,8 @@ namespace {
 // Members forward requests until they learn of the handover. A listener that closes meanwhile may reset their
 // new connections.
 constexpr Duration kLeaderDelayMin = std::chrono::milliseconds(500);
-// The requests that waited for the next leader get this long, even if the handover took all the time.
+// Requests that waited for the next leader get at least this long to finish, even if the handover used up the
+// drain timeout.
 constexpr Duration kAfterHandOverMin = std::chrono::seconds(3);
 // The holder of a Lease waits at least this long for a successor, because that takes two writes.
 constexpr Duration kSuccessorWaitMin = std::chrono::seconds(1);
@@ -43,7 +44,7 @@ void Drain::start(Scope scope, const config::DrainSettings& settings, uv::Socket
         if (phase_ != Phase::kHandOver) return;
         loop_.cancel(successor_deadline_);
 
-        // The handover's time is taken from the delay first, and then from the timeout.
+        // The time spent on the handover is deducted from the delay first, and then from the timeout.
         const Duration spent =
             leads ? std::chrono::floor<std::chrono::milliseconds>(loop_.now() - began) : Duration(0);
         const Duration delay = std::max(planned_delay - spent, delay_min);

@@ -25,8 +25,9 @@ Evictor::Evictor(uv::Loop& loop, std::function<Candidates()> list) : loop_(loop)
 }
 
 void Evictor::make_room() {
-    // A search visits every connection and stream. So it frees this much more than it must, and a fruitless
-    // one is repeated only after a pause, or after this much growth.
+    // A search visits every connection and stream, so it is expensive. Each search therefore frees
+    // `batch_bytes` more than necessary. An unsuccessful search is repeated only after a pause, or once
+    // memory use has grown by half that amount.
     const Budget& budget = loop_.budget();
     const std::int64_t batch_bytes = budget.bytes_max() / 32;
     if (scheduled() && held_bytes(budget) - bytes_at_pause_ < batch_bytes / 2) return;
@@ -34,12 +35,13 @@ void Evictor::make_room() {
     const Candidates candidates = rank();
     std::optional<double> peer_cost = highest_cost_of_peers();
 
-    // A peer may have no CPU for a while. A worker that holds more than its part then does not wait for it.
+    // Another worker may not get CPU time for a while. If memory is urgently needed and this worker holds
+    // most of its share, it evicts without waiting for the others.
     const bool holds_most = 4 * static_cast<std::size_t>(held_bytes(budget)) > 3 * budget.worker_share();
     const bool is_urgent = budget.free_bytes() < budget.bytes_max() / 8 + batch_bytes;
     if (holds_most && is_urgent) peer_cost = 0;
 
-    // Above the limit, no worker waits for a peer that does not respond.
+    // Once the budget is exceeded, do not wait for a worker that has not reported its costs.
     if (!peer_cost && budget.free_bytes() < 0) peer_cost = 0;
 
     const bool is_overfull = budget.free_bytes() < 0;
@@ -51,16 +53,16 @@ void Evictor::make_room() {
     }
     highest_cost_ = next != candidates.end() ? next->cost() : 0;
 
-    // The input that overfilled the budget keeps arriving, and needs free memory until the next measurement.
-    // Only requests with such input are evicted to free that memory.
+    // The input that exceeded the budget keeps arriving, and needs free memory until the next measurement. To
+    // make room for it, evict only requests that have unread input.
     if (is_overfull && next != candidates.begin()) {
         for (; next != candidates.end() && budget.free_bytes() < budget.bytes_max() / 4; ++next) {
             if (next->has_unread_input) evict(*next);
         }
     }
 
-    // The freed memory may be needed by the kernel's buffers or to another worker, and neither can use this
-    // worker's heap.
+    // Return the freed memory to the system. It may be needed for kernel buffers or by another worker, and
+    // neither can use this worker's heap.
     if (evicted_since_trim_ > budget.worker_share() / 8) {
         evicted_since_trim_ = 0;
         ::malloc_trim(0);
@@ -84,8 +86,9 @@ Evictor::Candidates Evictor::rank() {
     return candidates;
 }
 
-// Returns nullopt if a peer has not ranked its requests recently. Asks each such peer, and each peer that
-// should evict first, to rank its requests now.
+// Returns the highest eviction cost among the other workers, or nullopt if one of them has not ranked its
+// requests recently. Asks each such worker, and each worker that should evict first, to rank its requests
+// now.
 std::optional<double> Evictor::highest_cost_of_peers() {
     std::optional<double> highest = 0;
     for (Evictor* const peer : peers_) {
@@ -103,7 +106,7 @@ std::optional<double> Evictor::highest_cost_of_peers() {
 }
 
 void Evictor::evict(const http::EvictionCandidate& candidate) {
-    // The candidate's cost was only its idle time, which is over.
+    // The connection was chosen only for being idle, and a new request has arrived since then.
     if (candidate.buffered_bytes == 0 && candidate.connection->next_request_arrived()) return;
 
     evicted_since_trim_ += candidate.bytes();

@@ -14,7 +14,7 @@ namespace outrider::proxy {
 
 namespace {
 
-// The port of a removed listener counts as ours for this long.
+// After a listener is removed, this process still counts as the owner of its port for this long.
 constexpr Duration kPortLinger = std::chrono::seconds(1);
 
 bool is_same_listener(const ListenerSet::Listener& listener, const config::ListenerSettings& settings) {
@@ -33,7 +33,7 @@ Error listener_error(const config::ListenerSettings& settings, const std::string
     return {"listener " + settings.name + ": " + reason};
 }
 
-// Returns advice to append to the failure to listen on `address`, or nothing.
+// Returns advice to append to the error for a failure to listen on `address`, or an empty string.
 std::string inherited_port_hint(const uv::InheritedSockets& inherited, const uv::SocketAddress& address) {
     for (const uv::InheritedSocket& one : inherited.all()) {
         if (address.is_unix() || one.address.is_unix() || one.address.port() != address.port()) continue;
@@ -55,8 +55,8 @@ bool ListenerSet::has(const config::ListenerSettings& settings) const {
     return std::ranges::any_of(listeners_, [&](const Listener& l) { return is_same_listener(l, settings); });
 }
 
-// Returns true if this process itself uses the address, perhaps for a listener of another name. That
-// is no conflict.
+// Returns true if this process itself uses the address, perhaps for a listener with another name. That is not
+// a conflict.
 bool ListenerSet::owns(const uv::SocketAddress& address) const {
     return std::ranges::any_of(listeners_, [&](const Listener& l) { return overlap(l.address, address); }) ||
            std::ranges::any_of(removed_, [&](const Removed& r) {
@@ -75,7 +75,7 @@ Result<uv::SocketAddress> ListenerSet::address_of(const config::ListenerSettings
     };
     if (!address || inherited_.find(*address) != nullptr || std::ranges::any_of(wanted, shares_port))
         return address;
-    // Services reach an IPv6 pod only by IPv6.
+    // Kubernetes Services reach an IPv6 pod only over IPv6.
     if (pod_.ipv6 && port == pod_.port && address->ip() == "0.0.0.0")
         return uv::SocketAddress::parse("::", port);
     return uv::fit_to_machine(*address);
@@ -199,8 +199,7 @@ void ListenerSet::update_ports(FunctionRef<bool(const std::string&, bool)> must_
 
 void ListenerSet::close_port(Listener& listener) {
     const Result<int> reservation = uv::reserve_port(listener.address);
-    // Without a reservation, another process could take the port. So the port stays open, and its
-    // clients get 503.
+    // Without a reservation, another process could take the port, so it stays open and its clients get 503.
     if (!reservation) {
         log_debug("listener {} stays open: {}", listener.name, reservation.error());
         return;

@@ -181,7 +181,7 @@ void Pauses::ask_workers() {
 void Pauses::resume_responding_clusters() {
     std::vector<std::string>& clusters = recent_.back().clusters;
     for (const std::string& cluster : std::exchange(clusters, {})) {
-        // The command may have reloaded the sidecar, and removed the cluster.
+        // The command may have reloaded the sidecar and removed the cluster.
         if (!is_configured(snapshot_(), cluster) || health_.poll_restart(cluster)) {
             resume(cluster, /*refuse_held=*/false);
         } else {

@@ -24,10 +24,10 @@ namespace {
 using namespace std::chrono_literals;
 
 constexpr Duration kMemoryTrimInterval = 10s;
-// The trace collector gets this long for the last spans at shutdown.
+// At shutdown, the trace collector has this long to accept the last spans.
 constexpr Duration kSpanFlushTimeout = 2s;
 constexpr Duration kStorePollInterval = 5ms;
-// Under a memory limit, the budget follows the stores this often.
+// With a memory limit, the memory budget is adjusted this often to the key stores' memory use.
 constexpr Duration kBudgetInterval = 250ms;
 
 client::ClientOptions quorum_options(const config::Settings& settings,
@@ -44,7 +44,8 @@ client::ClientOptions quorum_options(const config::Settings& settings,
     // A call to a stalled control-plane node must time out early enough to renew the lease at another node.
     for (const config::LeadershipSettings& group : settings.leadership) {
         out.attempt_timeout = std::min(out.attempt_timeout, group.lease / 6);
-        // No member leads while the control plane is unavailable, so its return must be noticed soon.
+        // No member can lead while the control plane is unavailable, so keep the backoff short to notice its
+        // return quickly.
         out.backoff.max = std::min(out.backoff.max, group.lease / 10);
     }
     out.connect_timeout = std::min(out.connect_timeout, out.attempt_timeout);
@@ -70,7 +71,7 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
     config::LoadResult loaded = load_own_file(own_file_);
     std::vector<std::string> problems;
     for (auto& d : loaded.diagnostics) {
-        if (fixed_text_) d.line = 0;  // the user wrote no file
+        if (fixed_text_) d.line = 0;  // there is no config file
         if (d.severity == config::Diagnostic::Severity::kError) {
             problems.push_back(config::to_string(d));
         } else {
@@ -120,7 +121,8 @@ std::vector<std::string> Server::start(const std::function<std::unique_ptr<Admin
         worker->start();
     activate(make_snapshot(loaded));
 
-    // The handlers come first, because an unhandled SIGTERM would lose the accepted requests.
+    // Install the signal handlers before accepting connections, because an unhandled SIGTERM would lose the
+    // accepted requests.
     signals_ = std::make_unique<uv::Signals>(loop_, std::initializer_list<int>{SIGTERM, SIGINT, SIGHUP},
                                              [this](int s) { on_signal(s); });
     rotation_.emplace(loop_, [this] { on_signal(SIGUSR1); });
@@ -178,15 +180,15 @@ void Server::announce_start() const {
     log_info("outrider {} serves with {} worker{}, admin on {}", OUTRIDER_VERSION, worker_count(),
              worker_count() == 1 ? "" : "s", admin_->address_text());
     warn_of_unused_sockets();
-    // Units that are ordered after this one need open ports. They must not wait for /ready, which may depend
-    // on them.
+    // Systemd units that are ordered after this one only need open ports. They must not wait for /ready,
+    // which may depend on them.
     uv::notify_service_manager("READY=1");
 }
 
-// The clients in the queue of an inherited socket never asked /ready. Their keyed requests would get 503
-// while the workers still connect to the store.
+// Clients that are queued on an inherited socket have not checked /ready. Accepting therefore waits for the
+// key stores, or requests with an idempotency key would get 503 while the workers are still connecting.
 void Server::begin_accepting() {
-    // If this process also runs the service, its platform does not ask /ready either.
+    // If this process also runs the service, its platform does not check /ready either.
     const bool waits_for_stores = listeners_.uses_inherited_socket() || notify_wrapper_;
     if (!waits_for_stores || (!draining() && stores_settled())) {
         listeners_.accept();
@@ -211,8 +213,8 @@ void Server::warn_of_unused_sockets() const {
     }
 }
 
-// Without a file, the user has not chosen the admin port. So if that port is taken, the sidecar uses
-// any free one.
+// Without a config file, the user has not chosen the admin port, so the sidecar uses any free port if the
+// default is taken.
 Result<void> Server::open_admin(const config::AdminSettings& settings) {
     Result<void> first = admin_->listen(settings);
     if (first || !fixed_text_ || settings != config::AdminSettings{}) return first;
@@ -391,9 +393,9 @@ void Server::mark_cold_clusters() {
     health_->set_cold(std::move(cold));
 }
 
-// The allocator keeps the memory of a burst, because its arenas return only the free space at their ends.
-// malloc_trim() returns the rest once most of the burst is over. It locks each arena in turn, so a burst
-// below `bytes_min` does not trigger it.
+// The allocator keeps the memory of a traffic burst, because its arenas return only the free space at their
+// ends. malloc_trim() returns the rest once most of the burst is over. It locks each arena in turn, so it is
+// skipped for a burst below `bytes_min`.
 void Server::trim_after_burst(std::int64_t bytes_min) {
     Budget::Shared& budget = placement_->budget;
     const std::int64_t held = budget.bytes;
@@ -407,8 +409,8 @@ void Server::trim_memory() {
     loop_.after(kMemoryTrimInterval, [this] { trim_memory(); });
 }
 
-// Neither another worker nor the kernel's buffers can use what a worker has freed. So near the limit, free
-// memory must return at once.
+// Memory that one worker has freed cannot be used by another worker or for kernel buffers. Near the limit, it
+// must therefore be returned to the system immediately.
 void Server::fit_budget() {
     Budget::Shared& budget = placement_->budget;
     budget.bytes_max =
@@ -435,7 +437,7 @@ int Server::run() {
     return 0;
 }
 
-// ---- end --------------------------------------------------------------------------------------------------
+// ---- shutdown ---------------------------------------------------------------------------------------------
 
 void Server::on_signal(int signum) {
     switch (signum) {
@@ -448,7 +450,8 @@ void Server::on_signal(int signum) {
             }
             break;
         case SIGTERM:
-            // The first SIGTERM drains, even if /drain has begun already (a preStop hook).
+            // The first SIGTERM always drains, even if a preStop hook has already started a drain with
+            // /drain.
             if (sigterm_seen_) {
                 shutdown_now();
             } else {
@@ -489,7 +492,8 @@ void Server::begin_drain(Drain::Scope scope) {
     // Without an inbound listener, no load balancer has to notice the drain.
     if (scope == Drain::Scope::kInbound && std::ranges::none_of(snapshot_->settings.listeners, is_inbound))
         times.delay = Duration(0);
-    // Clients may be queued while the stores still connect. No successor would take over an own socket.
+    // Clients may be queued while the key stores are still connecting. Accept them now, because only an
+    // inherited socket is passed on to the next process.
     if (notify_wrapper_ && !listeners_.uses_inherited_socket()) listeners_.accept();
     if (notify_wrapper_) times = {.delay = Duration(0), .timeout = Duration::max()};
     drain_.start(scope, times,
@@ -501,8 +505,9 @@ void Server::begin_drain(Drain::Scope scope) {
     if (rollouts_) rollouts_->refresh();
 }
 
-// A listener that the service may call keeps accepting, but its clients must not stay connected. A wrapper
-// waits for the last request with a key, so it closes every listener that could bring another.
+// A listener that the service may call keeps accepting connections, but its existing ones are drained. A
+// wrapper waits for the last request with an idempotency key, so in that case every listener that could
+// receive another one is closed.
 void Server::close_inbound() {
     for (const config::ListenerSettings& listener : snapshot_->settings.listeners) {
         const bool inbound = notify_wrapper_
@@ -531,7 +536,8 @@ void Server::end_streams() {
         worker->end_streams();
 }
 
-// The sockets are read first: a worker counts its last connections before it reports a socket as closed.
+// Check the sockets before the connections. A worker counts its last connections before it reports a socket
+// as closed, so this order cannot miss one.
 Drain::Load Server::remaining_load() const {
     const bool accepting =
         std::ranges::any_of(workers_, [](const auto& worker) { return worker->accepting(); });

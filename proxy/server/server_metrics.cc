@@ -137,7 +137,7 @@ void Server::collect_health(Samples& samples) const {
                       "1 while so few endpoints are usable that health is ignored (panic_percent).",
                       in_panic ? 1 : 0, {{"cluster", cluster}});
         for (const EndpointStatus& status : statuses) {
-            // A cold standby's endpoint is down by design. A 0 would fire an alert at every follower.
+            // A cold standby's endpoint is down by design. Reporting 0 would fire an alert on every follower.
             if (status.cold) continue;
             samples.gauge("endpoint_healthy", "1 while the endpoint is neither unhealthy nor ejected.",
                           status.usable ? 1 : 0, {{"cluster", cluster}, {"endpoint", status.id}});

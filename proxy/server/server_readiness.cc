@@ -9,7 +9,8 @@
 namespace outrider::proxy {
 
 namespace {
-// A rolling update with a wrong password must not replace the pods that work.
+// A sidecar is not ready until its key stores have worked, so that a rolling update with a wrong password
+// does not replace the working pods.
 void add_store_facts(const Snapshot& snapshot, Readiness::Facts& facts) {
     for (const ListenerEntry& listener : snapshot.listeners) {
         for (const RouteEntry& route : listener.routes) {
@@ -26,8 +27,8 @@ void add_store_facts(const Snapshot& snapshot, Readiness::Facts& facts) {
 
 }  // namespace
 
-// Readiness waits for the stores. Otherwise the first requests with a key would be refused while the
-// workers still connect.
+// Readiness waits for the key stores. Otherwise, the first requests with an idempotency key would be rejected
+// while the workers are still connecting.
 bool Server::stores_settled() const {
     for (const ListenerEntry& listener : snapshot_->listeners) {
         for (const RouteEntry& route : listener.routes) {
@@ -64,8 +65,8 @@ Readiness::Facts Server::readiness_facts() const {
         if (finding.unready && facts.cut_off.empty()) facts.cut_off = finding.what + ". " + finding.action;
     }
 
-    // A cold standby is ready before its program has run, so a wrong protocol must also count
-    // after the start.
+    // A cold standby is ready before its program has ever run, so a wrong protocol must also affect readiness
+    // after startup.
     facts.wrong_protocol = application_->wrong_protocol();
 
     for (const config::LeadershipSettings& group : snapshot_->settings.leadership) {
@@ -145,7 +146,7 @@ void Server::observe_readiness() {
     for (const auto& worker : workers_)
         worker->set_application_fails_at(readiness_.application_fails_at());
     schedule_application_poll();
-    // A drain has its own message.
+    // A drain logs its own message.
     if (!application_->is_watching() || draining() || reason == logged_reason_) return;
     logged_reason_ = reason;
     log_info("{}", reason.empty() ? "ready" : "not ready: " + reason);

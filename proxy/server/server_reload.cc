@@ -21,7 +21,7 @@ std::string listener_key(const config::ListenerSettings& l) {
     return l.name + " " + config::to_string(l.listen);
 }
 
-// rollout_keys is the only key of [control] that a reload can change.
+// rollout_keys is the only setting in [control] that a reload can change.
 std::optional<config::QuorumSettings> without_rollout_keys(std::optional<config::QuorumSettings> control) {
     if (control) control->rollout_keys.clear();
     return control;
@@ -31,7 +31,7 @@ std::optional<config::QuorumSettings> without_rollout_keys(std::optional<config:
 std::vector<std::string> needs_restart(const config::Settings& now, const config::Settings& next) {
     std::vector<std::string> keys = config::changes_needing_restart(now, next);
     if (without_rollout_keys(now.control) == without_rollout_keys(next.control)) std::erase(keys, "control");
-    // [node] needs a restart only if other processes know this sidecar by it.
+    // A change to [node] needs a restart only if other processes identify this sidecar by those settings.
     if (now.gossip && now.node != next.node) keys.emplace_back("node");
     if (now.control && std::tie(now.node.name, now.node.service, now.node.state) !=
                            std::tie(next.node.name, next.node.service, next.node.state))
@@ -39,7 +39,7 @@ std::vector<std::string> needs_restart(const config::Settings& now, const config
     return keys;
 }
 
-// Returns an error message if a setting of the elections differs, and otherwise an empty string. After such a
+// Returns an error message if an election setting has changed, and otherwise an empty string. After such a
 // change, an old and a new majority could each elect a leader.
 std::string leadership_differs(const config::Settings& now, const config::Settings& next) {
     if (now.leadership.empty() && next.leadership.empty()) return {};
@@ -120,12 +120,13 @@ void Server::reload(const ReloadRequest& request, const std::function<void(const
 
     std::map<std::string, std::string> losses;
     if (loaded.settings && !request.allow_keys) losses = key_losses(snapshot_->settings, *loaded.settings);
-    // Other errors in the file are reported first, because they need no search of a store.
+    // Other errors in the file are reported first, because they do not require searching a key store.
     if (!losses.empty() && !check(loaded).ok) losses.clear();
     for (const auto& [store, loss] : losses) {
         const auto known = request.holds_keys.find(store);
         if (known == request.holds_keys.end()) {
-            // The reload begins anew, because the file and the configuration may change during the search.
+            // The reload starts over after the search, because the file and the configuration may have
+            // changed in the meantime.
             auto reload_again = [this, done, name = store, again = request](bool holds) mutable {
                 again.holds_keys[name] = holds;
                 if (!finishing_) reload(again, done);
@@ -184,7 +185,7 @@ std::vector<std::string> Server::pending_restart() const {
 // Returns the error of the first part of the running sidecar that cannot switch to `next`.
 Result<void> Server::check_parts(const config::Settings& next) const {
     if (std::string why = leadership_differs(started_with_, next); !why.empty()) return Error{std::move(why)};
-    // The clusters that use gossip would stay without endpoints.
+    // Gossip starts only with the process, so the clusters that use it would never get endpoints.
     if (next.gossip && !started_with_.gossip)
         return Error{"gossip: a running sidecar cannot add [gossip]; restart it"};
     if (!rollouts_ && config::uses_registry(next))
@@ -194,7 +195,7 @@ Result<void> Server::check_parts(const config::Settings& next) const {
         if (const auto identity = uv::read_identity(*next.tls); !identity)
             return identity.error().with_context("tls");
     }
-    // The sidecar would become unready, and a rollout would do that to all replicas.
+    // Reject a config that would make the sidecar unready, because a rollout would do that to all replicas.
     if (std::string why = pod_problem(pod_, next);
         !why.empty() && pod_problem(pod_, snapshot_->settings).empty())
         return Error{std::move(why)};
@@ -204,7 +205,7 @@ Result<void> Server::check_parts(const config::Settings& next) const {
     return stores_->check(next.stores);
 }
 
-// A check builds no snapshot, since the metrics of a snapshot last as long as the process.
+// Validates without building a snapshot, because a snapshot's metrics last as long as the process.
 ReloadResult Server::check(const config::LoadResult& loaded) const {
     ReloadResult result{.ok = false, .messages = {}, .generation = snapshot_->generation};
     for (const auto& d : loaded.diagnostics)
@@ -231,7 +232,7 @@ ReloadResult Server::use(config::LoadResult& loaded) {
         return result;
     };
 
-    // The stores open last, because that also removes stores, and cannot be undone.
+    // The key stores are opened last, because that step also removes stores and cannot be undone.
     auto opened = listeners_.open(loaded.settings->listeners);
     if (!opened) return refuse(opened.error().message);
     if (const auto ok = stores_->open(loaded.settings->stores); !ok) return refuse(ok.error().message);

@@ -30,7 +30,7 @@ config::LoadResult load_version(const config::ParsedFile& own, const rollout::Ve
                                 config::host_name(), memory_limit());
 }
 
-// Moves the warnings out of `loaded`, so that the messages of a refusal are its errors alone.
+// Moves the warnings out of `loaded`, so that a rejection lists only the errors.
 rollout::Lines take_warnings(config::LoadResult& loaded) {
     rollout::Lines out;
     std::erase_if(loaded.diagnostics, [&](config::Diagnostic found) {
@@ -83,7 +83,7 @@ class RoutingDigest {
 
 class DigestReader {
   public:
-    // Kubernetes replaces a ConfigMap's file without a reload, so the file on disk counts too.
+    // Kubernetes replaces a ConfigMap's file without a reload, so the file on disk is also read.
     rollout::FileDigests read(const config::ParsedFile& own, const rollout::Version& served) {
         rollout::FileDigests out;
         out.loaded = loaded_.of(own.text);
@@ -170,7 +170,7 @@ std::vector<std::string> Server::serve_version(const rollout::Version& version) 
     const bool was_suspended = suspended_;
     suspended_ = version == rollout::Version::none();
     if (suspended_) {
-        // The settings in use stay, so a suspension cannot fail.
+        // A suspension keeps the current settings, so it cannot fail.
         config::LoadResult same{snapshot_->settings, {}};
         activate(make_snapshot(same));
     } else if (was_suspended || version.text || rollouts_->participant().serving().text) {

@@ -14,10 +14,10 @@
 namespace outrider::proxy {
 namespace {
 
-// The tokens of cloud providers have a few kilobytes.
+// Large enough for cloud providers' tokens, which are a few kilobytes long.
 constexpr std::size_t kPasswordBytesMax = 16 * 1024;
 
-// No error names the path, because a user may have pasted the password in its place.
+// Errors never include the path, because a user may have pasted the password in its place.
 Result<std::string> read_password(const std::string& path) {
     // Opening a pipe could block.
     std::error_code ignored;
@@ -35,7 +35,7 @@ struct StorePassword {
     std::optional<config::StoreLogin> login{};  // only from a URL
 };
 
-// A mounted Secret has the store's whole URL. No error quotes that URL.
+// The file may hold the store's whole URL, as a mounted Secret does. Errors never quote that URL.
 Result<StorePassword> password_in(const std::string& text) {
     if (const auto url = config::parse_redis_url(text)) return StorePassword{url->password, login_of(*url)};
     if (config::is_for_postgres(text)) {
@@ -90,8 +90,9 @@ Result<void> Stores::Entry::read_passwords() {
     const StorePassword own = password_of_url(settings);
     const config::StoreLogin login = newest->login.value_or(*own.login);
 
-    // The file may differ from the start, as when `url` names a pooler. But if both have a user with a
-    // password, then the Secret has changed while the pod started.
+    // The file's login may differ from that in `url` from the start, for example when `url` names a
+    // connection pooler. But if `url` has a password and the file names a different user, the Secret has
+    // changed while the pod was starting.
     if (!first_login) {
         const bool has_other_user = !login.user.empty() && login.user != own.login->user;
         first_login = has_other_user && !own.text.empty() ? own.login : login;

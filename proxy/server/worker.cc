@@ -36,15 +36,15 @@ constexpr Duration kIdleMin = std::chrono::milliseconds(100);
 constexpr Duration kIdleMinWithSpareDescriptors = std::chrono::seconds(1);
 // Handshakes in progress get this long to finish when a listener closes.
 constexpr Duration kAcceptGrace = std::chrono::milliseconds(40);
-// When a port closes, only connections that have been idle this long are closed. A client that sends without
-// a break then gets a response instead of a reset.
+// When a port closes, only connections that have been idle this long are closed. A client that sends requests
+// back to back then gets a response instead of a reset.
 constexpr Duration kClosedPortIdle = std::chrono::milliseconds(10);
 // The loop runs this long after stop(), because libuv finishes closing handles only in later turns.
 constexpr Duration kLoopStopDelay = std::chrono::milliseconds(10);
-// A stopping worker gives its stores this long to free the keys of unsent requests.
+// A stopping worker gives its stores this long to release the idempotency keys of unsent requests.
 constexpr Duration kLastReportsWaitMax = std::chrono::seconds(1);
 
-// Names a connection that could be closed to admit a new one, and since when it has been idle or stalled.
+// A connection that could be closed to admit a new one, and the time when it became idle or stalled.
 struct Victim {
     http::AcceptedConnection* connection = nullptr;
     Instant since = Instant::max();
@@ -97,8 +97,8 @@ class Worker::Listener final : public http2::ServerHandler {
         return has_routes() && entry_->batches && entry_->connections[0]->value() < kGatheredConnections;
     }
 
-    // Looks at the next connections in turn, and updates `oldest` if one has been inactive for
-    // longer. `since_of` returns since when a connection is inactive, or nullopt if it must stay.
+    // Examines the next connections in round-robin order, and updates `oldest` if one has been inactive for
+    // longer. `since_of` returns the time when a connection became inactive, or nullopt if it must stay open.
     template <typename SinceOf>
     void find_oldest(Victim& oldest, SinceOf since_of, Search search) {
         const http::AcceptedConnection* const last = connections_.back();
@@ -152,7 +152,8 @@ class Worker::Listener final : public http2::ServerHandler {
             if (acceptor_ == nullptr) close_idle_connections();
         });
     }
-    // HTTP/1.1 has no GOAWAY, so each connection in a caller's pool would fail one request.
+    // HTTP/1.1 has no GOAWAY, so idle connections are closed. Otherwise, each connection in a caller's pool
+    // would fail one request.
     void close_idle_connections() {
         for (http::AcceptedConnection& connection : connections_) {
             const Downstream* const client = downstream_of(connection);
@@ -184,7 +185,7 @@ class Worker::Listener final : public http2::ServerHandler {
     List<http::AcceptedConnection>& connections() { return connections_; }
 
   private:
-    // A listener that is gone holds its last snapshot only for the connections that it still has.
+    // A removed listener keeps its last snapshot only while it still has connections.
     void forget_routes() {
         if (configured_ || acceptor_ != nullptr || !connections_.empty()) return;
         entry_ = nullptr;
@@ -203,7 +204,8 @@ class Worker::Listener final : public http2::ServerHandler {
         if (downstream->pin_id() == 0 && http::authenticates_connection(head))
             downstream = downstream->pin_as(worker_.random().next() | 1);
         connection.attachment = Ref<RefCounted>(downstream.get());
-        // A login such as NTLM holds for one upstream connection, so the client's requests must take turns.
+        // A login such as NTLM is tied to one upstream connection, so the client's requests must be sent one
+        // at a time.
         connection.serial = downstream->pin_id() != 0;
         return downstream;
     }
@@ -300,7 +302,7 @@ void Worker::apply(const std::shared_ptr<const Snapshot>& snapshot,
     Ref<WorkerSnapshot> next(new WorkerSnapshot);
     next->shared = snapshot;
 
-    // A cluster that only this map still references has neither a snapshot nor a request.
+    // Remove the clusters that only this map references, because no snapshot or request uses them anymore.
     std::erase_if(clusters_,
                   [](const auto& entry) { return entry.second.is_unique() && !entry.second->paused(); });
     std::unordered_set<std::string_view> configured;
@@ -376,7 +378,8 @@ Ref<Layer> Worker::make_stack(const RouteEntry& route, idempotency::StoreClient*
     layer = Ref<Layer>(new FilterLayer(*this, std::move(layer)));
     if (route.to_leader == nullptr) return layer;
     layer = Ref<Layer>(new LeaderLayer(*this, std::move(layer), make_stack(*route.to_leader, nullptr)));
-    // A slow upload is collected before it takes a LeaseGuard, which would delay a handover.
+    // A slow upload is buffered before it takes a LeaseGuard. Holding the guard during the upload would delay
+    // a handover.
     return buffers ? Ref<Layer>(new BufferLayer(std::move(layer))) : layer;
 }
 
@@ -397,7 +400,7 @@ void Worker::abort_guarded(const std::string& group, AbortScope which) {
     loop_.post([this, change = LeaderChange{group, which}] {
         for_each_call([&](Call& call) { call.on_leader_change(change); });
         const uv::Loop::Event event(loop_);
-        // A callback may add or remove observers, so the loop works on a list of its own.
+        // A callback may add or remove observers, so the loop iterates over a separate list.
         List<LeaderObserver> unvisited;
         while (LeaderObserver* const observer = leader_observers_.front())
             unvisited.push_back(*observer);
@@ -471,10 +474,11 @@ void Worker::drain_connections(const std::string& name) {
 
 // ---- connections ------------------------------------------------------------------------------------------
 
-// Closes a connection that has been idle for at least `idle_min`: the oldest of a sample. Returns false if
-// there is none.
+// Closes the longest-idle connection in a sample, if it has been idle for at least `idle_min`. Returns false
+// if there is no such connection.
 bool Worker::close_idle_connection(Duration idle_min) {
-    // Without this pause, each new connection of a flood would cost a search of all busy connections.
+    // After an unsuccessful thorough search, only a sample is searched for a while. Otherwise, each new
+    // connection in a flood would cause a search of all busy connections.
     const bool searches_all = loop_.now() >= none_idle_until_.load(std::memory_order_relaxed);
     Victim oldest;
     for (auto& [name, listener] : listeners_) {
@@ -487,8 +491,8 @@ bool Worker::close_idle_connection(Duration idle_min) {
     }
     if (loop_.now() - oldest.since < idle_min) return false;
 
-    // The descriptor is free at once, but on_connection_closed() runs only at the end of the turn. The
-    // requests of this turn must already see the free capacity.
+    // The descriptor is freed immediately, but on_connection_closed() runs only at the end of the loop
+    // iteration. Update the count now, so that this iteration's requests see the free capacity.
     oldest.connection->kill(http::AbortReason::kShutdown);
     placement_.budget.client_connections.fetch_sub(1, std::memory_order_relaxed);
     ++released_early_;
@@ -525,8 +529,9 @@ bool Worker::connections_scarce() {
     return busy_connections_ * std::ssize(placement_.open) > half;
 }
 
-// Returns how long a connection may be idle before a request needs its file descriptor, or nullopt if there
-// are enough descriptors. Closing begins before Budget::sockets_scarce(), which ends and refuses requests.
+// Returns how long a connection may be idle before it is closed to free its file descriptor, or nullopt if
+// there are enough descriptors. This starts before Budget::sockets_scarce() becomes true, at which point
+// requests are aborted and rejected.
 std::optional<Duration> Worker::idle_limit_for_descriptors() const {
     const std::int64_t all = placement_.budget.sockets_max.load(std::memory_order_relaxed);
     const std::int64_t clients = placement_.budget.client_connections.load(std::memory_order_relaxed);
@@ -599,8 +604,8 @@ void Worker::on_accept(Listener& listener, int fd) {
     }
 }
 
-// Places a connection above max_connections, for which this worker has no idle connection to close. The
-// workers after this one, up to `acceptor`, look for an idle connection before any upload is ended.
+// Handles a connection above max_connections when this worker has no idle connection to close. The workers
+// after this one, up to `acceptor`, look for an idle connection before any upload is aborted.
 void Worker::place_at_limit(const std::string& name, int fd, std::size_t acceptor) {
     const std::size_t count = placement_.open.size();
     const std::size_t next = (index_ + 1) % count;
@@ -643,7 +648,7 @@ void Worker::serve(const std::string& name, int fd, bool full) {
     it->second->serve(fd, full && !close_idle_connection(kIdleMin) && !close_stalled_connection());
 }
 
-// ---- ends -------------------------------------------------------------------------------------------------
+// ---- shutdown ---------------------------------------------------------------------------------------------
 
 void Worker::end_streams() {
     loop_.post([this] {
@@ -691,8 +696,8 @@ void Worker::stop_after_reports(Instant deadline, const std::function<void()>& s
     loop_.after(kLoopStopDelay, [this] { loop_.stop(); });
 }
 
-// After this call the stores make no more callbacks. A key that is still claimed becomes "unknown" when its
-// lease expires, or at the next start.
+// After this call, the stores make no more callbacks. An idempotency key that is still claimed gets an
+// unknown outcome when its lease expires, or at the next start.
 void Worker::close_stores() {
     for (auto& [name, connected] : stores_)
         connected.client->close();

@@ -4,8 +4,8 @@
 namespace outrider::proxy {
 
 namespace {
-// A cluster keeps refusing for this long after a failed pause. The requests that were queued behind a refused
-// batch make their calls only at the end of the loop turn, and must be refused too.
+// After a failed pause, a cluster keeps rejecting requests for this long. The requests that were queued
+// behind a rejected batch make their calls only at the end of the loop iteration, and must be rejected too.
 constexpr Duration kRefusalTime = std::chrono::milliseconds(10);
 }  // namespace
 

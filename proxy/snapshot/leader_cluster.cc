@@ -15,12 +15,12 @@ bool uses(const config::RouteSettings& route, const config::ClusterSettings& clu
     return contains(route.clusters, cluster.name, &config::WeightedCluster::name);
 }
 
-// Returns how long a working leader's sidecar may send nothing: through its own wait, and through all its
+// Returns the longest time that a healthy leader's sidecar may stay silent: its own wait plus all of its
 // attempts. Duration::max() means no limit.
 Duration silence_max(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
     if (cluster.read_timeout == Duration(0)) return Duration::max();
-    // A timeout of 0 sets no limit on the wait, so the default stands in. A shorter timeout needs no help
-    // from this limit, because it ends the request by itself.
+    // With a timeout of 0, the wait is unlimited, so the default timeout is used instead. A timeout shorter
+    // than the default ends the request by itself, so it does not need to lower this limit.
     const Duration wait = std::max(route.timeout_or_default(), route.default_timeout);
     return wait + cluster.read_timeout_or_default() * route.retry.value_or(config::RetrySettings{}).attempts;
 }
@@ -35,9 +35,9 @@ config::ClusterSettings cluster_for(const config::LeadershipSettings& group,
     config::ClusterSettings out;
     out.name = leader_cluster(group.name);
     out.limits.hold = config::hold_of(group);
-    // On a shared connection, a service's surplus response could reach the wrong client. These connections
-    // end at the leader's sidecar, which does not treat them as one client's when it reuses its own
-    // connections to the service (Call::stream_options). So clients may share them.
+    // On a shared connection, an extra response from a service could reach the wrong client. These
+    // connections are safe to share, because they end at the leader's sidecar, which does not treat them as a
+    // single client when it reuses its own connections to the service (Call::stream_options).
     out.reuse = config::Reuse::kAlways;
 
     std::optional<std::uint32_t> max_pending;

@@ -82,7 +82,7 @@ bool has_guard(const config::RouteSettings& route, std::string_view method) {
            has_keys_for(route, method);
 }
 
-// Returns true if a request loses none of the guards of `from` when it takes the route `to` instead.
+// Returns true if a request keeps all the guards of `from` when it takes the route `to` instead.
 bool keeps_guards(const config::RouteSettings& from, const config::RouteSettings& to,
                   std::string_view method) {
     if (!from.callers.empty() && !std::ranges::is_permutation(from.callers, to.callers)) return false;
@@ -92,7 +92,8 @@ bool keeps_guards(const config::RouteSettings& from, const config::RouteSettings
     return !has_keys_for(from, method) || has_keys_for(to, method);
 }
 
-// A route that redirects "/Docs" to "/docs" must not take "/docs", or the client would loop.
+// Returns true if the route redirects to another spelling of its own path. A route that redirects "/Docs" to
+// "/docs" must not also match "/docs", or the client would loop.
 bool corrects_spelling(const config::RouteSettings& route) {
     if (!route.redirect) return false;
     const std::string& target = route.redirect->prefix ? *route.redirect->prefix : route.redirect->path;
@@ -105,15 +106,15 @@ struct SpellingSearch {
     const http::RequestHead& head;
     std::string_view path;
     unsigned decodings;  // times `path` was percent-decoded
-    std::uint32_t own;   // index of the own route
+    std::uint32_t own;   // own route's index (see routing.h)
     // Says whether the request meets a route's conditions apart from the path.
     FunctionRef<bool(std::uint32_t)> reachable;
 
     RouteChoice choose() const {
         const std::uint32_t taken = first_guard(kAnySpelling);
         if (taken == own) return {.route = &listener.routes[own]};
-        // A service may ignore only letter case, only the slash, or neither. The guards must hold in each
-        // case.
+        // A service may ignore only letter case, only the trailing slash, or neither. The guards must hold in
+        // each case.
         for (const std::uint32_t meant :
              {own, first_guard({.letter_case = true}), first_guard({.last_slash = true})}) {
             if (!keeps_guards(settings(meant), settings(taken), head.method_text()))
@@ -127,8 +128,8 @@ struct SpellingSearch {
         return *listener.routes[route].settings;
     }
 
-    // Returns the first route with a guard that matches if the `ignored` differences do not count. Returns
-    // `own` if no such route comes before it.
+    // Returns the first route that has a guard and matches the path apart from the `ignored` differences.
+    // Returns `own` if there is no such route before it.
     std::uint32_t first_guard(PathTolerance ignored) const {
         const auto takes = [&](std::uint32_t route) {
             return route < own && has_guard(settings(route), head.method_text()) && reachable(route) &&
@@ -138,16 +139,17 @@ struct SpellingSearch {
         return std::min(own, listener.index.first(host_of(head), path, takes));
     }
 
-    // Returns true if the own route spells this exact path out, and so keeps the request. A placeholder does
-    // not count where the guarded route has a word: "/users/{id}" does not spell out "/users/ADMIN".
+    // Returns true if the route `own` names this exact path, in which case it keeps the request. A
+    // placeholder does not count where the guarded route has a literal segment: "/users/{id}" does not name
+    // "/users/ADMIN".
     bool own_names_path(std::uint32_t guarded) const {
         const std::string& pattern = settings(own).match.path;
         return !pattern.empty() && filters::reading_matches({.path = pattern}, path, decodings) &&
                count_ids(with_ids_from(pattern, pattern_of(listener.routes[guarded]))) == count_ids(pattern);
     }
 
-    // A route that an earlier one shadows must get no request in any spelling, because its cluster may be
-    // out of service.
+    // A route that is shadowed by an earlier one must not get requests in any spelling, because its cluster
+    // may be out of service.
     bool is_shadowed(std::uint32_t route) const {
         const auto hides = [&](std::uint32_t earlier) {
             return earlier < route && config::shadows(settings(earlier).match, settings(route).match);
@@ -156,11 +158,12 @@ struct SpellingSearch {
     }
 };
 
-// `matches` says whether a route's pattern matches `path` as it is spelt.
+// `matches` says whether a route's pattern matches `path` exactly as it is spelled.
 template <typename Matches, typename Reachable>
 RouteChoice route_of_path(const ListenerEntry& listener, const http::RequestHead& head, std::string_view path,
                           unsigned decodings, const Matches& matches, const Reachable& reachable) {
-    // The index offers the routes of all spellings, so most requests need no second search.
+    // The index returns the routes for all spellings. A second search is needed only if one of them has a
+    // guard and does not match exactly, which is rare.
     bool passed_guard = false;
     const std::uint32_t own = listener.index.first(host_of(head), path, [&](std::uint32_t candidate) {
         const RouteEntry& route = listener.routes[candidate];
@@ -180,7 +183,7 @@ RouteChoice route_of_path(const ListenerEntry& listener, const http::RequestHead
 }
 
 Result<std::string> unambiguous_path(const ListenerEntry& listener, const http::RequestHead& head) {
-    // A crafted path has hundreds of readings, so each route searches the request's headers at most once.
+    // A crafted path can be decoded in hundreds of ways, so cache each route's search of the request headers.
     std::vector<std::optional<bool>> searched(listener.routes.size());
     const auto reachable = [&](std::uint32_t candidate) {
         std::optional<bool>& known = searched[candidate];
@@ -247,7 +250,7 @@ bool refuses_caller(const ListenerEntry& listener, http::RequestHead head, std::
         if (choice.route != nullptr) return refuses(*choice.route);
         if (!choice.loses_guard) return false;
     }
-    // A service may read an ambiguous path as that of any route.
+    // The service may interpret an ambiguous path as belonging to any route, so check them all.
     return std::any_of(listener.routes.begin(), listener.routes.end(), refuses);
 }
 

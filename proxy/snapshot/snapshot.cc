@@ -107,7 +107,7 @@ std::shared_ptr<filters::RetryFloor> retry_floor(const config::RouteSettings& ro
     return former->retry_floor;
 }
 
-// The token bucket keeps its state over a reload, as long as its settings are the same.
+// The token bucket keeps its state across a reload, as long as its settings are unchanged.
 std::shared_ptr<filters::RateLimiter> rate_limiter(const config::RouteSettings& route,
                                                    const Snapshot* previous) {
     if (!route.rate_limit) return {};
@@ -133,8 +133,8 @@ http::ServerLimits limits_of(const config::ListenerSettings& s, const config::Se
     limits.parser.target_bytes_max = s.max_target_bytes.value;
     limits.parser.body_bytes_max = s.max_body_bytes.value;
     limits.header_timeout = s.header_timeout;
-    // Browsers and pools connect before they have a request, so the first byte may take longer than the
-    // request headers. That does not apply if the operator has lowered header_timeout.
+    // Browsers and connection pools connect before they have a request, so the first byte gets more time than
+    // the request headers do, unless the operator has lowered header_timeout.
     if (s.header_timeout >= config::ListenerSettings().header_timeout)
         limits.first_byte_timeout = std::min<Duration>(s.idle_timeout, std::chrono::seconds(60));
     limits.idle_timeout = s.idle_timeout;
@@ -250,7 +250,7 @@ RouteEntry build_route(const Snapshot& snapshot, const config::RouteSettings& ro
     return entry;
 }
 
-// The leader applies the guarded route's policies, so its forwarding route has only the time limit.
+// The leader applies the guarded route's policies, so the forwarding route only needs the time limit.
 config::RouteSettings forwarding_route(const config::RouteSettings& guarded) {
     config::RouteSettings route;
     route.name = guarded.name + std::string(kLeaderSuffix);
@@ -259,15 +259,14 @@ config::RouteSettings forwarding_route(const config::RouteSettings& guarded) {
     route.default_timeout = Duration(0);
     route.timeout = guarded.timeout;
     route.safe = guarded.safe;
-    route.observe_duplicates = false;  // the leader observes
+    route.observe_duplicates = false;  // the leader observes duplicates
     route.clusters = {{.name = leader_cluster(guarded.leader_guard), .weight = 1}};
     return route;
 }
 
-// Gives each guarded route of the listener its forwarding route.
 void add_forwarding_routes(Snapshot& snapshot, ListenerEntry& listener, const SnapshotParts& parts) {
     const std::size_t configured = listener.routes.size();
-    // The routes must not move once they point to each other.
+    // Reserve the space up front, because the routes point to each other and must not be moved.
     listener.routes.reserve(2 * configured);
     for (std::size_t i = 0; i < configured; ++i) {
         RouteEntry& guarded = listener.routes[i];

@@ -64,7 +64,8 @@ bool plain(ByteVector v) {
     return (halves[0] | halves[1]) == 0;
 }
 
-// Loads the first n (1 to 7) bytes of s in memory order, and pads the rest with a plain byte.
+// Loads the first n (1 to 7) bytes of s in memory order, and pads the rest with a byte that needs no
+// escaping.
 std::uint64_t load_tail(const char* s, std::size_t n) {
     std::uint64_t w;
     if (n >= 4) {
@@ -139,8 +140,8 @@ std::size_t copy_plain(char* p, const char* s, std::size_t n) {
     }
 }
 
-// Writes at most `max` bytes of escaped s, then an ellipsis if s was truncated. A string below eight bytes is
-// written as a whole word, into the slack behind the line.
+// Writes at most `max` bytes of escaped s, then an ellipsis if s was truncated. A string shorter than eight
+// bytes is written as a whole word, which may extend into the spare space after the line.
 template <Style style>
 char* put_escaped(char* p, std::string_view s, std::size_t max) {
     static_assert(std::endian::native == std::endian::little);
@@ -164,8 +165,8 @@ char* put_escaped(char* p, std::string_view s, std::size_t max) {
     return put_escaped_slowly<style>(p + done, p + max, {s.data() + done, n - done});
 }
 
-// Consecutive lines usually fall into the same second. So each thread caches that second's text,
-// such as "2026-01-31T12:00:00.".
+// Consecutive lines usually fall in the same second, so each thread caches that second's text, such as
+// "2026-01-31T12:00:00.".
 constexpr std::size_t kSecondText = 20;
 struct SecondCache {
     std::int64_t second = -1;
@@ -204,7 +205,7 @@ char* put_thousandths(char* p, unsigned value) {
     return p + 3;
 }
 
-// Builds one line. Each field brings its own separator and key for either format.
+// Builds one line. Each field supplies its own separator and key for both formats.
 template <bool json>
 class Line {
   public:

@@ -35,7 +35,8 @@ Result<int> open_target(const AccessLogWriter::Options& options) {
                           O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NOCTTY | O_NONBLOCK, 0640);
     if (fd < 0 && errno == ENXIO) return Error{what + ": the FIFO has no reader (start the reader first)"};
     if (fd < 0) return errno_error(what, errno);
-    // The writer thread handles slow readers itself; other processes may share the open file.
+    // Restore blocking mode, because other processes may share the open file. The writer thread handles slow
+    // readers itself.
     const int flags = ::fcntl(fd, F_GETFL);
     if (flags < 0 || ::fcntl(fd, F_SETFL, flags & ~O_NONBLOCK) != 0) {
         const int error = errno;
@@ -50,7 +51,8 @@ std::size_t queue_bound(const AccessLogWriter::Options& options) {
     return std::max<std::size_t>(16, 4 * std::size_t{options.workers});
 }
 
-// Other writers may share a pipe, a socket or a terminal, so each write to one must hold whole lines.
+// Other processes may write to the same pipe, socket or terminal, so each write must contain whole lines, or
+// the output could interleave.
 bool needs_whole_lines(int fd) {
     struct stat info{};
     if (::fstat(fd, &info) != 0) return false;
@@ -106,8 +108,8 @@ AccessLogWriter::~AccessLogWriter() {
     if (fd_ != options_.stdout_fd) ::close(fd_);
 }
 
-// Signals belong to the main loop, so the writer thread blocks them all. Its writes then fail with EPIPE or
-// EFBIG instead of raising a signal.
+// Signals are handled by the main loop, so the writer thread blocks them all. Its writes then fail with EPIPE
+// or EFBIG instead of raising a signal.
 void AccessLogWriter::start() {
     sigset_t all;
     sigset_t before;
@@ -129,7 +131,8 @@ AccessLogWriter::Buffer AccessLogWriter::new_buffer() const {
 bool AccessLogWriter::exchange(Buffer& full, bool even_when_full) {
     {
         const std::lock_guard lock(mutex_);
-        // Buffers that the writer thread is writing count too: the bound is on buffers, not on queue length.
+        // The limit also counts the buffers that the writer thread has taken from the queue but not finished
+        // writing.
         if (handed_over_ - finished_ >= options_.queue_buffers_max && !even_when_full) return false;
         Buffer empty;
         if (recycled_.empty()) {
@@ -189,7 +192,7 @@ std::uint64_t AccessLogWriter::dropped_lines() const {
 }
 
 // Runs the writer thread. It switches to a reopened file before it writes the queued buffers, because the
-// rotated file is soon compressed.
+// rotated file is about to be compressed.
 void AccessLogWriter::run() {
     std::vector<Buffer> taken;
     taken.reserve(queue_.capacity());
@@ -262,14 +265,14 @@ bool AccessLogWriter::write_all(std::string_view bytes, std::size_t& done) {
     return true;
 }
 
-// Waits for a slow reader without limit, but only for stop_timeout after stop(). Counts poll slices because
-// this thread has no clock.
+// Waits indefinitely for a slow reader, but only for stop_timeout after stop(). This thread has no clock, so
+// it measures time by counting poll intervals.
 bool AccessLogWriter::wait_writable() {
     Duration waited{0};
     for (;;) {
         pollfd poll{.fd = fd_, .events = POLLOUT, .revents = 0};
         const int n = ::poll(&poll, 1, static_cast<int>(millis_of(kPollSlice)));
-        if (n > 0) return true;  // errors come with the write
+        if (n > 0) return true;  // the write reports any error
         if (n < 0 && errno != EINTR) return false;
         if (!stopping_.load(std::memory_order_relaxed)) continue;
         waited += kPollSlice;

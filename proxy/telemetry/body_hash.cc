@@ -22,7 +22,7 @@ void BodyHash::start(std::uint64_t seed, std::string_view content_type) {
     const auto multipart = idempotency::multipart_type(content_type);
     hash(multipart ? std::string_view(multipart->rest) : content_type);
     if (multipart) delimiter_.append(kBeforeBoundary).append(multipart->boundary);
-    // The first delimiter has no line break of its own.
+    // Start with a line break, because the first delimiter in a body is not preceded by one.
     pending_ = "\r\n";
 }
 

@@ -14,7 +14,7 @@ constexpr int kPathWordCapitalsMax = 4;
 // After kFoldedBytesMax, the buffer still has space for a word and an id.
 static_assert(kFoldedBytesMax + 1 + kPathWordBytesMax + 1 + kFoldedId.size() <= sizeof(FoldedPathBuffer));
 
-// Each request's path is folded, so the common bytes of a word cost only one look-up.
+// Every request's path is folded, so a table keeps the check for common bytes to a single lookup.
 constexpr std::array<bool, 256> kPlainWordBytes = [] {
     std::array<bool, 256> plain{};
     for (const char c : std::string_view("abcdefghijklmnopqrstuvwxyz-_.:"))
@@ -22,7 +22,7 @@ constexpr std::array<bool, 256> kPlainWordBytes = [] {
     return plain;
 }();
 
-// A word has no digits, except that of a version: "v2", "shop.v1.Orders".
+// A word may contain a digit only as part of a version, as in "v2" or "shop.v1.Orders".
 bool is_version_digit(const char* word, std::ptrdiff_t at) {
     return ascii_digit(word[at]) && at > 0 && word[at - 1] == 'v' && (at == 1 || word[at - 2] == '.');
 }

@@ -68,7 +68,8 @@ RequestOutcome RouteOutcomes::add(unsigned worker, const Ending& ending, Duratio
 
     const std::lock_guard lock(cell.mutex);
     counter.add();
-    // The table is never emptied, so a service's statuses must leave space for Outrider's own errors.
+    // The table is never emptied, so part of it is reserved for Outrider's own errors. Otherwise, a service's
+    // statuses could fill it.
     const std::size_t kinds_max = ending.error ? 2 * kEndingsMax : kEndingsMax;
     if (cell.endings.size() < kinds_max || cell.endings.contains(ending)) ++cell.endings[ending];
     return outcome;

@@ -15,7 +15,8 @@ namespace {
 constexpr std::uint32_t kRejectedWeight = 0;
 constexpr std::uint32_t kServedWeight = 1;
 constexpr std::uint32_t kTroubledWeight = 2;  // slow or failed
-// A rare and slow path must keep its row, or its next requests would be overdue again.
+// A rarely used, slow path must keep its row. Otherwise, its usual response time would be forgotten, and its
+// next requests would be reported as overdue again.
 constexpr std::uint32_t kVerySlowWeight = 10;
 constexpr Duration kSlowWaitMin = std::chrono::seconds(1);
 
@@ -33,7 +34,7 @@ bool raises_overdue_limit(Duration response_time) {
     return overdue_after(response_time) > kOverdueMin;
 }
 
-// fold_ids() would take the long names in "/package.Service/Method" for ids.
+// fold_ids() would mistake the long names in "/package.Service/Method" for IDs.
 bool is_grpc_method(std::string_view path) {
     const auto fits = [](char c) {
         return ascii_letter(c) || ascii_digit(c) || c == '.' || c == '_' || c == '/';
@@ -46,7 +47,7 @@ std::string_view counted_path(const PathRequest& request, FoldedPathBuffer& buff
                                                         : fold_ids(request.path, buffer);
 }
 
-// Empties the steps of a ring that have begun after `before`, up to `now`.
+// Clears the ring's slots for the time steps that began between `before` and `now`.
 template <typename Ring>
 void clear_new_steps(Ring& ring, Duration step, Instant before, Instant now) {
     const std::int64_t last = now.time_since_epoch() / step;
@@ -116,7 +117,7 @@ void PathTable::record(const PathRequest& request, RequestOutcome outcome, Insta
     row.slowest_responses[hour_step_] = std::max(row.slowest_responses[hour_step_], request.response_time);
 }
 
-// Returns a slot without counts for a new path, or null if the paths of its bucket matter more.
+// Returns an empty slot for a new path, or null if all the paths in its bucket have a higher weight.
 [[gnu::noinline]] PathTable::Slot* PathTable::admit(std::uint64_t id, std::uint32_t weight) {
     Bucket& bucket = buckets_[id % buckets_.size()];
     Slot* slot = std::ranges::find(bucket, nullptr, &Slot::row);
@@ -125,7 +126,7 @@ void PathTable::record(const PathRequest& request, RequestOutcome outcome, Insta
         return slot;
     }
     slot = std::ranges::min_element(bucket, {}, &Slot::weight);
-    // A path that begins to hang must get in, however busy the others are.
+    // A path that starts to hang is always admitted, no matter how busy the others are.
     if (slot->weight > weight && weight != kVerySlowWeight) return nullptr;
     *slot->row = {};
     *slot = {.id = id, .row = slot->row};

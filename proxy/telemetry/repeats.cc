@@ -15,19 +15,20 @@
 namespace outrider::proxy {
 namespace {
 
-// A person may send a form twice or three times. The fourth equal request in a row suggests a program.
+// A user may submit a form two or three times. A fourth identical request in a row suggests a program that
+// polls.
 constexpr unsigned kSeriesMin = 3;
-// A slow poll seldom falls within the window for duplicates, so a series tolerates longer gaps than that
-// window.
+// The requests of a slow poll rarely fall within the window for duplicates, so a series tolerates longer gaps
+// than that window.
 constexpr Duration kSeriesGapMax = std::chrono::minutes(2);
-// Long polls from two browser tabs overlap, as double clicks do. But their responses are further
-// apart than this.
+// Long polls from two browser tabs overlap, just like a double click, but their responses are further apart
+// than this.
 constexpr Duration kClickGapMax = std::chrono::seconds(5);
 constexpr std::uint64_t kManyRepeats = 20;
 constexpr std::size_t kShownNameBytesMax = 64;
 
-// Clients choose these names, and an operator may paste them into a configuration. So only harmless
-// ones are shown.
+// Clients choose these names, and an operator may paste them into a config file, so only harmless names are
+// shown.
 bool is_showable_name(std::string_view name) {
     return !name.empty() && name.size() <= kShownNameBytesMax &&
            std::ranges::all_of(name, [](char c) { return http::is_token_char(c) && c != '$' && c != '*'; });
@@ -37,7 +38,8 @@ void add_cookie_names(std::set<std::string>& names, std::string_view cookies) {
     while (!cookies.empty() && names.size() < PathRepeats::kNamesMax) {
         std::string_view value = trim_ows(take_until(cookies, ';'));
         const std::string_view name = take_until(value, '=');
-        // A cookie without a name is only a value, which may end with the padding of base64.
+        // Skip a cookie without a name. Its value may end in base64 padding, and would then be mistaken for a
+        // name.
         if (is_showable_name(name) && !value.empty() && value != "=") names.emplace(name);
     }
 }
@@ -61,7 +63,7 @@ bool is_graphql_or_json_rpc(std::string_view path, std::string_view body_ends) {
            body_ends.starts_with("query") || body_ends.starts_with("mutation");
 }
 
-// Words such as "2fa" and "add2cart" are folded too. A real id has only digits, or many.
+// Words such as "2fa" and "add2cart" are also folded. A real ID consists only of digits, or has many of them.
 bool last_id_may_be_word(std::string_view path, std::string_view folded) {
     constexpr std::ptrdiff_t kIdDigitsMin = 4;
     path = without_last_slash(path);
@@ -86,11 +88,11 @@ std::uint64_t chained_hash(std::uint64_t earlier, std::string_view text) {
 }
 
 bool PathRepeats::is_polled() const {
-    // The first test finds polls even at a path with many other writes. The shortest series has three
+    // This first test detects polling even on a path with many other writes. The shortest series has three
     // duplicates, of which one counts as in_series.
     if (in_series != 0 && kSeriesMin * in_series >= repeats) return true;
-    // Even if everybody clicks twice, only half of the requests are duplicates. A few duplicates with a key
-    // are retries, not polls.
+    // Even if every user double-clicks, only half of the requests are duplicates, so a larger share means
+    // polling. A few duplicates with an idempotency key are retries, not polls.
     return 2 * both_succeeded > requests && (repeats_with_key == 0 || repeats >= kManyRepeats);
 }
 
@@ -156,7 +158,8 @@ std::optional<RepeatObserver::Similar> RepeatObserver::find_similar(const Observ
     const std::lock_guard lock(locks_[index % locks_.size()].mutex);
     const Similar earlier = std::exchange(similar_[index], latest);
     if (earlier.content != latest.content || earlier.has_key != latest.has_key) return std::nullopt;
-    // Two workers may pass the two tables in opposite orders, so only find_equal() reports an equal request.
+    // Two workers may update the two tables in opposite orders, so an identical request is reported only by
+    // find_equal().
     if (earlier.whole == latest.whole) return std::nullopt;
     if (request.began > earlier.ended + request.window) return std::nullopt;
     if (is_anonymous && earlier.fields != latest.fields) return std::nullopt;

@@ -11,7 +11,7 @@ namespace outrider::proxy {
 
 namespace {
 constexpr std::size_t kBatchSpansMax = 512;
-constexpr std::size_t kBufferedSpansMax = 2048;  // by each worker
+constexpr std::size_t kBufferedSpansMax = 2048;  // per worker
 constexpr Duration kExportInterval = std::chrono::seconds(1);
 constexpr Duration kCollectorTimeout = std::chrono::seconds(5);
 }  // namespace
@@ -73,7 +73,8 @@ void TraceExporter::on_timeout(Instant) {
     send();
 }
 
-// Moves the workers' spans to waiting_. It does nothing while a full batch waits, which bounds waiting_.
+// Moves the workers' spans to waiting_. Does nothing while a full batch is already waiting, which limits the
+// size of waiting_.
 void TraceExporter::collect() {
     if (waiting_.size() >= kBatchSpansMax) return;
     for (Buffer& buffer : buffers_) {
@@ -118,7 +119,8 @@ void TraceExporter::on_result(const http::FetchResult& result) {
         failure = "status " + std::to_string(result.head.status);
     }
 
-    // A batch whose collector has no address yet was not sent, so it waits for the next interval.
+    // If the collector's address has not been resolved yet, the batch was not sent, so keep it for the next
+    // interval.
     const bool waits = settings_ && result.failure && result.failure->kind == http::FetchFailure::Kind::kDns;
     if (!waits) {
         std::uint64_t& counter = failure.empty() ? sent_ : dropped_;

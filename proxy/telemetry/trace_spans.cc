@@ -14,8 +14,8 @@ namespace {
 namespace otlp = opentelemetry::proto;
 using otlp::trace::v1::Span;
 
-// Cuts the text to `max` bytes, and replaces invalid UTF-8. A collector rejects a whole batch for
-// one invalid string.
+// Truncates the string to `max` bytes and replaces invalid UTF-8, because a collector rejects a whole batch
+// if one string is invalid.
 std::string valid_text(std::string_view s, std::size_t max = kAccessFieldMax) {
     s = s.substr(0, max);
     if (std::all_of(s.begin(), s.end(), [](char c) { return static_cast<unsigned char>(c) < 0x80; }))
@@ -113,7 +113,7 @@ std::string request_span(const AccessEntry& entry, std::string_view host, const 
     });
     add_text(span, "outrider.flags", flags);
 
-    // With any of these flags, a response with a good status did not reach the client whole.
+    // With any of these flags, the client did not get the whole response, even if its status was successful.
     using filters::Flag;
     const bool truncated = entry.flags.has(Flag::kClientClosed) || entry.flags.has(Flag::kUpstreamClosed) ||
                            entry.flags.has(Flag::kUpstreamTimeout) ||

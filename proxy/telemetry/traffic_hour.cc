@@ -10,7 +10,7 @@ TrafficHour::TrafficHour(Instant now, const OutcomeCounts& counts)
 void TrafficHour::sample(Instant now, const OutcomeCounts& counts) {
     const std::int64_t next = number(now);
     if (next <= last_) return;  // the next sample catches up
-    // A pause of more than an hour leaves nothing of the old points.
+    // Clear the points of the skipped steps. After a gap of more than an hour, that is all of them.
     for (std::int64_t skipped = std::max(last_ + 1, next - kPoints + 1); skipped < next; ++skipped)
         points_[static_cast<std::size_t>(skipped % kPoints)] = {};
     const OutcomeCounts grown = counts - counts_;

@@ -34,14 +34,15 @@ std::vector<Ref<Endpoint>> EndpointPicker::set_endpoints(const EndpointSet& set)
     std::vector<filters::EndpointLoad> old_loads;
     old_loads.swap(loads_);
 
-    // Each duplicate of an address is an endpoint of its own.
+    // If an address is listed more than once, each entry is a separate endpoint.
     std::unordered_multimap<std::string_view, std::size_t> known(old.size());
     for (std::size_t i = old.size(); i != 0; --i)
         known.emplace(old[i - 1]->address.id, i - 1);
 
     for (const EndpointAddress& address : *set) {
         Ref<Endpoint> endpoint;
-        // Connections with different TLS options, or to another service, close with their old endpoint.
+        // If the TLS options or the service have changed, replace the endpoint, so that its connections are
+        // closed.
         const auto it = known.find(address.id);
         const bool stays = it != known.end() && old[it->second]->address.tls == address.tls &&
                            old[it->second]->address.service == address.service;
@@ -78,7 +79,8 @@ void EndpointPicker::refresh_usable() {
     const auto is_listed = [](const Ref<Endpoint>& endpoint) {
         return endpoint->may_connect() && (!endpoint->address.health || endpoint->address.health->usable());
     };
-    // The old connections of a name that has vanished are only a last resort.
+    // An endpoint whose DNS name has disappeared can only use its existing connections, so it is a last
+    // resort.
     const bool listed_only = std::ranges::any_of(endpoints_, is_listed);
     const auto mark_usable = [this, listed_only](auto accepts) {
         usable_.assign((endpoints_.size() + kBitsPerWord - 1) / kBitsPerWord, 0);
@@ -134,7 +136,7 @@ void EndpointPicker::record_end(Endpoint& endpoint, std::optional<Duration> late
     if (endpoint.removed()) return;
     filters::EndpointLoad& current = loads_[endpoint.index];
     if (current.in_flight > 0) --current.in_flight;
-    // With one endpoint there is nothing to compare.
+    // Latency is only used to compare endpoints, so it is not tracked for a single one.
     if (latency && endpoints_.size() > 1) {
         current.latency_ewma_us =
             filters::ewma_update(current.latency_ewma_us, static_cast<double>(latency->count()) / 1000.0,

@@ -12,12 +12,12 @@ PooledConnection* first_idle(Endpoint& endpoint, Downstream* owner) {
     return nullptr;
 }
 
-// Returns true while the large receive buffers on loopback cannot fill an eighth of the worker's budget.
-// Further connections get a small buffer, so their responses wait in the service
+// Returns true while the large receive buffers of loopback connections add up to less than an eighth of the
+// worker's budget. Further connections get a small buffer, so their responses wait in the service
 // (docs/explanations/limits.md).
 //
-// Idle connections count, because a burst can reach all of them at once. By then it is too late: both
-// shrinking a large buffer and replacing its connection stall requests.
+// Idle connections count, because a burst can reach all of them at once. It would be too late to react then:
+// both shrinking a large buffer and replacing its connection stall requests.
 bool allows_large_buffer(const PoolContext& context) {
     constexpr std::size_t kBufferBytes = 2 * uv::TcpStream::kNearUpstreamBuffer;
     return context.sockets.large_buffers * kBufferBytes < context.loop.budget().worker_share() / 8;
@@ -32,9 +32,9 @@ http::ClientStream* Http1Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     if (idle == nullptr && !endpoint->may_connect()) return nullptr;
     PooledConnection& connection = idle != nullptr ? *idle : open(endpoint, owner, options.connect_timeout);
 
-    // After a declined upgrade, the upstream may disagree with us on where the next request begins, so the
-    // connection closes. A login by NTLM or Negotiate is exempt: it needs the connection again, and no other
-    // client gets that connection.
+    // After a declined upgrade, the upstream may disagree with Outrider about where the next request begins,
+    // so the connection is closed. An NTLM or Negotiate login is exempt, because it needs the connection
+    // again, and no other client gets that connection.
     const bool logs_in = owner != nullptr && owner->pin_id() != 0 && head.framing == http::Framing::kNone;
     const bool last = http::has_unexpected_body(head) || (head.upgrade && !logs_in) ||
                       (owner != nullptr && options.last_of_client);
@@ -65,8 +65,8 @@ PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, co
     const bool too_old =
         options.idle_max == Duration(0) || context_.loop.now() - idle->idle_since() > options.idle_max;
 
-    // A small buffer costs CPU, so its connection is replaced once a large buffer fits. A pinned client keeps
-    // its connection, because it would otherwise lose its login.
+    // A small buffer costs CPU time, so its connection is replaced once the budget allows a large buffer. A
+    // pinned client keeps its connection, because it would otherwise lose its login.
     const bool too_small = idle->has_small_receive_buffer() && allows_large_buffer(context_) &&
                            endpoint.may_connect() && (owner == nullptr || owner->pin_id() == 0);
     if (too_old || too_small) {
@@ -81,7 +81,7 @@ PooledConnection* Http1Pool::take_idle(Endpoint& endpoint, Downstream* owner, co
 
 PooledConnection& Http1Pool::open(const Ref<Endpoint>& endpoint, Downstream* owner,
                                   Duration connect_timeout) {
-    // WorkerCluster::admit() has counted on the slot of an idle connection.
+    // If there is no free slot, WorkerCluster::admit() has assumed that an idle connection can be evicted.
     if (!context_.has_slot()) evict_idle(*endpoint);
     auto* connection = new PooledConnection(context_.loop, *this, context_.response_limits, context_.scratch);
     connection->pool = this;
@@ -134,7 +134,8 @@ bool Http1Pool::evict_elsewhere(const Endpoint& wanted) {
     }
 
     if (oldest == nullptr) {
-        // Cancelled requests must give way too, or a hanging endpoint would eventually hold every slot.
+        // Also evict the connections of canceled requests, or a hanging endpoint would eventually hold every
+        // slot.
         const auto elsewhere = std::find_if(canceled_.begin(), canceled_.end(),
                                             [&](const auto* c) { return c->endpoint.get() != &wanted; });
         if (elsewhere == canceled_.end()) return false;
@@ -187,7 +188,8 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
     Endpoint& endpoint = *connection.endpoint;
     Downstream* const client = connection.client.get();
 
-    // A server that limits its connections accepts a waiting one only when another closes.
+    // A server with a connection limit accepts a waiting connection only when another one closes, so keeping
+    // this one idle could block others.
     const bool blocks_others = endpoint.http1.unproven != 0 && client == nullptr &&
                                endpoint.pipelines.speed.sheds_connections(context_.loop.now());
     if (blocks_others || context_.retired || endpoint.removed() ||
@@ -196,11 +198,12 @@ void Http1Pool::on_connection_idle(http::ClientConnection& idle) {
         return;
     }
 
-    // A client keeps one connection to the endpoint, however many other clients there are.
+    // Each client keeps one connection to the endpoint, no matter how many other clients there are.
     const bool spare = client == nullptr || first_idle(endpoint, client) != nullptr;
     if (client == nullptr) ++shared_idle_;
 
-    // Small buffers are used last. Otherwise each burst would replace more of them with large ones.
+    // Connections with small buffers are used last. Otherwise, each burst would replace more of them with
+    // large ones.
     auto& candidates = client != nullptr ? client->idle : endpoint.http1.shared_idle;
     if (connection.has_small_receive_buffer()) {
         candidates.push_back(connection.link);

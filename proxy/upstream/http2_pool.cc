@@ -49,8 +49,8 @@ class Http2Upstream final : public http2::ClientConnection {
                 .opening = !ready()};
     }
 
-    // Moves the connection to `peers`, the result of Http2Pool::peers_of(), before a request begins. A
-    // connection that is busy for another client becomes shared instead.
+    // Moves the connection to `peers`, the result of Http2Pool::peers_of(), before a request begins. If it is
+    // busy with another client's requests, it becomes shared instead.
     void assign_to(Peers* peers) {
         if (owner_) return;
         const bool taken = requests() != 0 && peers != list_;
@@ -85,8 +85,8 @@ class Http2Upstream final : public http2::ClientConnection {
         }
     }
 
-    // A spare connection is ready for the next request. It does not count in the budget, which would
-    // otherwise refuse that very request.
+    // A spare connection is ready for the next request. It is not counted in the socket budget, which could
+    // otherwise reject the very request that would use it.
     void set_spare(bool spare) {
         loop().budget().add_sockets(int{spare_} - int{spare});
         spare_ = spare;
@@ -94,7 +94,8 @@ class Http2Upstream final : public http2::ClientConnection {
     void return_if_idle() {
         Endpoint::Http2& lists = endpoint_->http2;
         if (owner_ || requests() != 0 || list_ == &lists.idle || !accepting()) return;
-        // The server may yet end the connection for a canceled request, so no other client gets it.
+        // The server may still close the connection because of a canceled request, so do not give it to
+        // another client.
         if (has_unconfirmed_head()) {
             set_spare(list_ == &lists.shared);
             if (list_ == nullptr) retire();
@@ -114,8 +115,8 @@ class Http2Upstream final : public http2::ClientConnection {
         pool_.context_.pending.release_soon();
     }
 
-    // The last stream may last for hours, so a connection releases its slot when it retires. A pinned
-    // connection keeps its slot until it is gone, because its client can retire it at will.
+    // The last stream may run for hours, so a connection releases its slot as soon as it retires. A pinned
+    // connection keeps its slot until it closes, because its client can make it retire at any time.
     void on_retired() override {
         if (owner_) return;
         move_to(nullptr);
@@ -147,7 +148,7 @@ class Http2Upstream final : public http2::ClientConnection {
     const Ref<Downstream> owner_;
     const Instant opened_ = loop().now();
     PoolLink<Http2Upstream> link_{*this};
-    List<Downstream::GoawayLink> clients_;  // get the server's GOAWAY
+    List<Downstream::GoawayLink> clients_;  // receive the server's GOAWAY
     Peers* list_ = nullptr;                 // holds link_, unless pinned
     bool displaced_ = false;
     bool spare_ = false;  // left out of the budget
@@ -195,8 +196,8 @@ http::ClientStream* Http2Pool::begin(const Ref<Endpoint>& endpoint, http::Client
     if (connection == nullptr) connection = &open(endpoint, owner, options.connect_timeout);
     connection->assign_to(peers_of(*endpoint, options));
 
-    // A follower that forwards to this leader has no other replica to go to, so it gets no GOAWAY. Its
-    // requests have last_of_client set.
+    // Do not pass the GOAWAY to a follower that forwards to this leader, because it has no other replica to
+    // go to. Its requests have last_of_client set.
     if (context_.local && options.client != nullptr && options.client->speaks_http2() &&
         !options.last_of_client)
         connection->pass_goaway_to(*options.client);
@@ -213,7 +214,7 @@ List<PoolLink<Http2Upstream>>* Http2Pool::peers_of(Endpoint& endpoint, const Str
     return options.last_of_client || client->closed() ? nullptr : &client->http2;
 }
 
-// Without a best() connection, the request needs a new one.
+// If the result has no best() connection, the request needs a new one.
 Http2Pool::Choice Http2Pool::choose(Endpoint& endpoint, const StreamOptions& options) const {
     const Downstream* const owner = owner_for(options.client);
     const bool fresh = options.idle_max == Duration(0);
@@ -230,7 +231,8 @@ Http2Pool::Choice Http2Pool::choose(Endpoint& endpoint, const StreamOptions& opt
         choice.consider(link.connection, link.connection.load());
     }
 
-    // A displaced connection still counts here. Otherwise its slot would soon be taken and displaced again.
+    // A displaced connection still counts here. Otherwise, a new connection would soon take its slot, only to
+    // be displaced again.
     const bool may_open =
         owner != nullptr ? has_slot(owner) : context_.slots_used + displaced_ < context_.slots_max;
     return choice.best() != nullptr || (may_open && endpoint.may_connect())

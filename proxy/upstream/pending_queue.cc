@@ -5,7 +5,7 @@
 namespace outrider::proxy {
 
 namespace {
-// Separates two groups of requests that are released after an outage.
+// The delay between two groups of requests that are released after an outage.
 constexpr Duration kNextRelease = std::chrono::milliseconds(1);
 }  // namespace
 
@@ -57,8 +57,8 @@ void PendingQueue::push_reserved(Waiter& waiter) {
 }
 
 void PendingQueue::release() {
-    // When the last endpoint goes, all waiters are released once. They rejoin the queue in order,
-    // or are refused.
+    // When the last endpoint becomes unusable, all waiters are released once. They either rejoin the queue in
+    // order or are rejected.
     const bool release_all = waiting_for_connection_ != 0 && capacity_.no_endpoint();
 
     // A released waiter may rejoin at the end of the queue. The count keeps it from being visited twice.
@@ -79,8 +79,8 @@ void PendingQueue::release() {
         (*next).on_next_in_line();
 }
 
-// After an outage, each response releases more waiters (Recovery). The timer checks again if a
-// response is late, or if more waiters may start than one turn allows.
+// After an outage, each response releases more waiters (see Recovery). The timer checks again in case a
+// response is late, or more waiters may start than one loop iteration allows.
 bool PendingQueue::may_release(std::size_t released) {
     if (!recovery_.active()) return true;
     const bool room = capacity_.within_unproven_connections(recovery_.limit(loop_.now()));

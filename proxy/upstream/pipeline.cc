@@ -34,7 +34,7 @@ void Pipeline::push(PipelineRequestId id, RequestTag tag) {
 
 Pipeline::Entry* Pipeline::find(PipelineRequestId id) {
     if (queue_.empty()) return nullptr;
-    // Ids are mostly consecutive, and the queue may hold hundreds of requests.
+    // IDs are mostly consecutive, so guess the position first instead of searching hundreds of requests.
     const std::uint64_t guess =
         static_cast<std::uint64_t>(id) - static_cast<std::uint64_t>(queue_.front().id);
     if (guess < queue_.size() && queue_[guess].id == id) return &queue_[guess];
@@ -88,8 +88,8 @@ std::optional<PipelineEnd> Pipeline::why_withheld(const ResponseHead& head) cons
     if (names_later_request(head.tag)) return PipelineEnd::kReordered;
     if (!awaits_proof()) return std::nullopt;
 
-    // A server that has discarded a part of the request says 400 to the rest. One that has discarded all of
-    // the request may say 408 before it closes the idle connection.
+    // A server that has discarded part of the pipelined request responds to the rest with 400. A server that
+    // has discarded all of it may send 408 before it closes the idle connection.
     if (head.status == 400 || head.status == 408) return PipelineEnd::kProofFailed;
     const bool has_stalled = last_response_.has_value();
     return has_stalled ? std::optional(PipelineEnd::kProofLate) : std::nullopt;
@@ -197,12 +197,14 @@ std::optional<PipelineSupport::Unfit> PipelineSupport::ended(const Pipeline& pip
     const PipelineEnd end = pipeline.ended().value_or(PipelineEnd::kCanceled);
     if (end == PipelineEnd::kProofLate && unfit_ == Unfit::kDiscards) mark_fit();
 
-    // A pipeline that opened before the upstream was found unfit shows nothing new.
+    // Ignore a pipeline that was opened before the upstream was found to be unfit for pipelining, because it
+    // adds no information.
     if (!can_pipeline(now)) return std::nullopt;
     if (end == PipelineEnd::kHttp10) return mark_unfit(Unfit::kHttp10, now);
     if (end == PipelineEnd::kProofFailed) return mark_unfit(Unfit::kDiscards, now);
 
-    // Servers send 408 before closing an idle connection. That is unsolicited too, but confuses no request.
+    // Servers send an unsolicited 408 before closing an idle connection. That is harmless as long as no
+    // request is in flight.
     if (end == PipelineEnd::kUnsolicited && pipeline.unfinished() > 0)
         return mark_unfit(Unfit::kUnsolicited, now);
 

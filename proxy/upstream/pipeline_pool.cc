@@ -33,8 +33,8 @@ class UpstreamPipeline final : public PipelineDriver {
     Ref<RefCounted> cluster;  // keeps the pool alive
     Ref<Endpoint> endpoint;
     Budget* budget = nullptr;
-    PipelineMetrics metrics;  // from its opening configuration
-    PipelineUser user;        // of the requests in flight
+    PipelineMetrics metrics;  // from the config at opening
+    PipelineUser user;        // sender of the in-flight requests
     const Instant opened = loop().now();
     bool marked_fit = false;
 
@@ -99,8 +99,9 @@ http::ClientStream* PipelinePool::begin(const Ref<Endpoint>& endpoint, http::Cli
     return &stream;
 }
 
-// Returns true if a request can take a pooled connection without making others wait. Slots stay free for the
-// pipelines that are not open yet. So does the last slot, without which the cluster admits no request.
+// Returns true if a request can use a pooled connection without making others wait. Slots are kept free for
+// the pipelines that are not open yet. One more slot is kept free, because the cluster admits no request
+// without one.
 bool PipelinePool::has_room_in_pool(const Endpoint& endpoint) const {
     const std::size_t wanted = context_.settings.channel.connections;
     const std::size_t unopened = wanted - std::min(wanted, endpoint.pipelines.connections.size());
@@ -108,7 +109,7 @@ bool PipelinePool::has_room_in_pool(const Endpoint& endpoint) const {
 }
 
 void PipelinePool::record(Endpoint& endpoint, PipelineSpeed::Measurement measurement) {
-    // A reload to pooled connections removes the counter.
+    // The counter no longer exists if a reload has switched the cluster to pooled connections.
     if (context_.settings.channel.mode != config::ChannelMode::kPipelined) return;
     measurement.unanswered_share =
         static_cast<double>(endpoint.http1.unproven) / std::max(endpoint.connections, 1U);
@@ -151,7 +152,8 @@ UpstreamPipeline* PipelinePool::choose(const Ref<Endpoint>& endpoint, PipelineUs
 }
 
 bool PipelinePool::may_open(const Endpoint& endpoint, std::size_t active) const {
-    // An endpoint that had fallen back to pooled connections gets one connection to prove itself.
+    // An endpoint that had fallen back to pooled connections gets only one connection, to test whether
+    // pipelining works again.
     const std::size_t max = endpoint.pipelines.support.unfit() ? 1 : context_.settings.channel.connections;
     // The last slot is reserved for requests that cannot be pipelined.
     return endpoint.may_connect() && active < max && context_.slots_used + 1 < context_.slots_max &&
@@ -161,7 +163,8 @@ bool PipelinePool::may_open(const Endpoint& endpoint, std::size_t active) const 
 UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
     const config::ClusterSettings& settings = context_.settings;
     Endpoint::Pipelines& pipelines = endpoint->pipelines;
-    // Without a read_timeout, the connection of the last stalled proof may still be open.
+    // Without a read_timeout, the connection of the last pipelining test may still be open if that test
+    // stalled.
     if (pipelines.support.unfit()) retire(*endpoint);
 
     auto* connection = new UpstreamPipeline(context_.loop, *this, context_.response_limits, context_.scratch,
@@ -173,7 +176,8 @@ UpstreamPipeline& PipelinePool::open(const Ref<Endpoint>& endpoint) {
     pipelines.connections.push_back(connection);
     context_.take_slot();
     context_.count_opened(*endpoint);
-    // count_opened() has charged the budget, but the connection begins idle, and so must not count.
+    // count_opened() has charged the socket budget, but the connection starts out idle, and idle connections
+    // do not count.
     connection->budget->add_sockets(-1);
     connection->open(endpoint->address.address,
                      {.connect = settings.connect_timeout,
@@ -233,7 +237,7 @@ void PipelinePool::on_pipeline_gone(PipelineDriver& driver) {
     Endpoint::Pipelines& pipelines = endpoint.pipelines;
     connection.count_depth();
     std::erase(pipelines.connections, &connection);
-    // The idle connection is not in the budget, but count_closed() will subtract it.
+    // The idle connection is not counted in the budget, so add it back before count_closed() subtracts it.
     connection.budget->add_sockets(1);
     context_.count_closed(endpoint);
     context_.release_slot();

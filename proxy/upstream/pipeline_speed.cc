@@ -6,7 +6,8 @@
 namespace outrider::proxy {
 namespace {
 
-// A ratio adds this offset to both latencies, because scheduling alone can double a short latency.
+// This offset is added to both latencies before they are compared, because scheduling alone can double a
+// short latency.
 constexpr Duration kLatencyOffset = std::chrono::milliseconds(5);
 
 // With the offset, "slower" means by more than 20 % plus 1 ms.
@@ -18,24 +19,26 @@ constexpr double kChangedRatio = 3;
 constexpr double kFailureMargin = 0.1;
 constexpr Duration kShedFor = std::chrono::seconds(5);
 
-// A window must outlast a garbage collection or a time slice.
+// A measurement window must be longer than a garbage collection pause or a scheduler time slice.
 constexpr Duration kSpeedWindowMin = std::chrono::milliseconds(150);
 constexpr std::uint64_t kSpeedWindowResponsesMin = 32;
 constexpr std::uint64_t kSampleSize = 8;
 constexpr Duration kSampleWaitMax = std::chrono::seconds(1);
 
-// A trial's window begins after this many pipelined latencies: pipelines must drain, and connections open.
+// A trial's window begins after this many times the pipelined latency, so that pipelines can drain and pooled
+// connections can open.
 constexpr int kTrialLeadIn = 2;
 
-// The verdict "pipelined" remains valid for longer after a trial, which opens many connections.
+// The verdict "pipelined" stays valid longer after a trial, because a trial opens many connections.
 constexpr Duration kVerdictAfterSample = std::chrono::seconds(1);
 constexpr Duration kVerdictAfterTrial = std::chrono::seconds(20);
 
-// The verdict "pooled" stands for this many times the delay that pipelining added. So a narrow verdict, which
-// may be wrong, ends soon.
+// The verdict "pooled" stays valid for this many times the delay that pipelining added, so that a close
+// result, which may be wrong, expires soon.
 constexpr int kVerdictPerDelay = 200;
 
-// A verdict that a trial confirms remains valid for longer, because the comparison has harmed some requests.
+// A verdict stays valid longer each time that a trial confirms it, because every comparison slows down some
+// requests.
 constexpr int kVerdictGrowth = 4;
 constexpr Duration kVerdictMax = std::chrono::hours(1);
 
@@ -77,7 +80,8 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::record(const Measurement& m
     if (phase_ == Phase::kTrial && pooled_fail_more()) return abort_trial(now);
     if (now < *window_began_) return std::nullopt;
 
-    // A returned request has waited in vain, and still needs as long as a pooled one.
+    // A request that the pipeline returned must be sent again, so add the latency of a pooled request to its
+    // wait.
     window_.add(measurement.returned ? measurement.latency + sample_.typical() : measurement.latency);
     if (window_.count() < kSpeedWindowResponsesMin || now - *window_began_ < kSpeedWindowMin)
         return std::nullopt;
@@ -120,7 +124,7 @@ void PipelineSpeed::review_verdict(Instant now) {
 }
 
 std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_sample(Instant now) {
-    // One freeze of the server can fill a window with slow responses, so the quicker of two windows counts.
+    // A single server freeze can fill a window with slow responses, so the faster of two windows is used.
     if (!first_window_) {
         first_window_ = window_.typical();
         begin_window(Phase::kSample, now);
@@ -146,8 +150,8 @@ std::optional<PipelineSpeed::Verdict> PipelineSpeed::end_trial(Instant now) {
     const Duration pooled = window_.typical();
     const Duration window = now - *window_began_;
 
-    // At a busy server, pooled requests can be fast only because they starve those left in the pipelines. The
-    // server then completes no more requests than before.
+    // On a busy server, pooled requests may be fast only because they starve those left in the pipelines. In
+    // that case, the server completes no more requests than before.
     const bool drained = now - last_pipelined_at_ > window / 2;
     const bool starves = !drained && window_rate(now) <= kSlowerRatio * pipelined_rate_;
     const Verdict verdict{.slower = !starves && latency_ratio(reference_, pooled) > kSlowerRatio,

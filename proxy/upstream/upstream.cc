@@ -12,7 +12,7 @@ http::ParserLimits response_limits() {
     http::ParserLimits limits;
     // An upstream's headers may be larger than a client's, but are still bounded.
     limits.head_bytes_max = 256 * 1024;
-    // Every accepted head must be storable.
+    // The key store must be able to store the headers of any accepted response.
     limits.fields_max = http::kStoredFieldsMax;
     return limits;
 }
@@ -94,7 +94,7 @@ void WorkerCluster::await_probe(const Endpoint& endpoint, Waiter& waiter) {
 }
 
 void WorkerCluster::release_probe_waiters() {
-    // A released waiter may end other waiters, or wait again.
+    // Iterate over a separate list, because a released waiter may end other waiters, or wait again.
     List<Waiter> waiters;
     while (Waiter* const waiter = probe_waiters_.front())
         waiters.push_back(*waiter);
@@ -127,7 +127,8 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
     if (!endpoint) return Admission::kNoEndpoint;
     const bool is_http2 = protocol == config::Protocol::kHttp2;
 
-    // A pinned client is logged in at one endpoint. A hash key still wins, since it says where the data is.
+    // A pinned client is logged in at one endpoint. A hash key still takes precedence, because it determines
+    // where the data is.
     if (client != nullptr && client->pin_id() != 0 && hash == 0) {
         Endpoint* const pinned =
             is_http2 ? http2_.pinned_endpoint(*client, avoid) : http1_.pinned_endpoint(*client, avoid);
@@ -137,7 +138,8 @@ Admission WorkerCluster::admit(std::uint64_t hash, const Endpoint* avoid, config
     return check_limits(endpoint, protocol, client, /*any_endpoint=*/hash == 0);
 }
 
-// Without evictions, one hung handler or endpoint could use up a limit for a minute.
+// Evicts an attempt that is still waiting for a late response. Otherwise, one hung handler or endpoint could
+// use up a limit for a minute.
 bool WorkerCluster::evict_late(Admission why, const Endpoint& wanted) {
     for (LateAttempt& attempt : late_) {
         if (why == Admission::kRequestsBusy || attempt.endpoint().get() != &wanted ||
@@ -149,8 +151,8 @@ bool WorkerCluster::evict_late(Admission why, const Endpoint& wanted) {
     return false;
 }
 
-// Returns true if `attempt` may give way to a request for the same endpoint. max_connections protects an
-// endpoint's processes or threads, and closing a connection frees none of them.
+// Returns true if `attempt` may be evicted in favor of a request for the same endpoint. max_connections
+// protects an endpoint's processes or threads, and closing a connection does not free them.
 bool WorkerCluster::may_evict_in_place(const LateAttempt& attempt) const {
     return context_.settings.limits.max_connections == 0 || !attempt.occupies_endpoint();
 }
@@ -181,7 +183,8 @@ bool WorkerCluster::find_stream(Ref<Endpoint>& endpoint, Downstream* client, boo
     if (freed_slot) return true;
     if (!any_endpoint) return false;
 
-    // A shared connection may never become idle, so waiting for its slot could take hours.
+    // Look for a stream at another endpoint. A shared connection may never become idle, so waiting for its
+    // slot could take hours.
     for (const Ref<Endpoint>& other : all()) {
         if (!picker_.is_usable(*other) || !Http2Pool::has_stream(*other, owner)) continue;
         endpoint = other;
