@@ -8,11 +8,13 @@
 namespace outrider::filters {
 
 Chain::Chain() {
-    // The id comes first, so that every refusal and every log line has one.
+    // The request ID comes first, so that every rejection and every log line has one.
     filters_.push_back(make_request_id());
-    // Ranges precede the filters that share work, because requests for different clusters share nothing.
+    // Ranges come before the filters that deduplicate or batch requests, because requests for different
+    // clusters must not be combined.
     filters_.push_back(make_ranges());
-    // A request over the limit must cost neither an injected delay nor a key's digest.
+    // The rate limit comes early, so that a rejected request does not incur an injected delay or the hashing
+    // of its idempotency key.
     filters_.push_back(make_rate_limit());
     filters_.push_back(make_fault());
     // Idempotency precedes batching, which treats a request with a key differently.
@@ -21,14 +23,15 @@ Chain::Chain() {
     // The two filters above compare what the client sent, so the filters that edit headers must run after
     // them.
     filters_.push_back(make_forwarding());
-    // A redirect follows the check for loops, and precedes the rewrite: it uses the client's path.
+    // A redirect comes after the loop check, and before the rewrite, because it uses the client's original
+    // path.
     filters_.push_back(make_route_action());
     // Forwarding sets the target and the host, so the rewrite must follow it.
     filters_.push_back(make_rewrite());
     // The rules follow forwarding, so that they can replace or remove the headers that Outrider adds.
     filters_.push_back(make_header_rules());
-    // The deadline follows idempotency, because for a request with a key the default timeout limits
-    // the whole exchange.
+    // The deadline comes after idempotency, because the default timeout limits the whole exchange if the
+    // request has an idempotency key.
     filters_.push_back(make_deadline());
 
     require(filters_.size() < 32, "a FilterSet must have a bit for every filter");

@@ -36,7 +36,7 @@ bool timeout_is_total(const Context& context) {
     return context.route->timeout.has_value() || context.key != nullptr;
 }
 
-// Returns how long the exchange may take, or nothing if there is no limit.
+// Returns how long the exchange may take, or nullopt if there is no limit.
 std::optional<Duration> time_allowed(const Context& context) {
     std::optional<Duration> incoming;
     if (context.grpc) incoming = take_grpc_timeout(context);

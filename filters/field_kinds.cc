@@ -19,8 +19,8 @@ struct FieldRow {
     std::string_view patterns;
 };
 
-// The first matching row counts. look_up_field() checks for credentials and further addresses before it reads
-// this table.
+// The first matching row wins. look_up_field() checks for credentials and other address headers before it
+// reads this table.
 constexpr FieldRow kFieldTable[] = {
     {.kind = FieldKind::kAddress, .patterns = "x-forwarded-for forwarded"},
     // These hold the target from before a rewrite.
@@ -32,7 +32,7 @@ constexpr FieldRow kFieldTable[] = {
                  "x-datadog-tags x-datadog-origin newrelic x-newrelic-transaction sw8 x-dynatrace "
                  "x-instana-t x-instana-s grpc-trace-bin x-ot-span-context request-id x-correlation-id "
                  "x-client-request-id x-ms-client-request-id"},
-    // Balancers add these.
+    // Load balancers add these.
     {.kind = FieldKind::kTrace,
      .patterns = "x-request-id x-request-start x-queue-start x-amzn-trace-id x-amz-cf-id "
                  "x-cloud-trace-context x-azure-ref x-appgw-trace-id cf-ray fly-request-id "
@@ -44,7 +44,7 @@ constexpr FieldRow kFieldTable[] = {
     // Clients count their attempts in these.
     {.kind = FieldKind::kNote,
      .patterns = "x-stainless-retry-count x-retry-count retry-count x-retry-attempt retry-attempt amz-sdk-*"},
-    // Firefox gives a click another priority (RFC 9218) than the retry by a script.
+    // Firefox sends a different priority (RFC 9218) for a click than for a script's retry.
     {.kind = FieldKind::kNote, .patterns = "priority"},
     // Envoy, Azure, Varnish, Heroku, Fastly and Vercel add these.
     {.kind = FieldKind::kNote,
@@ -73,8 +73,8 @@ FieldKind look_up_field(std::string_view name) {
     return config::names_account(name) ? FieldKind::kAccount : FieldKind::kContent;
 }
 
-// An entry of the cache. It holds the whole name, so that a hash collision cannot give a credential the kind
-// of another header.
+// A cache entry. It holds the whole name, so that a hash collision cannot cause a credential to be classified
+// as another header.
 struct CachedField {
     static constexpr std::size_t kNameMax = 46;
     std::array<char, kNameMax> name{};
@@ -157,9 +157,9 @@ bool is_for_every_client(std::string_view field_name) {
         "Signature-Input", "Trailer",
         // These count the rows of all clients.
         "X-ClickHouse-Progress", "X-ClickHouse-Summary",
-        // These echo the one request whose headers were used for the call, as the trace headers do.
+        // Like the trace headers, these echo the one request whose headers were used for the call.
         "Baggage", "X-ClickHouse-Query-Id",
-        // InfluxDB quotes a refused line in this header.
+        // InfluxDB quotes a rejected line in this header.
         "X-Influxdb-Error"};
     return field_kind(field_name) != FieldKind::kTrace &&
            std::none_of(std::begin(kWithheld), std::end(kWithheld),

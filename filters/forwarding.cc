@@ -21,8 +21,8 @@
 namespace outrider::filters {
 namespace {
 
-// A request may pass one sidecar several times on purpose (out through one listener, in through another).
-// This many passes indicate a routing loop.
+// A request may pass through the same sidecar several times on purpose (out through one listener, in through
+// another). This many passes indicate a routing loop.
 constexpr unsigned kOwnHopsMax = 8;
 
 // A Max-Forwards that is far above this value is passed on unchanged.
@@ -127,7 +127,7 @@ class Forwarding final : public Filter {
         append_peer(context, kept.forwarded_for_bytes, kept.passed);
         if (kept.passed && context.to_member) added.add(http::kPassedField, client_scheme(context));
 
-        // A new header could contradict a passed one. So when headers are passed, Outrider adds only what the
+        // A new header could contradict one that is passed through. In that case, Outrider adds only what the
         // service could not see otherwise: that the client used TLS, or the Host before a rewrite.
         if (!kept.has_proto && (!kept.passed || (!context.to_member && client_scheme(context) == "https")))
             added.add("X-Forwarded-Proto", client_scheme(context));
@@ -137,7 +137,7 @@ class Forwarding final : public Filter {
         if (!host.empty()) {
             if (!kept.forwarded_host && (!kept.passed || !context.route->rewrite.host.empty()))
                 added.add("X-Forwarded-Host", host);
-            // A follower leaves the port to its leader, because only the leader's route has the header rules.
+            // A follower lets its leader add the port, because only the leader's route has the header rules.
             if (!kept.has_port && !kept.passed && !context.to_member)
                 added.add(kPortField, client_port(context, host));
         }
@@ -169,7 +169,8 @@ class Forwarding final : public Filter {
     // Appends the peer's address to X-Forwarded-For, whose kept values have `bytes` bytes. The address of a
     // local proxy whose headers are passed is omitted, because it would make every client look local.
     static void append_peer(Context& context, std::size_t bytes, bool passed) {
-        // A member always appends the address, because the leader takes the last entry as the peer.
+        // When forwarding to the leader, always append the address, because the leader treats the last entry
+        // as the peer.
         const bool omits =
             passed && !context.to_member && config::any_contains(config::local_networks(), context.peer_ip);
         if (!context.from_member) {
@@ -179,8 +180,8 @@ class Forwarding final : public Filter {
             return;
         }
 
-        // The member that forwarded the request has already appended the address. An address that must be
-        // omitted is therefore removed.
+        // The member that forwarded the request has already appended the address, so remove it if it must be
+        // omitted.
         if (!omits) return;
         http::FieldRef* const field = context.request->find(http::FieldId::kXForwardedFor);
         if (field == nullptr) return;
@@ -218,17 +219,17 @@ class Forwarding final : public Filter {
         return times;
     }
 
-    // Returns true for a client's session header on an unguarded route. That header is kept from any client,
-    // because a guarded route at a later hop needs it. The control plane uses a header of the same name,
-    // whose value has no dot.
+    // Returns true for a client's session header on an unguarded route. That header is kept even from an
+    // untrusted client, because a guarded route at a later hop needs it. The control plane uses a header of
+    // the same name, whose value has no dot.
     static bool is_session_for_next_hop(const Context& context, const http::FieldRef& field) {
         if (!iequals(context.request->name(field), http::kSessionField)) return false;
         return context.route->leader_guard.empty() &&
                context.request->value(field).find('.') != std::string_view::npos;
     }
 
-    // Returns true for the headers that only this sidecar may write: those between members, and on a guarded
-    // route those of the leader guard.
+    // Returns true for the headers that only this sidecar may write: those sent between members and, on a
+    // guarded route, those of the leader guard.
     static bool is_guard_field(const Context& context, const http::FieldRef& field) {
         const std::string_view name = context.request->name(field);
         return iequals(name, http::kMemberField) || iequals(name, http::kPassedField) ||

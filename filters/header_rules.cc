@@ -6,8 +6,9 @@
 namespace outrider::filters {
 namespace {
 
-// Drops the received and the added headers with that name. Received names that differ only in punctuation are
-// dropped too, because CGI applications confuse them. `head` is null for a local response.
+// Drops both the received and the added headers with that name. Received names that differ only in
+// punctuation are dropped too, because CGI applications cannot tell them apart. `head` is null for a local
+// response.
 void drop(http::Head* head, Additions& additions, std::string_view name) {
     if (head != nullptr) {
         for (http::FieldRef& field : head->all()) {
@@ -26,8 +27,8 @@ void apply(const config::HeaderRules& rules, http::Head* head, Additions& additi
     }
     for (const auto& [name, value] : rules.add)
         additions.add(name, value);
-    // Only Outrider may write this header. In a request it names the service that is called, and in a
-    // response it marks a refusal by another service.
+    // Only Outrider may write this header. In a request, it names the service being called. In a response, it
+    // marks a rejection by a different service.
     additions.remove(http::kServiceField);
 }
 

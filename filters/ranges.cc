@@ -1,5 +1,6 @@
-// Chooses the cluster by the key that [route.ranges] names, and refuses a request without that key. This
-// filter precedes idempotency and batching, because requests for different clusters must share nothing.
+// Chooses the cluster by the shard key that [route.ranges] names, and rejects a request without that key.
+// This filter precedes idempotency and batching, because requests for different clusters must never be
+// deduplicated or batched together.
 #include <string>
 
 #include "filters/filter.h"

@@ -1,6 +1,7 @@
 // Handles X-Request-Id and W3C Trace Context (www.w3.org/TR/trace-context, level 1). Every exchange has an
-// id: the client's, if it is well-formed. The trace headers change only when this sidecar begins a trace or
-// records a span, so the service's spans never get a parent that no collector receives.
+// ID, which is the client's own if that is well-formed. The trace headers change only when this sidecar
+// begins a trace or records a span. Otherwise, the service's spans could get a parent span that is never
+// exported.
 #include <algorithm>
 #include <array>
 #include <bit>
@@ -116,9 +117,9 @@ class RequestId final : public Filter {
         }
     }
 
-    // An untrusted client chooses its flags and its trace id, so neither may decide what is recorded. A
-    // proxy in trust_forwarded does decide. Otherwise its traces would be missing the sidecar's spans, and
-    // the sidecar would send spans of traces that nobody else records.
+    // An untrusted client chooses its own flags and trace ID, so they must not determine what is recorded.
+    // The sampling decision of a proxy in trust_forwarded is honored. Otherwise, its traces would be missing
+    // the sidecar's spans, and the sidecar would send spans for traces that are not recorded anywhere else.
     static void continue_trace(Context& context, std::string_view incoming) {
         const bool sampled = context.trusted() || context.from_balancer
                                  ? is_sampled(incoming)
@@ -171,7 +172,7 @@ class RequestId final : public Filter {
     }
 
     void on_response(Context& context) const override {
-        // The caller learns the id under which our logs know its request.
+        // Tell the caller the ID under which its request appears in Outrider's logs.
         if (context.response == nullptr || context.response->find(http::FieldId::kXRequestId) == nullptr) {
             if (!context.request_id.empty()) context.response_fields.add("X-Request-Id", context.request_id);
         }

@@ -46,8 +46,9 @@ bool is_untrusted(const Context& context, std::string_view name) {
            id == http::FieldId::kTracestate;
 }
 
-// Returns what the listener itself knows in place of an untrusted header, or nothing. A generated request id
-// or trace is not returned, because it would give each request its own bucket, and each retry its own scope.
+// Returns the value that the listener itself knows in place of an untrusted header, or nullopt. A generated
+// request ID or trace is not returned, because it would give each request its own rate limit bucket, and each
+// retry its own scope.
 Value verified_field(const Context& context, std::string_view name) {
     if (iequals(name, "X-Forwarded-For") || http::is_client_address_field(name)) return context.peer_ip;
     if (iequals(name, "X-Forwarded-Host")) return context.request->authority();
@@ -55,8 +56,9 @@ Value verified_field(const Context& context, std::string_view name) {
     return std::nullopt;
 }
 
-// Returns the address of a trusted balancer's client. Each balancer appends its peer to the list that this
-// peer sent. So the last entry outside the trusted networks is the client, and all before it may be forged.
+// Returns the address of a trusted load balancer's client. Each load balancer appends its peer to the list
+// that it received. The last entry outside the trusted networks is therefore the client, and all entries
+// before it may be forged.
 Value client_of_balancer(const Context& context) {
     std::string_view list = forwarded_for(context).value_or("");
     std::string_view client = context.peer_ip;
@@ -86,9 +88,9 @@ Value field_value(const Context& context, std::string_view name, Lines lines) {
     }
 }
 
-// The idempotency key header and any headers that change on a retry are excluded; otherwise the retry would
-// execute again. Untrusted headers count too: stored digests contain them, and a further credential can only
-// keep more requests apart.
+// The idempotency key header and any headers that change on a retry are excluded; otherwise, the retry would
+// execute again. Untrusted headers are included, because stored digests contain them, and an extra credential
+// can only separate more requests.
 bool is_compared(const Context& context, const http::FieldRef& field, FieldKind kind) {
     const std::string_view name = context.request->name(field);
     if (field.dropped || field_kind(name) != kind) return false;

@@ -32,9 +32,8 @@ bool is_key_header(const Context& context, std::string_view name) {
            (context.route->idempotency && context.route->idempotency->key_in_field(name));
 }
 
-// Returns whether the header holds the whole idempotency key that this route stores. That is the only kind of
-// key header that a batched call may omit. The service may need any other, because part of a key can identify
-// a tenant.
+// Returns true if the header holds the whole idempotency key that this route stores. A batched call may omit
+// only such a header. The service may need any other key header, because part of a key can identify a tenant.
 bool is_stored_key(const Context& context, std::string_view name) {
     return context.key && context.route->idempotency->key.size() == 1 &&
            context.route->idempotency->key_in_field(name);
@@ -121,7 +120,8 @@ BatchOutcome set_batch_group(Context& context) {
 
         if (field.dropped || is_per_request_field(context, field)) continue;
         if (iequals(name, "Baggage")) {
-            // Sentry's entries in this list only describe the trace. Any other entry may name a tenant.
+            // Sentry's entries in this list only describe the trace, so they are ignored. Any other entry may
+            // name a tenant.
             for_each_list_element(request.value(field), [&](std::string_view member) {
                 if (!member.starts_with("sentry-")) add("baggage", member);
             });

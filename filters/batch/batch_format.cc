@@ -105,8 +105,8 @@ std::optional<std::size_t> take_response(dom::element element, std::string_view 
     return index;
 }
 
-// Some applications ignore the case of names, and read the id of {"id": 1, "ID": 2} as 2. Their response
-// would then seem to belong to another member.
+// Some services ignore the case of names, and read the id of {"id": 1, "ID": 2} as 2. Their response would
+// then appear to belong to another request in the batch.
 bool has_ambiguous_name(dom::element element) {
     dom::object object;
     if (element.get(object) != simdjson::SUCCESS) return false;

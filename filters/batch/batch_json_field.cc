@@ -28,8 +28,8 @@ std::string_view without_brackets(std::string_view array) {
     return array.substr(1, array.size() - 2);
 }
 
-// Returns a text that is equal for bodies that differ only in their items, in whitespace, and in the order of
-// their outermost members.
+// Returns a normalized string that is the same for bodies that differ only in their items, in whitespace, or
+// in the order of their top-level members.
 std::string rest_of(dom::object root, std::string_view text, std::string_view items) {
     std::vector<std::pair<std::string_view, std::string>> members;
     JsonSlices slices(text);
@@ -45,7 +45,7 @@ std::string rest_of(dom::object root, std::string_view text, std::string_view it
         members.emplace_back(pair.key, std::move(member));
     }
 
-    // Equal names keep their order, because servers take the first or the last.
+    // Duplicate names keep their order, because a server may use either the first or the last.
     std::stable_sort(members.begin(), members.end(),
                      [](const auto& a, const auto& b) { return a.first < b.first; });
     std::string rest;
@@ -107,7 +107,7 @@ struct ItemBytes {
 // other clients' items.
 std::string usage_share(dom::element value, std::string_view text, const ItemBytes& bytes) {
     if (std::uint64_t count = 0; value.get(count) == simdjson::SUCCESS) {
-        // Two adjacent clients round their common border in the same way, so the shares add up exactly.
+        // Adjacent clients round their shared boundary in the same way, so the shares add up exactly.
         const auto up_to = [&](std::uint64_t border) {
             return count / bytes.total * border +
                    (count % bytes.total * border + bytes.total / 2) / bytes.total;
@@ -203,7 +203,8 @@ BatchAdmission::Decision BatchAdmission::decide_field(std::string_view body) {
     dom::array array;
     if (items.count != 1 || items.element.get(array) != simdjson::SUCCESS || array.size() == 0)
         return decision;
-    // APIs for embeddings read an array with numbers as ONE item, the tokens of a text.
+    // Embedding APIs read an array of numbers as a single item (the tokens of one text), so it cannot be
+    // merged.
     for (const dom::element element : array)
         if (!shape_.renumber.empty() && element.is_number()) return decision;
 
@@ -236,7 +237,8 @@ Result<BatchSplitter::Parts> BatchSplitter::split_field(std::string_view held,
     surplus_ = static_cast<std::ptrdiff_t>(array.size()) - static_cast<std::ptrdiff_t>(count);
     const auto results = read_results(array, found.text, count, shape_.renumber);
     if (!results) return results.error();
-    // In a shared call, any array of a fixed size would sooner or later match by chance.
+    // Check this only for a call with a single request. In shared calls, any fixed-size array would
+    // eventually match by chance.
     if (items.size() == 1 && has_other_array(*root, held, found.text, count))
         return Error{"the batch response has a second array with one element for each item"};
 

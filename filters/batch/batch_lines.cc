@@ -12,7 +12,7 @@ bool is_binary_byte(char c) {
     return static_cast<unsigned char>(c) < 0x20 && c != '\t' && c != '\r' && c != '\n';
 }
 
-// Returns whether the body ends inside a quoted string, or with a backslash that escapes nothing yet.
+// Returns true if the body ends inside a quoted string, or with an incomplete backslash escape.
 bool ends_open(std::string_view body) {
     if (body.ends_with('\n')) body.remove_suffix(1);
     if (body.ends_with('\r')) body.remove_suffix(1);
@@ -37,9 +37,9 @@ bool ends_statement(std::string_view body) {
     return last == ';';
 }
 
-// Removes the series or the fields of a point from `line`, with the spaces that follow. A string may begin
-// only as a field's value, and must end in its line. Returns false for any other quote, on
-// which servers disagree.
+// Removes the series or the fields of a point from `line`, along with the spaces that follow. A string may
+// begin only as a field's value, and must end on the same line. Returns false for any other quote, because
+// servers disagree on its meaning.
 bool skip_section(std::string_view& line, bool has_strings) {
     bool quoted = false;
     bool at_value = false;

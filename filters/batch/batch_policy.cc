@@ -8,13 +8,13 @@
 namespace outrider::filters {
 namespace {
 
-// No call waits for a smaller crowd.
+// A call waits for more requests only if the crowd (see batch_policy.h) has at least this many members.
 constexpr std::size_t kCrowdMin = 8;
 
-// A call of this size has saved most of what batching can save.
+// A call of this size already gets most of the benefit of batching.
 constexpr std::size_t kWantedSizeMax = 8;
 
-// Bounds the connections that are expected to send another request.
+// Limits the number of connections that are tracked as likely to send another request.
 constexpr std::size_t kExpectedMax = 256;
 
 // An empty queue may forget its crowd after this time.
@@ -47,7 +47,8 @@ bool BatchQueue::arrive(const Member& member, Instant now) {
                                        [](const auto& one) { return one.first; });
     if (own == expected_.rend()) return true;
 
-    // The connections that got their response at about the same time as this one, or later, should follow.
+    // Expect further requests from the connections that got their response at about the same time as this
+    // one, or later.
     const auto follows = [from = own->second - kPatience](const auto& one) { return one.second > from; };
     expected_.erase(std::next(own).base());
     crowd_ += static_cast<std::size_t>(std::ranges::count_if(expected_, follows));
@@ -127,7 +128,7 @@ std::optional<Instant> BatchQueue::next_deadline() const {
     if (limits_.linger != Duration(0)) return waiting_.front().since + limits_.linger;
     if (!ready_since_ || *ready_since_ < suspended_until_ || waiting_.size() >= wanted_size())
         return std::nullopt;
-    // The call waits kPatience after the latest arrival, but at most twice that time in all.
+    // The call waits for kPatience after the latest arrival, but for at most twice that time in total.
     return std::clamp(waiting_.back().since, *ready_since_, *ready_since_ + kPatience) + kPatience;
 }
 

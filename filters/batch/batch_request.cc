@@ -14,7 +14,7 @@
 namespace outrider::filters {
 namespace {
 
-// Equal names keep their order, because servers take the first, the last or all.
+// Duplicate names keep their order, because a server may use the first, the last or all of them.
 std::multimap<std::string, std::string> decoded_parameters(std::string_view query) {
     std::multimap<std::string, std::string> all;
     while (!query.empty()) {

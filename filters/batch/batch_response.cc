@@ -9,14 +9,15 @@
 namespace outrider::filters {
 namespace {
 
-// Older versions of ClickHouse, such as Debian's, respond 500 to a row that they cannot parse. The body
-// begins with the error's code. Other codes may follow a write.
+// Older versions of ClickHouse, such as Debian's, respond with 500 to a row that they cannot parse. The body
+// begins with the error code. Only the parser's codes are listed, because other errors may occur after rows
+// were written.
 bool is_clickhouse_parse_error(std::string_view body) {
     constexpr std::string_view kPrefix = "Code: ";
     constexpr std::string_view kCodes[] = {"6",  "25", "26",  "27",  "32",  "38",  "41", "53",
                                            "69", "72", "117", "130", "131", "321", "376"};
     if (!body.starts_with(kPrefix) || body.find("DB::") == std::string_view::npos) return false;
-    // An unknown value of an enum has a general code, but only the parser names a row.
+    // An unknown enum value has a generic error code, but only parse errors mention a row.
     if (body.find("(at row ") != std::string_view::npos) return true;
     body.remove_prefix(kPrefix.size());
     return contains(kCodes, body.substr(0, body.find_first_of(",.")));
@@ -30,13 +31,14 @@ AfterRefusal after_refusal(int status, std::string_view body, SecondTry second_t
     if (second_try == SecondTry::kMayDouble)
         return bad_content ? AfterRefusal::kUnknown : AfterRefusal::kShareStatus;
 
-    // All members have the same credentials, a 408 may precede a commit, and a 429 asks for fewer calls.
+    // Splitting the call does not help with these statuses: all requests have the same credentials (401), a
+    // commit may still follow a 408, and a 429 asks for fewer calls.
     const bool is_about_call = status == 401 || status == 408 || status == 429;
     const bool bad_item = bad_content || (status / 100 == 4 && !is_about_call) ||
                           (status == 500 && second_try == SecondTry::kSafe);
     if (!bad_item) return AfterRefusal::kShareStatus;
 
-    // ClickHouse has stored the rows in their table before a materialized view refuses one.
+    // If a materialized view rejects a row, ClickHouse has already stored the rows in their table.
     const bool stored =
         second_try == SecondTry::kAtomic && body.find("while pushing to view") != std::string_view::npos;
     return stored ? AfterRefusal::kUnknown : AfterRefusal::kSendHalves;

@@ -14,7 +14,7 @@ BatchOutcome SplitProofs::outcome(std::uint64_t target, Instant now) const {
 void SplitProofs::record(std::uint64_t target, const Response& response, Instant now) {
     if (proofs_.size() >= kTargetsMax && !proofs_.contains(target)) make_room(now);
     Proof& proof = proofs_[target];
-    // Calls that were in flight when the pause began neither end it nor double it.
+    // Calls that were already in flight when batching was paused must not end the pause or double its length.
     const bool paused = now < proof.pause_ends;
     proof.proven = response.split && !paused;
     if (proof.proven && response.shared) proof.next_pause = kPauseMin;
@@ -33,8 +33,8 @@ void SplitProofs::record(std::uint64_t target, const Response& response, Instant
     last_pause_ends_ = std::max(last_pause_ends_, proof.pause_ends);
 }
 
-// Pauses are kept if possible. A target soon proves itself again, but a forgotten pause could make a shared
-// call fail.
+// Keeps the paused targets if possible. Forgetting a proven target is harmless, because it soon proves itself
+// again, but forgetting a pause could make a shared call fail.
 void SplitProofs::make_room(Instant now) {
     std::erase_if(proofs_, [now](const auto& one) { return now >= one.second.pause_ends; });
     if (proofs_.size() > kTargetsMax / 2) proofs_.clear();

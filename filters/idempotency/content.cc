@@ -11,7 +11,7 @@
 namespace outrider::filters {
 namespace {
 
-// Returns the bare addresses in a header of the kind kAddress. A comma follows each.
+// Returns the bare addresses in a header of the kind kAddress, each followed by a comma.
 std::string addresses_in(std::string_view name, std::string_view value) {
     if (iequals(name, "Forwarded")) return split_forwarded(value).addresses;
     std::string list;
@@ -106,13 +106,15 @@ idempotency::Digest content_digest(const Context& context, std::string_view body
     });
 
     std::string head(context.caller);
-    // A redirect to https must not be replayed to the request that follows it.
+    // Include the scheme, so that a redirect to https is not replayed to the request that follows the
+    // redirect.
     head.append("\n").append(client_scheme(context)).append("\n").append(sorted_lines(std::move(lines)));
     const Arena::Scratch scratch(*context.arena);
-    // The credentials add the cookies, and a connection that NTLM has authenticated.
+    // The credentials selector adds the cookies, and the identity of a connection that NTLM has
+    // authenticated.
     head.append("\n\n").append(select_verbatim({config::Selector::Kind::kCredentials}, context).value_or(""));
 
-    // `head` takes the place of the target, which the scope of the key already covers.
+    // `head` is passed in place of the request target, which the key's scope already covers.
     return idempotency::request_fingerprint("POST", head,
                                             context.request->value_of(http::FieldId::kContentType), body);
 }

@@ -35,11 +35,12 @@ IdempotencyKey key_of(const Context& context, const config::IdempotencySettings&
         const idempotency::ScopeValue value{context.arena->copy(config::to_string(entry)),
                                             select_scope(entry, context)};
         if (entry.kind != config::Selector::Kind::kCaller) sender_scope.push_back(value);
-        // Credentials change between a request and its retry, so IdempotencyKey::shared omits them.
+        // Credentials can change between a request and its retry, so IdempotencyKey::shared omits them.
         if (entry.kind != config::Selector::Kind::kCredentials) shared.push_back(value);
     }
 
-    // The identity's range key and partition key enter the digests that the idempotency layer computes.
+    // The identity's range key and partition key are added later, in the digests that the idempotency layer
+    // computes.
     const RequestIdentity identity = identity_of(context);
     return {.digest = idempotency::sender_key_digest({identity.host, identity.caller, sender_scope},
                                                      settings.key_namespace, key),
@@ -47,9 +48,9 @@ IdempotencyKey key_of(const Context& context, const config::IdempotencySettings&
             .text = text};
 }
 
-// Returns the digests for the delivery of a webhook, or for content-based deduplication. They cover
-// everything that chooses the service's handler, including the exact spelling of the target. Otherwise a
-// forged request could use up the key at a handler that responds with 200 to everything.
+// Returns the digests for a webhook delivery, or for content-based deduplication. They cover everything that
+// selects the service's handler, including the exact spelling of the target. Otherwise, a forged request
+// could use up the key at a handler that responds with 200 to everything.
 IdempotencyKey delivery_key_of(const Context& context, const config::IdempotencySettings& settings,
                                std::string_view key) {
     const std::string_view text = context.arena->copy(key);
@@ -69,8 +70,8 @@ IdempotencyKey delivery_key_of(const Context& context, const config::Idempotency
     return {.digest = digest, .shared = digest, .text = text};
 }
 
-// Returns the value of each line of a key's header. A client chooses its own key, so unlike a header of the
-// scope, this header is read even from an untrusted peer.
+// Returns every value of the idempotency key's header. A client chooses its own key, so unlike the headers in
+// the scope, this header is read even from an untrusted peer.
 std::vector<std::string_view> lines_of(const Context& context, std::string_view name) {
     std::vector<std::string_view> lines;
     for (const http::FieldRef& field : context.request->all()) {
@@ -92,7 +93,7 @@ BodyValue checked_value(BodyValue value, const config::IdempotencySettings& sett
     // Events with an empty id must not share one key.
     if (value.text.empty()) return {BodyValue::Kind::kAbsent, "is empty"};
 
-    // A webhook's sender cannot choose another id, so a 400 would lose the event for good.
+    // A webhook sender cannot choose another ID, so a 400 would lose the event permanently.
     const BodyValue::Kind unusable =
         settings.webhook() ? BodyValue::Kind::kUnreadable : BodyValue::Kind::kMalformed;
     if (value.text.size() > idempotency::kIdempotencyKeyMax) return {unusable, "is longer than 255 bytes"};
@@ -147,7 +148,7 @@ FilterStatus accept_key(Context& context, const config::IdempotencySettings& set
                         const std::optional<idempotency::Digest>& person = {}) {
     if (context.request->upgrade)
         return refuse_malformed_key(context, "A connection upgrade cannot have an idempotency key.");
-    // Webhook mode stores only the status of a 2xx. But a failed gRPC call has the status 200 too, and a
+    // Webhook mode stores only the status of a 2xx response. A failed gRPC call also has status 200, and a
     // replay without a message would be invalid.
     if (context.grpc && settings.webhook())
         return refuse_malformed_key(context, "A gRPC call cannot be a webhook delivery.");
@@ -164,11 +165,12 @@ FilterStatus accept_key(Context& context, const config::IdempotencySettings& set
     return Continue{};
 }
 
-// Derives a key from the content of a POST that has none. The filter runs twice: first to ask for the body,
-// and then with the body.
+// Derives an idempotency key from the content of a POST that has none. The filter runs twice: first to ask
+// for the body, and then with the body.
 FilterStatus read_content(Context& context, const config::IdempotencySettings& settings) {
     if (context.request->method_text() != "POST") return Continue{};
-    // A gRPC stream or a tunnel may never end. The filter layer sets the outcome if the body does not fit.
+    // A gRPC stream or a tunnel may never end, so its body cannot be hashed. If the body is too large,
+    // FilterLayer sets this outcome instead.
     if (context.grpc || context.request->upgrade || !person_of(context, settings))
         context.key_outcome = KeyOutcome::kUnprotected;
     if (context.key_outcome == KeyOutcome::kUnprotected) return Continue{};
@@ -179,7 +181,7 @@ FilterStatus read_content(Context& context, const config::IdempotencySettings& s
                       person);
 }
 
-// Reads a key that is one header in the syntax of Idempotency-Key.
+// Reads an idempotency key from a single header with the syntax of Idempotency-Key.
 FilterStatus read_key_field(Context& context, const config::IdempotencySettings& settings) {
     const bool required = settings.require && contains(settings.methods, context.request->method_text());
     const idempotency::KeyField field =
@@ -208,7 +210,8 @@ FilterStatus read_key_parts(Context& context, const config::IdempotencySettings&
         return refuse_missing_key(context, "This route requires an idempotency key: " + key.text + ".");
 
     context.key_outcome = KeyOutcome::kKeyless;
-    // A caller may leave its key out, but a webhook's sender never does.
+    // Record the reason only if it points to a problem. An ordinary client may omit its key, but a webhook
+    // sender never does.
     if (settings.webhook() || key.kind == BodyValue::Kind::kUnreadable)
         context.why_keyless = context.arena->copy(key.text);
     return Continue{};

@@ -34,8 +34,8 @@ RateScale::RateScale(double rate, std::uint32_t burst) : burst_(burst) {
         static_cast<std::uint64_t>(std::ldexp(rate, static_cast<int>(token_bits_) + 24));
     const Wide ratio = (static_cast<Wide>(ticks_per_second) << 40) / 1'000'000'000;
 
-    // The ratio is rounded up, also by that lost bit. Otherwise a token could come a tick late at a rate such
-    // as 0.3, which no double holds exactly.
+    // The ratio is rounded up, including by that lost bit. Otherwise, a token could arrive one tick late at a
+    // rate such as 0.3, which a double cannot represent exactly.
     ticks_per_ns_ = static_cast<std::uint64_t>(ratio + (ratio >> 52) + 1);
 }
 
@@ -52,7 +52,7 @@ Duration RateScale::until(std::uint64_t ticks_then, Instant now) const {
 
 RateDecision RateBucket::take(const RateScale& scale, Instant now) {
     const std::uint64_t ticks = scale.ticks(now);
-    // The value can be above ticks + burst() only when the clock went back.
+    // The value can exceed ticks + burst() only if the clock went backward.
     const std::uint64_t full_at = std::clamp(full_at_, ticks, ticks + scale.burst());
 
     RateDecision decision;

@@ -5,24 +5,25 @@
 namespace outrider::filters {
 namespace {
 
-// Two attempts to connect to the same endpoint are this far apart. An endpoint is tried again when
-// panic_percent keeps a refusing endpoint in use, or when this process has run out of descriptors.
+// The delay between two attempts to connect to the same endpoint. An endpoint is tried again when
+// panic_percent keeps it in use although it refuses connections, or when this process has run out of file
+// descriptors.
 constexpr Duration kConnectBackoff = std::chrono::milliseconds(50);
 
 // Delays the retry after a reset. A dying process closes its connections before its listening socket, so an
 // immediate retry could connect and be reset again.
 constexpr Duration kResetBackoff = std::chrono::milliseconds(10);
 
-// A new HTTP/2 connection may have no stream for the request that waited for it. This bounds the further
-// connections tried.
+// A new HTTP/2 connection may turn out to have no stream for the request that waited for it. This limits how
+// many more connections the request tries.
 constexpr std::uint8_t kUnprocessedMax = 4;
 
-// A request can crash the service. Behind a port forwarder that looks like a refusing endpoint, so the
-// request would be resent. This bounds the crashes that one request can cause.
+// A request can crash the service. Behind a port forwarder, a crash looks like an endpoint that refuses
+// connections, so the request would be resent. This limits the crashes that one request can cause.
 constexpr std::uint8_t kFreeRepeatsMax = 2;
 
-// Each refusal by another service takes its endpoint out of use. This bounds the resends if such endpoints
-// keep coming back.
+// An endpoint that turns out to belong to another service is taken out of use. This limits the resends in
+// case such endpoints keep coming back.
 constexpr std::uint32_t kMisdirectedMax = 64;
 
 Step fail(ResendReason reason) {
@@ -53,13 +54,13 @@ bool is_connect_failure(AttemptEnd end) {
     return end == AttemptEnd::kConnectFailed || end == AttemptEnd::kNoResources || is_handshake_failure(end);
 }
 
-// Returns whether a refusing endpoint closed the connection, and cannot have executed the request.
+// Returns true if the probe found the endpoint refusing connections, and it cannot have executed the request.
 bool was_refused_unsent(const AttemptResult& result) {
     return result.probe == Probe::kRefusing && result.delivery != Delivery::kMaybeExecuted;
 }
 
-// Without a connection nothing was sent, so any request may be resent. It tries another endpoint, or waits
-// for one until `hold` is over.
+// Nothing was sent without a connection, so any request may be resent. It tries another endpoint, or waits
+// for one until `hold` expires.
 Step after_connect_failure(const CallHistory& history, const AttemptResult& result,
                            const CallSituation& call) {
     if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
@@ -67,8 +68,8 @@ Step after_connect_failure(const CallHistory& history, const AttemptResult& resu
 
     const bool untried_endpoint = call.other_endpoint && history.unconnected + 1 < call.endpoints;
     if (is_handshake_failure(result.end) && !untried_endpoint) {
-        // Waiting does not fix a certificate. But the upstream may have died in the handshake, which one more
-        // connection shows.
+        // Waiting does not fix a rejected certificate. But if the handshake was interrupted, the upstream may
+        // have died, so try one more connection.
         if (result.end == AttemptEnd::kHandshakeRefused) return fail(ResendReason::kWouldFailAgain);
         if (history.handshake_retried) return fail(ResendReason::kAlreadyResent);
         return resend(ResendReason::kHandshakeBrokeOff, kResetBackoff);
@@ -80,8 +81,8 @@ Step after_connect_failure(const CallHistory& history, const AttemptResult& resu
     return resend(ResendReason::kNoConnection);
 }
 
-// The refused endpoints may already have left the cluster, so `endpoints` does not show which
-// ones are untried.
+// The endpoints that rejected the request may have already left the cluster, so `endpoints` cannot tell
+// whether any are untried.
 Step after_misdirection(const CallHistory& history, const AttemptResult& result, const CallSituation& call) {
     if (result.delivery == Delivery::kMaybeExecuted) return fail(ResendReason::kNotSafe);
     if (!call.body_replayable) return fail(ResendReason::kBodyNotReplayable);
@@ -136,8 +137,9 @@ Step after_failure(const CallHistory& history, const AttemptResult& result, cons
     if (is_connect_failure(result.end)) return after_connect_failure(history, result, call);
     if (result.end == AttemptEnd::kMisdirected) return after_misdirection(history, result, call);
 
-    // The resends that cost no budget come first. [route.retry] alone decides about the reset of a new
-    // connection, which no idle timeout explains, unless the upstream deduplicates the request.
+    // First try the resends that do not use the retry budget. An idle timeout cannot explain the reset of a
+    // new connection, so that case is left to [route.retry] if the route has it, unless the upstream
+    // deduplicates the request.
     const bool may_retry_implicitly = result.reused || result.returned || call.deduplicated || !route;
     Step step = fail(ResendReason::kNotListed);
     if (result.delivery == Delivery::kUnprocessed) {
@@ -162,7 +164,8 @@ bool is_resent_if_refusing(const CallHistory& history, const AttemptResult& resu
            history.free_repeats < kFreeRepeatsMax;
 }
 
-// The endpoint has closed a new connection without a response, and a probe connection says why.
+// The endpoint has closed a new connection without a response. A probe connection determines whether the
+// endpoint is refusing all connections.
 Step after_probed_failure(const CallHistory& history, AttemptResult result, const CallSituation& call,
                           const std::optional<RouteRetry>& route) {
     if (was_refused_unsent(result)) {
@@ -177,13 +180,14 @@ Step after_probed_failure(const CallHistory& history, AttemptResult result, cons
     const Step step = after_failure(history, result, call, route);
     if (result.probe != Probe::kPending || (call.time_left && *call.time_left <= kProbeTime)) return step;
     if (step.action == Step::Action::kFail) return resent_if_refusing ? await_probe() : step;
-    // A request has only one implicit retry, which must not be spent on an endpoint that is refusing.
+    // A request has only one implicit retry, so wait for the probe instead of wasting it on an endpoint that
+    // is refusing connections.
     const bool same_endpoint = step.reason == ResendReason::kImplicitRetry && !call.other_endpoint;
     return same_endpoint && !call.hold_over ? await_probe() : step;
 }
 
-// Returns whether the request is resent because its replica is down. That resend costs no budget, because the
-// calls that were in flight when the replica died may have spent all of it.
+// Returns true if the request is resent because its replica is down. That resend does not use the retry
+// budget, because the calls that were in flight when the replica died may have used it up.
 bool goes_to_other_replica(const CallHistory& history, const AttemptResult& result,
                            const CallSituation& call) {
     if (!result.replica_down || !call.deduplicated || !call.other_endpoint) return false;
@@ -193,7 +197,7 @@ bool goes_to_other_replica(const CallHistory& history, const AttemptResult& resu
 // Decides whether a response is delivered, or is discarded for a retry.
 Step after_response(const CallHistory& history, const AttemptResult& result, const CallSituation& call,
                     const std::optional<RouteRetry>& route) {
-    // A retry would close the connection with the login, and get 401 on a new one.
+    // A retry would close the connection that holds the client's login, and would get 401 on a new one.
     if (call.pinned) return accept(ResendReason::kPinned);
     if (goes_to_other_replica(history, result, call)) return resend(ResendReason::kReplicaDown, Duration(0));
 
@@ -217,8 +221,8 @@ Step next_step(const CallHistory& history, const AttemptResult& result, const Ca
     }
 
     Step step = after_response(history, result, call, route);
-    // The next proxy reports "not executed", but knows only the attempt that it refused. Its response would
-    // hide from the client that an earlier attempt may have been executed.
+    // The next proxy reports "not executed", but it knows only about the attempt that it rejected. Forwarding
+    // its response would hide from the client that an earlier attempt may have been executed.
     if (step.action == Step::Action::kAccept && result.proxy_refusal && history.delivered > 1 &&
         !call.read_only)
         step.action = Step::Action::kFail;

@@ -43,7 +43,8 @@ bool status_listed(const RetryLimits& limits, int status) {
 RetryDecision decide_retry(const RetryLimits& limits, const RetrySituation& situation,
                            const AttemptResult& result, RetryBudget& budget, Instant now, Random& random) {
     if (!listed(limits, result)) return refuse(ResendReason::kNotListed);
-    // A response that says "not executed" frees an idempotency key, but is not trusted for a retry.
+    // A response that says "not executed" is enough to release an idempotency key, but not to retry an unsafe
+    // request.
     const bool had_no_effect =
         result.delivery != Delivery::kMaybeExecuted && result.end != AttemptEnd::kStatus;
     if (!had_no_effect && !situation.retryable) return refuse(ResendReason::kNotSafe);
@@ -78,7 +79,7 @@ constexpr const char* kHttpDateFormats[] = {
 };
 constexpr int kTmBaseYear = 1900;
 
-// strptime() also accepts other spellings, so the date must print as the same text again.
+// strptime() also accepts other spellings, so the parsed date is formatted again and must match the input.
 std::optional<std::tm> parse_exactly(const std::string& text, const char* format) {
     std::tm date{};
     if (::strptime(text.c_str(), format, &date) == nullptr) return std::nullopt;

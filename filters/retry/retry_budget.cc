@@ -40,7 +40,7 @@ void RetryBudget::configure(double ratio, double min_per_second) {
 void RetryBudget::advance(Instant now) {
     const std::int64_t slot = std::chrono::floor<Slots>(now.time_since_epoch()).count();
     if (!started_) {
-        // The tokens come with the first use, because a reload may have raised the floor until then.
+        // The tokens are granted at the first use, because a reload may raise the minimum rate before then.
         started_ = true;
         tokens_ = tokens_max(min_per_second_);
         latest_ = now;
@@ -62,8 +62,8 @@ void RetryBudget::advance(Instant now) {
 
     while (slot_ < slot) {
         ++slot_;
-        // Requests count only in the buckets that lie wholly within the last second. Retries count in every
-        // bucket that touches that second.
+        // To be conservative, requests count only in the buckets that lie entirely within the last second,
+        // whereas retries count in every bucket that overlaps it.
         requests_ -= bucket(slot_ - kSlotsPerSecond).requests;
         retries_ -= bucket(slot_ - kSlotsPerSecond - 1).retries;
         bucket(slot_) = {};
@@ -79,7 +79,7 @@ bool RetryBudget::try_retry(Instant now) {
     const bool granted = try_own(now);
     if (!floor_) return granted;
 
-    // The shared floor must also see the retries that are already granted.
+    // The shared minimum rate (`floor_`) must also count the retries that this budget has already granted.
     const bool floor_allows = floor_(now, granted);
     if (floor_allows && !granted) {
         count_retry(now);

@@ -44,7 +44,8 @@ class RoundRobin final : public Balancer {
         const std::size_t chosen = next_ ? *next_ : random.below(count_);
         next_ = (chosen + 1) % count_;
         if (usable(chosen)) return chosen;
-        // Taking the next turn would give one neighbor the whole share of a dead endpoint.
+        // Pick at random, because taking the next endpoint in turn would give one neighbor the whole share of
+        // a dead endpoint.
         return draw_usable(count_, usable, random);
     }
 

@@ -14,8 +14,9 @@
 namespace outrider::filters {
 namespace {
 
-// Returns how many readings a path may have after each decoding. A long path may have fewer, which bounds the
-// work. Real paths have up to 8 readings; only a crafted path has more.
+// Returns how many readings (ways in which a server may interpret it) a path may have after each decoding. A
+// long path may have fewer, which bounds the work. Real paths have up to 8 readings; only a crafted path has
+// more.
 std::size_t readings_max(std::string_view path) {
     constexpr std::size_t kReadingBytesMax = 32 * 1024;
     return std::clamp<std::size_t>(kReadingBytesMax / path.size(), 8, 128);
@@ -71,7 +72,7 @@ bool add_derived_readings(std::set<std::string>& readings, std::size_t count_max
     return true;
 }
 
-// Returns whether a server could resolve the reading to another place than its text shows.
+// Returns true if a server could resolve the reading to a different path than it appears to name.
 bool leads_elsewhere(std::string_view reading) {
     const auto has = [&](std::string_view part) { return reading.find(part) != std::string_view::npos; };
     return reading.starts_with("//") || has({"\0", 1}) || has("/./") || has("/../") ||
@@ -153,7 +154,8 @@ bool is_unambiguous(std::string_view path, const RouteOfReading& route_of, bool 
 
 }  // namespace
 
-// A pattern that is not normal stays as it is: requests are normalized before they could match it.
+// A pattern that is not in normal form is returned unchanged, because requests are normalized before they
+// could match it.
 std::string decoded_pattern(std::string_view pattern, unsigned decodings) {
     std::string out(pattern);
     if (decodings == 0 || !has_escape(pattern)) return out;

@@ -13,7 +13,8 @@ ClaimTransition next_claim_state(ClaimState state, ClaimEvent event) {
     const auto go = [&state](ClaimPhase phase, ClaimEffect effect = ClaimEffect::kNone) {
         return ClaimTransition{{phase, state.plan, state.displaced}, effect};
     };
-    // Only progress extends the hold. Attempts that keep failing to connect make none.
+    // The limit on holding an unsent claim is extended only while the request is next in line. Otherwise,
+    // attempts that keep failing to connect could extend it without making any progress.
     const ClaimEffect hold = state.plan == kSendSoon ? kExtendHold : kLimitHold;
     const ClaimTransition with_claim = go(kHeld, state.plan == kSendNow ? kNone : hold);
     const ClaimTransition without_claim =

@@ -191,7 +191,7 @@ Result<std::string> parse_idempotency_key(std::string_view value) {
 
 KeyField read_idempotency_key(std::span<const std::string_view> lines, bool require_key) {
     if (lines.empty()) return require_key ? KeyField(MissingKey{}) : KeyField(NoKey{});
-    // Section 2.1 of the draft forbids more than one line.
+    // Section 2.1 of the IETF Idempotency-Key draft forbids more than one such header.
     if (lines.size() > 1) return MalformedKey{"the request has more than one idempotency key header"};
     Result<std::string> key = parse_idempotency_key(lines.front());
     if (!key) return MalformedKey{key.error().message};
@@ -270,7 +270,7 @@ class DigestWriter {
         if (bytes) part(*bytes);
     }
     void raw(std::string_view bytes) { sha_.add(bytes); }
-    Digest finish() { return {sha_.finish()}; }  // once; nothing may follow
+    Digest finish() { return {sha_.finish()}; }  // must be the last call
 
   private:
     Sha256 sha_;
@@ -297,7 +297,7 @@ bool is_address(int family, std::string_view text) {
     return inet_pton(family, std::string(text).c_str(), &ignored) == 1;
 }
 
-// Returns the authority without its port, or nothing if the authority names only a machine.
+// Returns the authority without its port, or an empty string if it is localhost or an IP address.
 std::string_view name_in(std::string_view authority) {
     // X-Forwarded-Host may have an IPv6 address without brackets.
     if (is_address(AF_INET6, authority)) return {};
@@ -309,7 +309,7 @@ std::string_view name_in(std::string_view authority) {
     return host == "localhost" || is_address(AF_INET, host) ? std::string_view() : host;
 }
 
-// Lists the names among the hosts, without those that repeat the first name.
+// Lists the host names in `hosts`, skipping addresses and repetitions of the first name.
 std::string host_names(std::string_view hosts) {
     std::string names;
     std::string_view first;
@@ -375,7 +375,8 @@ Digest upload_fingerprint(std::string_view method, std::string_view path_and_que
     writer.part(path_and_query);
     writer.optional_part(type ? std::optional<std::string_view>(type->rest) : content_type);
 
-    // The size of upload.start depends on how the bytes arrived, so only a fixed part of it may count.
+    // The size of upload.start depends on how the bytes arrived, so only a fixed-size prefix is hashed.
+    // Otherwise, a retry could get a different fingerprint.
     const std::string_view start =
         upload.start.substr(0, whole_body_max(content_type.value_or(""), upload.max_request));
     std::size_t left = upload.max_request;

@@ -13,7 +13,8 @@ constexpr KeyFate kUnknown{.state = KeyFate::State::kUnknown};
 constexpr int kGrpcCanceled = 499;
 constexpr int kGrpcDeadlineExceeded = 504;
 
-// Decides the key of a response that will not be stored. A stalled or unread body must not hold such a key.
+// Decides the fate of the idempotency key if the response will not be stored, and otherwise returns nullopt.
+// This needs only the response headers, so that a stalled or unread body cannot keep such a key claimed.
 std::optional<KeyFate> after_refusal(const OwnerResponse& response, KeyPolicy policy) {
     if (response.in_flight_upstream) return kFreed;
     if (policy == KeyPolicy::kContent) return response.status >= 400 ? std::optional(kFreed) : std::nullopt;
@@ -23,18 +24,20 @@ std::optional<KeyFate> after_refusal(const OwnerResponse& response, KeyPolicy po
 
 KeyFate after_break(const OwnerResponse& response, KeyPolicy policy) {
     if (policy != KeyPolicy::kContent) return kUnknown;
-    // Operators never resolve the keys of content-based deduplication.
+    // Operators never resolve the keys of content-based deduplication, so these keys must not be left with an
+    // unknown outcome.
     if (response.status == 0 || response.status >= 400 || response.changes_cookie) return kFreed;
     return {.state = KeyFate::State::kDone, .status = response.status};
 }
 
 KeyFate after_end(const OwnerResponse& response, KeyPolicy policy) {
-    // The code of a gRPC call may have come only with the end.
+    // Check again, because a gRPC call's status code may have arrived only in the trailers.
     if (const std::optional<KeyFate> refused = after_refusal(response, policy)) return *refused;
     if (response.grpc_status == kGrpcCanceled || response.grpc_status == kGrpcDeadlineExceeded)
         return after_break(response, policy);
 
-    // Only a stored response names the guest who may get it. Without one, the key would refuse other guests.
+    // Only the stored response says which anonymous user may get it. If it is too large to store, release the
+    // key, which would otherwise cause other anonymous users to be rejected.
     if (policy == KeyPolicy::kContent && response.changes_cookie && response.too_large) return kFreed;
 
     // A redirect may follow a committed change, or may lead to a login. Only a mark can tell these apart.
@@ -42,7 +45,8 @@ KeyFate after_end(const OwnerResponse& response, KeyPolicy policy) {
     const int result = response.grpc_status.value_or(response.status);
     const bool rejected = is_rejection(result) || (fenced && result / 100 == 3);
 
-    // The store would take the status 200 of a failed gRPC call for a success, so the mark alone decides.
+    // The store would mistake the 200 of a failed gRPC call for a success, so report an unknown outcome and
+    // let the mark decide.
     if (fenced && result != response.status && !rejected) return kUnknown;
 
     if (result >= 500 && rules_of(policy).on_server_error == PolicyRules::kLeaveUnknown) return kUnknown;
@@ -60,12 +64,14 @@ KeyFate after_end(const OwnerResponse& response, KeyPolicy policy) {
     return done;
 }
 
-// Clients often leave a stream, which must not alert the operator each time. Any other response ends by
-// itself, and its handler may commit only then. A webhook's record needs no body.
+// Decides the key's fate if Outrider closes a response that has no client and cannot be stored, or returns
+// nullopt if it must stay open. Clients often disconnect from a stream, which must not alert the operator
+// each time. Any other response ends by itself, and its handler may commit only then. A webhook's record
+// needs no body.
 std::optional<KeyFate> when_unwanted(OwnerResponse response, KeyPolicy policy) {
     if (!response.is_stream || response.status / 100 != 2 || policy == KeyPolicy::kWebhook)
         return std::nullopt;
-    // The close may roll a transaction back.
+    // Closing the stream may roll back the service's transaction.
     if (policy == KeyPolicy::kFence) return kUnknown;
     response.too_large = true;
     return after_end(response, policy);

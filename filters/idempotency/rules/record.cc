@@ -26,7 +26,8 @@ constexpr std::uint8_t kHasOperation = 2;  // always set
 constexpr std::uint8_t kOfPerson = 4;
 constexpr std::uint8_t kOvertaken = 8;
 
-// This limit is above all that parse_duration() reads, and far below where nanoseconds overflow.
+// This limit is above any value that parse_duration() accepts, and far below the point where nanoseconds
+// overflow.
 constexpr std::int64_t kWindowMaxMicros = std::int64_t{20} * 366 * 24 * 3600 * 1'000'000;
 constexpr std::int64_t kWallMaxMicros = std::int64_t{1} << 53;  // the year 2255
 

@@ -13,8 +13,8 @@ bool same_request(const KeyState& key, const KeyedRequest& request) {
            key.operation == request.person.value_or(request.operation);
 }
 
-// Returns Wait or Conflict for a duplicate.
-// The wait ends by `wake_at`, when the result changes without any report.
+// Returns Wait or Conflict for a duplicate. The wait ends no later than `wake_at`, the time at which the
+// result changes even without a report from the owner.
 ClaimResult evaluate_in_flight(const Arrival& arrival, const IdempotencyPolicy& policy,
                                Instant wake_at = Instant::max()) {
     if (policy.in_flight == InFlightPolicy::kConflict) return Conflict{ConflictReason::kInFlight};
@@ -29,7 +29,7 @@ ClaimResult evaluate(const KeyState& key, KeyPhase phase, const Arrival& arrival
     if (!same_request(key, arrival.request)) return Mismatch{};
     if (phase == KeyPhase::kInFlight) return evaluate_in_flight(arrival, policy);
     if (phase == KeyPhase::kUnknown) {
-        // The re-execution waits for the end of the earlier attempt.
+        // The request is executed again only after the earlier attempt has ended.
         if (policy.on_lost_owner == OnLostOwner::kReexecute)
             return evaluate_in_flight(arrival, policy, key.attempt_end);
         return OutcomeUnknown{.why = why_unknown(key),
@@ -40,7 +40,8 @@ ClaimResult evaluate(const KeyState& key, KeyPhase phase, const Arrival& arrival
     return Replay{key.status, key.response};
 }
 
-// Only the owner of the present generation may change a key, and only while its outcome is open.
+// Only the owner of the current generation may change a key, and only while the key is in flight or its
+// outcome is unknown.
 bool may_settle(const KeyState& key, const Owner& owner, Instant now) {
     const KeyPhase phase = phase_at(key, now);
     return (phase == KeyPhase::kInFlight || phase == KeyPhase::kUnknown) && key.owner == owner;
@@ -89,8 +90,8 @@ UnknownReason why_unknown(const KeyState& key) {
 bool is_stale(const KeyState& key, const Arrival& arrival, const IdempotencyPolicy& policy) {
     if (!arrival.request.person || arrival.request.saw_in_flight) return false;
     if (phase_at(key, arrival.now) == KeyPhase::kInFlight) return false;
-    // An evicted response counts too. Several guests can look like one person, and only the response says
-    // which guest sent the first request (filters/idempotency/content_copies.h).
+    // A key whose response was evicted is stale too. Several anonymous users can look like one user, and only
+    // the response says which of them sent the first request (filters/idempotency/content_copies.h).
     return key.overtaken || key.response_evicted ||
            std::max(arrival.now - key.claimed, Duration(0)) >= policy.stale_after;
 }
@@ -158,8 +159,8 @@ OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, In
     const bool resolved = phase_at(key, now) == KeyPhase::kDone && key.status == 0 && key.owner == owner;
     if (!resolved && !may_settle(key, owner, now)) return {};
 
-    // A rejection says that nothing took effect. That is not certain after an earlier execution, and false
-    // after an operator has seen an effect.
+    // A rejection normally means that nothing took effect. That is uncertain if the request was executed
+    // before, and false if an operator has resolved the key as executed.
     if (key.reexecution || resolved) completion.rejected = false;
 
     if (key.window_from_response && now < key.attempt_end) {
@@ -178,7 +179,8 @@ OwnerStep completed(KeyState& key, const Owner& owner, Completion completion, In
 OwnerStep released(KeyState& key, const Owner& owner, Instant now) {
     if (!may_settle(key, owner, now)) return {};
     if (key.reexecution) {
-        // The outcome of the earlier execution stays unknown. Its attempt is over if this claim waited.
+        // The earlier execution's outcome stays unknown. If this claim waited for that attempt, the attempt
+        // has ended.
         key.phase = KeyPhase::kUnknown;
         key.reported = true;
         if (!key.overlaps) key.attempt_end = key.claimed;

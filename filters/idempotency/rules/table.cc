@@ -21,7 +21,7 @@ std::uint64_t IdempotencyTable::key_bytes() {
     return sizeof(Entry) + kMapBytes + kHeapBytes + kAllocatorBytes + kOperationIndexBytes;
 }
 
-// Counts the bytes, the shared pointer's counts and the headers of three allocations.
+// Includes the response's bytes, the shared pointer's reference counts, and the headers of three allocations.
 std::uint64_t IdempotencyTable::response_bytes(const StoredResponse& response) {
     return sizeof(StoredResponse) + 8 * sizeof(void*) + response.headers.capacity() +
            response.body.capacity();
@@ -144,7 +144,8 @@ std::vector<ReleasedRecord> IdempotencyTable::overtake(const Digest& person,
             continue;
         }
 
-        // The record of the response will have this flag. Without that record, a restart replays nothing.
+        // Nothing needs to be written yet. The response's record will include this flag, and without that
+        // record there is nothing to replay after a restart.
         untrack(entry);
         state.overtaken = true;
         track(entry);
@@ -155,7 +156,7 @@ std::vector<ReleasedRecord> IdempotencyTable::overtake(const Digest& person,
 bool IdempotencyTable::renewed(const Digest& key, const Owner& owner, Duration lease, Instant now) {
     Entry* const entry = lookup(key);
     if (entry == nullptr || entry->second.state.expired(now)) return false;
-    // A lapsed key holds no reserve, and needs one again.
+    // A key whose lease has expired no longer has memory reserved for its response, so reserve it again.
     if (!make_room(entry, entry->second.state.label.bytes() + limits_.reserve.value, now)) return false;
 
     untrack(*entry);
@@ -242,7 +243,8 @@ bool IdempotencyTable::make_room(const Entry* entry, std::uint64_t needed, Insta
     }
 }
 
-// Nothing is written: recover() keeps the same bound, and a response that a restart brings back does no harm.
+// The eviction is not written to the log, because recover() enforces the same limit, and it is harmless if a
+// restart brings the response back.
 void IdempotencyTable::evict_oldest_response() {
     Entry& entry = *with_response_.top().entry;
     KeyState& state = entry.second.state;
@@ -321,7 +323,8 @@ void IdempotencyTable::recover(const Record& record, std::uint64_t position, Ins
         evict_oldest_response();
 }
 
-// An evicted response may still be in the log, so every key that is done counts.
+// An evicted response may still be in the log, so this applies to every completed key, with or without a
+// response in memory.
 void IdempotencyTable::note_dead_response(const Node& node) {
     if (node.state.phase == KeyPhase::kDone)
         newest_dead_response_ = std::max(newest_dead_response_, node.position);

@@ -24,7 +24,7 @@ constexpr std::size_t kSizeBytes = sizeof(std::uint32_t);
 constexpr std::size_t kSaltBytes = 24;
 constexpr std::size_t kTagBytes = 16;
 constexpr std::size_t kNonceBytes = 12;
-// A shorter response hardly shrinks.
+// A shorter response is not worth compressing.
 constexpr std::size_t kCompressBytesMin = 256;
 constexpr int kCompressionLevel = 1;
 
@@ -49,7 +49,7 @@ ResponseCodec::Response response_of(std::string_view content) {
 
 // Returns a zstd frame, or nullopt if the frame would save less than a sixteenth of the content.
 std::optional<std::string> compressed(std::string_view content) {
-    // A new context would cost as much as compressing a usual response.
+    // The context is reused, because creating one costs as much as compressing a typical response.
     thread_local const std::unique_ptr<ZSTD_CCtx, decltype(&ZSTD_freeCCtx)> context(ZSTD_createCCtx(),
                                                                                     ZSTD_freeCCtx);
     if (context == nullptr || content.size() > ResponseCodec::kContentBytesMax) return std::nullopt;
@@ -58,7 +58,8 @@ std::optional<std::string> compressed(std::string_view content) {
     const std::size_t size = ZSTD_compressCCtx(context.get(), frame.data(), frame.size(), content.data(),
                                                content.size(), kCompressionLevel);
     if (ZSTD_isError(size) != 0 || size > content.size() - content.size() / 16) return std::nullopt;
-    // The copy has no spare capacity, which the bounds of the stores' queues would not count.
+    // Return a copy without spare capacity, because the size limits of the stores' queues would not count
+    // that capacity.
     return frame.substr(0, size);
 }
 
@@ -66,7 +67,7 @@ std::optional<std::string> compressed(std::string_view content) {
 std::optional<std::string> decompressed(std::string_view frame) {
     thread_local const std::unique_ptr<ZSTD_DCtx, decltype(&ZSTD_freeDCtx)> context(ZSTD_createDCtx(),
                                                                                     ZSTD_freeDCtx);
-    // zstd reports an error or an unknown size as a huge value, which the bound also refuses.
+    // zstd reports an error or an unknown size as a huge value, which the size limit also rejects.
     const auto size = ZSTD_getFrameContentSize(frame.data(), frame.size());
     if (context == nullptr || size > ResponseCodec::kContentBytesMax) return std::nullopt;
 

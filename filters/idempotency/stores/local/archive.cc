@@ -17,13 +17,13 @@ namespace {
 constexpr const char* kArchiveHeadName = "archive";
 // A load may take seconds, so a failed one is retried less often than other work.
 constexpr Duration kLoadRetryInterval = std::chrono::seconds(15);
-// A failed read stays visible for several polls of the status.
+// A failed read is reported for this long, so that several status polls see it.
 constexpr Duration kReadProblemTime = std::chrono::seconds(15);
 
-// One maintain() deletes at most this many files, because requests wait meanwhile.
+// One call of maintain() deletes at most this many files, because requests wait while it runs.
 constexpr std::size_t kDeletionsMax = 8;
 
-// This estimates the memory of one element of packs_.
+// The estimated memory use of one element of packs_.
 constexpr std::uint64_t kPackMemoryBytes = 176;
 constexpr std::uint64_t kDiskBlockBytes = 4096;
 
@@ -98,7 +98,8 @@ Result<void> Archive::load(const ClockAnchor& now) {
     head_ = head.value_or(ArchiveHead{.salt = files_.random()});
     Result<void> summaries = load_summaries();
 
-    // The archive's clock is never behind a claim, so a key lives for at most one window after a start.
+    // The archive's clock is never set earlier than its latest claim, so a key lives for at most one TTL
+    // after a start.
     std::int64_t micros = head ? now.wall.unix_micros - head->offset_micros : 0;
     if (packs_.empty()) micros = now.wall.unix_micros;
     for (const auto& [id, pack] : packs_)
@@ -117,7 +118,7 @@ Result<void> Archive::load(const ClockAnchor& now) {
     return {};
 }
 
-// Opening the log has synced the directory, so the names are durable.
+// Opening the log has already synced the directory, so the file names are durable.
 Result<void> Archive::load_summaries() {
     std::vector<std::string> names;
     if (const wal::IoError error = files_.list(options_.directory, names))
@@ -133,7 +134,7 @@ Result<void> Archive::load_summaries() {
     for (const std::uint64_t id : ids) {
         const Result<void> loaded = load_summary(id, names);
         if (loaded) continue;
-        // Without its summary the pack would look expired.
+        // Do not keep the pack without its summary, because it would appear to have expired.
         packs_.erase(id);
         result = unreadable_pack(files_of(id), loaded.error());
     }
@@ -146,8 +147,8 @@ Result<void> Archive::load_summary(std::uint64_t pack_id, const std::vector<std:
         return std::ranges::binary_search(sorted_names, files.name(suffix));
     };
     const Result<PackSummary> summary = files.read_summary();
-    // An intact index still keeps retries from being executed, even without its file of keys. Any other
-    // incomplete pack was left by a crash.
+    // Even if the pack's key file is missing, an intact index still keeps retries from being executed. Any
+    // other incomplete pack is left over from a crash.
     if (!has(PackFiles::kKeys)) {
         const Result<void> verified = verify_pack_index(files, summary);
         if (!verified && !is_damage(verified.error())) return verified.error();
@@ -174,8 +175,8 @@ Result<void> Archive::load_filter() {
     // The filter has one item for each key, and one for its operation.
     const std::uint64_t items = 2 * totals_.keys;
 
-    // Without this check, the kernel would kill the process during the load, and give no reason. A quarter of
-    // the limit stays free for the table and the requests.
+    // Without this check, the kernel would kill the process during the load, with no explanation. A quarter
+    // of the limit stays free for the table and for requests.
     const std::uint64_t needed = options_.memory_in_use.value + items * PackFilter::kItemBytes;
     if (items != 0 && options_.memory_limit && needed > options_.memory_limit->value / 4 * 3) {
         return Error{
@@ -210,8 +211,9 @@ void Archive::follow_wall_clock(const ClockAnchor& now) {
     if (step > -kClockStep) lower_offset_at_.reset();
     if (std::chrono::abs(step) < kClockStep) return;
 
-    // A clock that was set back may be corrected while the process is down. With the lower offset the present
-    // keys would then expire early. With the higher one they can only expire late.
+    // A clock that was set back may be corrected while the process is down. With the lower offset, the
+    // existing keys would then expire early. Keep the higher offset until they have expired, because it can
+    // only make them expire late.
     if (step < Duration{} && !packs_.empty()) {
         if (!lower_offset_at_) lower_offset_at_ = totals_.last_expiry;
         if (now.instant < *lower_offset_at_) return;
@@ -250,7 +252,8 @@ void Archive::add(std::uint64_t pack_id, const Result<PackIndex>& written, Insta
         packs_[pack_id] = {.summary = written->summary, .slot = slot};
         announce_packs(now);
     } else {
-        // The log may need the disk space immediately. maintain() retries a failed deletion.
+        // Delete the failed pack now, because the log may need the disk space immediately. If that fails,
+        // maintain() tries again.
         discard(pack_id, {});
         static_cast<void>(delete_garbage(garbage_.size()));
         fail(written.error(), now);
@@ -284,7 +287,8 @@ Result<void> Archive::forget(const Digest& key, Instant now) {
     const auto found = find(key, now);
     if (!found) return found.error();
 
-    // A pack whose write failed may have the key, and must not come back after a crash.
+    // A pack whose write failed may contain the key. Delete it durably, so that it cannot reappear after a
+    // crash.
     if (auto deleted = delete_garbage(garbage_.size()); !deleted) return deleted;
     if (const wal::IoError error = files_.sync_directory(options_.directory))
         return wal::failed("sync", options_.directory, error);
@@ -326,7 +330,7 @@ void Archive::discard(std::uint64_t pack_id, const Pack& pack) {
                         .bytes = pack.has_responses ? summary.responses_bytes : 0});
 }
 
-// A file that a power failure brings back is deleted again, so the directory needs no sync.
+// The directory is not synced, because a file that reappears after a power failure is simply deleted again.
 Result<void> Archive::delete_garbage(std::size_t files_max) {
     for (; files_max > 0 && !garbage_.empty(); --files_max) {
         const Garbage& file = garbage_.front();

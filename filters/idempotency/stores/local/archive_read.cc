@@ -42,26 +42,27 @@ std::optional<PackCursor> parse_pack_cursor(std::string_view text) {
 
 std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const IdempotencyPolicy& policy) {
     const auto unreadable = [&](const Error& error) -> ClaimResult {
-        // The index proves an earlier request, but its outcome is lost. UnknownReason has no value for
-        // damage, so kRestart stands in.
+        // The index shows that there was an earlier request, but its outcome is lost. UnknownReason has no
+        // value for damage, so kRestart is used instead.
         if (is_damage(error))
             return OutcomeUnknown{.why = UnknownReason::kRestart, .until = arrival.now + policy.window};
         report(error, arrival.now);
-        // Before the load nothing is known about this key, so on_store_error decides.
+        // Until the archive is loaded, nothing is known about this key, so on_store_error decides.
         if (!loaded_) return StoreFailed{};
 
         read_problem_ = error.message;
         read_failed_at_ = arrival.now;
-        // A pack probably has this key, and StoreFailed could let on_store_error execute the request again.
-        // Nothing is in flight, but that response makes the client retry, and the disk may work by then.
+        // A pack probably has this key, so StoreFailed is unsafe: on_store_error could let the request
+        // execute again. Report a conflict, although nothing is in flight. That makes the client retry, and
+        // the disk may work by then.
         return Conflict{.why = ConflictReason::kInFlight};
     };
 
     auto own = find(arrival.request.key, arrival.now);
     if (!own) return unreadable(own.error());
     if (own->empty()) {
-        // The same request may have come with other credentials. It then has another key, but the same
-        // operation (rules/key.h).
+        // The same request may have been sent with other credentials. It then has a different key, but the
+        // same operation digest (rules/key.h).
         const auto holders = find(arrival.request.operation, arrival.now, kByOperation);
         if (!holders) return unreadable(holders.error());
         if (holders->empty()) return std::nullopt;
@@ -79,7 +80,7 @@ std::optional<ClaimResult> Archive::result_for(const Arrival& arrival, const Ide
             return unreadable(response.error());
         }
     }
-    // An archived key is done, so arrive() claims nothing. It needs no generation, and asks for no write.
+    // An archived key is completed, so arrive() neither claims nor writes anything, and needs no generation.
     return arrive(key.state, arrival, policy, Generation{}).result;
 }
 
@@ -187,11 +188,12 @@ Result<PackIndex> Archive::rebuild_index(std::uint64_t pack_id, const Error& cau
         return index;
     }
 
-    // The damaged keys are missing from the rebuilt index. The stored one has them, and may be readable next
-    // time.
+    // The rebuilt index is missing the damaged keys. Unless the stored index is damaged too, fail instead,
+    // because it has those keys and may be readable next time.
     if (!is_damage(cause)) return cause;
 
-    // A size of 0 means that the stored summary was unreadable. Even an incomplete one is better than none.
+    // A size of 0 means that the stored summary was unreadable. In that case, use the rebuilt one, even
+    // though it is incomplete.
     if (pack.summary.keys_bytes == 0) pack.summary = index->summary;
     note_lost_keys(pack_id);
     return index;

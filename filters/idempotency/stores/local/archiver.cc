@@ -7,20 +7,20 @@
 namespace outrider::idempotency {
 namespace {
 
-// max_memory and the disk can hold at least this many files of the target size.
+// Files are sized so that max_memory and the disk can each hold at least this many of them.
 constexpr std::uint64_t kFilesInMemory = 16;
 constexpr std::uint64_t kFilesOnDisk = 64;
 
-// The log takes four segments and three times the table (local/engine.h). The rest is for a pack that is
-// being written, and for the rounds that overshoot these bounds.
+// The log uses four segments plus three times the table's size (local/engine.h). The remaining reserve is for
+// a pack that is being written, and for rounds that exceed these limits.
 constexpr std::uint64_t kLogReserveFiles = 16;
 constexpr std::uint64_t kLogBytesPerTableByte = 3;
 
 constexpr std::uint64_t kDiskBytesMin = std::uint64_t{1} << 20;
 constexpr std::uint64_t kDiskBytesMax = std::uint64_t{1} << 40;
-// Besides its record, a key has a header and three words of the index.
+// Besides its record, each key takes a header and three words in the index.
 constexpr std::uint64_t kPackBytesPerKey = kPackEntryHeaderBytes + 3 * kPackWordBytes;
-// One task of the writer has at most this many packs.
+// The writer thread writes at most this many packs in one task.
 constexpr std::size_t kPacksAtOnce = 64;
 constexpr std::int64_t kPacksPerWindow = 24;
 constexpr std::int64_t kExpirySpreadMinMicros = 10'000'000;
@@ -74,7 +74,7 @@ std::optional<Instant> Archiver::next_due() const {
 
 // ---- From the table into the archive ----------------------------------------------------------------------
 
-// The log is deleted by whole segments, so a restart recovers some keys that are in the archive already.
+// The log is deleted in whole segments, so a restart recovers some keys that are already in the archive.
 void Archiver::drop_archived_keys() {
     std::vector<std::pair<Digest, Generation>> archived;
     table_.visit_oldest([&](const Digest& key, const KeyState& state) {
@@ -90,7 +90,7 @@ void Archiver::drop_archived_keys() {
 void Archiver::write_packs() {
     if (writing_.valid() && writing_.wait_for(Duration{}) == std::future_status::ready) finish_writing();
     for (;;) {
-        // Waiting for a slow writer bounds the table's memory.
+        // If the writer falls behind, wait for it, so that the table's memory stays bounded.
         if (table_.final_bytes() >= 2 * pack_bytes()) finish_writing();
         if (writing_.valid() || table_.final_bytes() < pack_bytes() || !archive_.begin_writing(now_)) return;
 
@@ -171,13 +171,14 @@ void Archiver::measure_disk(std::uint64_t log_bytes) {
     const Volume volume = measured.value_or(Volume{.free_bytes = 2 * kDiskBytesMax});
     room_bytes_ = volume.free_bytes + log_bytes + archive_.totals().bytes() + archive_.totals().garbage_bytes;
 
-    // The real space also bounds a configured max_disk. Without that setting, the store takes half.
+    // The available space also limits a configured max_disk. Without that setting, the store uses half of the
+    // space.
     const auto limit_within = [&](std::uint64_t space) {
         return std::min(setting, std::max(configured ? space : space / 2, kDiskBytesMin));
     };
 
-    // Even an empty file system uses a part of its size. In a pool, as with ZFS, other files shrink that
-    // size.
+    // In a storage pool, as with ZFS, other files reduce the reported capacity, so keep the largest value
+    // seen. Only seven eighths of it count, because even an empty file system uses part of its capacity.
     if (measured) volume_bytes_ = std::max(volume_bytes_, volume.used_bytes + volume.free_bytes);
     disk_bytes_max_ = limit_within(room_bytes_);
     unshared_bytes_max_ = std::max(disk_bytes_max_, limit_within(volume_bytes_ / 8 * 7));
@@ -188,14 +189,14 @@ std::uint64_t Archiver::log_reserve() const {
            kLogBytesPerTableByte * (table_.stored_bytes() - table_.final_bytes());
 }
 
-// The table needs memory for two packs, and as much for the keys in flight.
+// The table needs memory for two packs, and the same amount again for the keys in flight.
 std::uint64_t Archiver::table_reserve() const {
     return 4 * file_bytes_max(settings_);
 }
 
 void Archiver::enforce_limits() {
     const std::uint64_t table_room = saturating_subtract(settings_.max_memory.value, archive_.memory_bytes());
-    // Final keys pile up in the log only while no pack can be written.
+    // Keys in their final state pile up in the log only while packs cannot be written.
     const std::uint64_t backlog = saturating_subtract(table_.final_bytes(), 2 * pack_bytes());
     const std::uint64_t reserved = log_reserve() + backlog;
     archive_.shrink_to(saturating_subtract(unshared_bytes_max_, reserved));
@@ -217,7 +218,8 @@ void Archiver::enforce_limits() {
     }
 
     const std::uint64_t room = std::max(table_room, table_reserve());
-    // A restart may recover more than fits. A new key would then evict responses that wait for their pack.
+    // A restart may recover more than fits in the table. New keys are rejected in that state, because they
+    // would evict responses that are waiting to be archived.
     const bool awaits_packs = backlog != 0 && table_.bytes() > room;
     table_.set_room({room}, why_full_.empty() && !awaits_packs);
 

@@ -73,7 +73,7 @@ void LocalClient::close() {
         handle_->loop = nullptr;
     }
 
-    // The reports of this turn are still submitted, ahead of this command.
+    // The reports from this loop iteration are still submitted, ahead of this command.
     commands_.push_back({.ticket = {.client = handle_->id}, .what = ClientGone{}});
     on_turn_end();
 }
@@ -159,7 +159,7 @@ void LocalClient::on_overdue_reply(Slot& slot, const Reply& reply) {
 void LocalClient::refuse(Reply reply) {
     if (metrics_.errors != nullptr) metrics_.errors->add();
     refused_.push_back(std::move(reply));
-    if (refused_.size() > 1) return;  // a task is posted already
+    if (refused_.size() > 1) return;  // a task is already posted
     loop_.post([handle = handle_] {
         if (handle->client != nullptr) handle->client->deliver(std::exchange(handle->client->refused_, {}));
     });

@@ -16,14 +16,14 @@ constexpr std::size_t kBucketsMax = std::size_t{4} << 20;
 // One round moves about this many bytes of keys, plus the size of the previous round's records.
 constexpr std::uint64_t kMoveBytes = std::uint64_t{512} << 10;
 
-// A key may outlive its window by this much, for a late response.
+// A key may outlive its TTL by this much, to allow for a late response.
 constexpr Duration kLateTime = std::chrono::seconds(60);
 constexpr Duration kSegmentAgeMin = std::chrono::seconds(1);
 constexpr int kSegmentsPerWindow = 24;
-// A sweep may rewrite every key, so it must be rare even with a short window.
+// A sweep may rewrite every key, so it must be rare even with a short TTL.
 constexpr Duration kSweepDelay = std::chrono::seconds(19);
 constexpr Duration kLockRetryInterval = std::chrono::milliseconds(20);
-// A full store of kind memory evicts only keys that are older than this.
+// When a memory store is full, it evicts only keys that are older than this.
 constexpr Duration kForgetAfter = std::chrono::hours(1);
 
 // Returns advice to append to the error's message, or an empty string.
@@ -69,8 +69,8 @@ Bytes recovery_bytes_max(const config::StoreSettings& settings, std::optional<By
 RoundLimits limits_of(const config::StoreSettings& settings) {
     RoundLimits limits;
     limits.table.bytes_max = settings.max_memory;
-    // Expects half the keys that would fit without responses. That costs 1 to 2% of max_memory, and the table
-    // never pauses to grow.
+    // Size the table for half of the keys that would fit without responses. That costs 1 to 2% of max_memory,
+    // and the table never has to pause to grow.
     limits.table.keys_expected =
         std::min<std::size_t>(kBucketsMax, settings.max_memory.value / (2 * IdempotencyTable::key_bytes()));
     limits.waiting_max = settings.max_waiting;
@@ -134,7 +134,7 @@ void LocalEngine::make_archiver() {
     segment_bytes_ = std::min(env_.segment_bytes_max, archiver_->file_bytes());
 }
 
-// A killed process holds its locks until the kernel has torn it down.
+// Retries until lock_timeout, because a killed process holds its locks until the kernel has cleaned it up.
 Result<std::unique_ptr<wal::FileLock>> LocalEngine::take_lock(const std::string& file) const {
     const std::string path = settings_.path + "/" + file;
     for (Duration waited{};; waited += kLockRetryInterval) {
@@ -153,8 +153,8 @@ Result<std::unique_ptr<wal::FileLock>> LocalEngine::take_lock(const std::string&
     }
 }
 
-// Without this check, the kernel would kill the process during recovery, and give no reason. An eighth of the
-// limit stays free for what the table does not count.
+// Without this check, the kernel would kill the process during recovery, with no explanation. An eighth of
+// the limit stays free for memory that the table does not count.
 bool LocalEngine::has_memory_for(std::uint64_t segment_bytes) const {
     const std::uint64_t needed = segment_bytes + rounds_->bytes();
     return !env_.memory_limit || needed == 0 ||
@@ -174,7 +174,7 @@ Result<void> LocalEngine::open_log() {
     auto locked = take_lock("store.lock");
     if (!locked) return locked.error();
     lock_ = std::move(*locked);
-    // Waits for the log's own lock too: a predecessor may hold it slightly longer than store.lock.
+    // Also wait for the log's own lock, which the previous process may hold slightly longer than store.lock.
     if (auto log_lock = take_lock("lock"); !log_lock) return log_lock.error();
 
     make_rounds();
@@ -210,8 +210,8 @@ Result<void> LocalEngine::open_log() {
     if (!opened) return opened.error();
     log_ = std::move(*opened);
 
-    // The last segment's age is unknown, so it counts from the oldest key. Otherwise frequent restarts would
-    // keep that segment from ever ending.
+    // The last segment's age is unknown, so it is measured from the oldest key. Otherwise, frequent restarts
+    // would keep that segment from ever being rotated.
     const std::optional<OldestKey> oldest = rounds_->table().oldest();
     log_->rotate_by(oldest ? oldest->claimed + segment_age_max(started_) : started_);
 
@@ -239,7 +239,7 @@ std::size_t LocalEngine::round(std::span<Command> commands, std::vector<Reply>& 
 
     last_round_bytes_ = rounds_->record_bytes();
     synced_ = log_ != nullptr && rounds_->changes() != 0 && settings_.sync == config::SyncMode::kGroup;
-    // The replies report a failed write.
+    // The result is ignored, because the replies report a failed write.
     static_cast<void>(commit());
     rounds_->take_replies(replies);
     return taken;
@@ -253,7 +253,7 @@ bool LocalEngine::reads_archive(const Command& command) const {
 
 void LocalEngine::rewrite_if_due(Instant now) {
     rounds_->set_wall(now, env_.wall());
-    // A segment that is too old must not get this round's records.
+    // Rotate a segment that is too old first, so that it does not get this round's records.
     if (log_ && !log_->failed() && log_->next_due().value_or(Instant::max()) <= now) maintain();
     if (!log_ || log_->failed()) return;
 
@@ -266,15 +266,16 @@ Duration LocalEngine::segment_age_max(Instant now) const {
     return std::max(longest_window / kSegmentsPerWindow, kSegmentAgeMin);
 }
 
-// Runs the planned sweep if it is due, and plans the next one. A response that expires just after the
-// planning waits for both sweeps.
+// Runs the planned sweep if it is due, and plans the next one. A response that expires just after a sweep was
+// planned stays in the log until the sweep after that.
 void LocalEngine::sweep(Instant now) {
     const wal::Wal& segments = log_->write_ahead_log();
     const auto vacate = [&](wal::Index record) {
         if (const auto end = segments.end_of_segment(record)) rounds_->move_below(end->value);
     };
 
-    // A damaged segment must leave the log. If a reopening found the damage, the move also restores its keys.
+    // Move the keys out of a damaged segment, so that it can be deleted. If the damage was found when the log
+    // was reopened, the move also restores those keys.
     if (!log_->recovery().damaged.empty()) vacate(log_->recovery().damaged.back().segment);
 
     if (sweep_ && sweep_->record >= segments.first_index()) {
@@ -371,7 +372,7 @@ Result<KeyView> LocalEngine::inspect(const Digest& key) {
     return archived->empty() ? view : view_of(archived->front(), now);
 }
 
-// Keys move from the table into the archive. A listing reads the table first, and so misses no key.
+// Keys move from the table into the archive, so a listing reads the table first to avoid missing any.
 Result<KeyPage> LocalEngine::list(const KeyQuery& query) {
     const Instant now = env_.clock();
     if (!archive_ || query.phase.value_or(KeyPhase::kDone) != KeyPhase::kDone)
@@ -392,7 +393,7 @@ Result<KeyPage> LocalEngine::list(const KeyQuery& query) {
 
 Result<Resolved> LocalEngine::resolve(const Digest& key, const Resolution& resolution,
                                       std::vector<Reply>& replies) {
-    // A pack that is being written may have the key.
+    // Wait for the writer, because the key may be in a pack that is being written.
     if (archiver_) archiver_->finish_writing();
     const Instant now = env_.clock();
 
@@ -505,7 +506,8 @@ StoreStatus LocalEngine::status() const {
     const Archive::Totals& archived = archive_->totals();
     const Usage disk = archiver_->disk_usage(rounds_->demand());
     status.done += archived.keys;
-    // The index cannot use the table's share, so an alert must count that share.
+    // The archive's index cannot use the memory that is reserved for the table, so that memory must count as
+    // used for alerts.
     if (archived.keys != 0) status.memory_bytes = std::max(status.memory_bytes, archiver_->table_reserve());
     status.memory_bytes += archive_->memory_bytes();
     status.disk_bytes = log_->disk_bytes() + archived.bytes() + archived.garbage_bytes;

@@ -7,7 +7,7 @@ namespace {
 
 using RealSeconds = std::chrono::duration<double>;
 
-// These bounds keep the conversions to integers defined.
+// These limits prevent undefined behavior when the values are converted to integers.
 constexpr double kFullInSecondsMax = 1e9;
 constexpr double kNeededBytesMax = 1e18;
 
@@ -38,7 +38,7 @@ std::optional<Shortage> Forecast::shortage(Instant now, const Usage& usage) cons
                       .needed_bytes = static_cast<std::uint64_t>(needed) + usage.reserved};
     if (shortage.needed_bytes <= usage.bytes_max) return std::nullopt;
 
-    // A full store frees space in steps, and so stays a little below its limit.
+    // A full store frees space in steps, so it stays slightly below its limit. The margin allows for that.
     const std::uint64_t taken = usage.bytes + usage.reserved;
     const std::uint64_t margin = usage.bytes_max / 50;
     if (taken >= usage.bytes_max - margin) return shortage;

@@ -12,11 +12,11 @@
 namespace outrider::idempotency {
 namespace {
 
-// This type of the write-ahead log's records stands for the layout in rules/record.h and
-// the digests in rules/key.h.
+// The write-ahead log's record type. It identifies the layout in rules/record.h and the digests in
+// rules/key.h.
 constexpr std::uint8_t kRecordType = 2;
 
-// Each write checks that the log still exists, and an idle log does so this often.
+// Each write checks that the log's files still exist. While the log is idle, it checks this often.
 constexpr Duration kPresenceCheckInterval = std::chrono::seconds(1);
 
 std::string loss_text(const wal::Recovery::Damage& damage) {
@@ -67,7 +67,7 @@ void LocalLog::adopt(std::unique_ptr<wal::Wal> wal) {
     }
 }
 
-// The alert comes from the files in the directory, so a restart does not hide a loss.
+// The alert is based on the files in the directory, so that a restart does not hide a loss.
 std::vector<std::string> LocalLog::damage() const {
     std::vector<std::string> names;
     static_cast<void>(files_.list(options_.directory, names));
@@ -266,7 +266,7 @@ Result<void> LocalLog::delete_segments(wal::Index before) {
     const std::optional<wal::Index> end = wal_->end_of_segment(wal_->first_index());
     if (!end || *end > before) return {};
 
-    // Moved keys must be durable before their old segment goes, even without options.sync.
+    // Moved keys must be durable before their old segment is deleted, even without options.sync.
     if (auto synced = wal_->sync(); !synced) return synced;
     if (auto released = manifest_.release(before); !released) return released;
     return wal_->release(before);

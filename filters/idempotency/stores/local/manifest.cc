@@ -36,11 +36,11 @@ Result<void> Manifest::load(const wal::Wal& log, WallTime now) {
     return {};
 }
 
-// The log itself notices a gap between two segments.
+// Checks only the first and the last segment, because the log itself detects a gap between two segments.
 void Manifest::check_segments(const wal::Wal& log) {
     const wal::Index last{content_.last_segment};
 
-    // A log whose headers are all damaged gets a new id too, and has its own alert.
+    // A log whose headers are all damaged also gets a new ID, but that case has its own alert.
     const bool replaced = log.log_id() != content_.log_id && log.recovery().damaged.empty();
     if (replaced || log.last_segment() < last) {
         note_loss(wal::segment_name(last) + " is missing");
@@ -69,7 +69,7 @@ void Manifest::update(const wal::Wal& log, Instant now) {
     if (content_.last_segment != log.last_segment().value) saved_ = false;
     content_.last_segment = log.last_segment().value;
 
-    // The log reports a disk that fails.
+    // A failed save is not reported here, because the log already reports a failing disk.
     if (!saved_ && now >= retry_at_ && !save()) retry_at_ = now + kManifestRetryInterval;
 }
 

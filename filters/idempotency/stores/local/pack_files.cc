@@ -17,8 +17,8 @@ using OpenMode = wal::FileSystem::OpenMode;
 
 constexpr std::size_t kPackIdDigits = 16;
 
-// Responses are written and synced in pieces of this size, because the log's next sync waits behind each
-// piece.
+// Responses are written and synced in chunks of this size, because the log's next sync has to wait for the
+// current chunk.
 constexpr std::size_t kPackWriteBytes = std::size_t{512} << 10;
 
 Error damage_at(const std::string& path, std::uint64_t offset) {
@@ -26,7 +26,7 @@ Error damage_at(const std::string& path, std::uint64_t offset) {
             .code = Error::Code::kDamaged};
 }
 
-// After an error the next reader rebuilds the index.
+// Errors are ignored, because the next reader rebuilds the index.
 void try_to_write_index(const PackFiles& pack, std::string_view bytes) {
     const std::string path = pack.path(PackFiles::kIndex);
     const auto opened = pack.files.open(path, OpenMode::kCreate);
@@ -136,7 +136,8 @@ Result<void> PackFiles::forget(std::uint64_t offset) const {
     };
 
     Result<void> written = write_check(entry->forgotten_check);
-    // The page cache must not show a key as free that a power failure would bring back.
+    // Undo a failed write. Otherwise, the page cache could show the key as released although a power failure
+    // would bring it back.
     if (!written) static_cast<void>(write_check(~entry->forgotten_check));
     return written;
 }

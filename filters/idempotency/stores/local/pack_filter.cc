@@ -10,10 +10,10 @@ namespace {
 
 constexpr std::uint64_t kMemoryPerBucket = 1024;
 constexpr std::uint64_t kFilterBucketsMax = std::uint64_t{1} << 20;
-constexpr std::uint64_t kBucketBytes = 40;  // with the allocator's header
+constexpr std::uint64_t kBucketBytes = 40;  // including the allocator's header
 constexpr std::size_t kBucketGrowth = 8;    // items
 constexpr std::size_t kSweepBuckets = 2048;
-// A pass reads every item, so it waits until enough can be deleted.
+// A sweep reads every item, so it waits until enough items can be deleted.
 constexpr std::uint64_t kLiveItemsPerRemoved = 32;
 constexpr std::size_t kRemovedSlotsMax = 256;
 constexpr std::size_t kPrefetchDistance = 8;
@@ -55,7 +55,8 @@ PackFilter::Slot PackFilter::add(std::uint64_t pack_id, const IndexWords& keys,
 
 void PackFilter::insert(const IndexWords& words, Slot slot) {
     for (std::size_t i = 0; i < words.size(); ++i) {
-        // Each insertion would otherwise miss the cache twice, and loading an archive makes millions of them.
+        // Prefetch, because each insertion would otherwise miss the cache twice, and loading an archive
+        // inserts millions of items.
         if (i + 2 * kPrefetchDistance < words.size()) {
             __builtin_prefetch(&buckets_[bucket_of(words[i + 2 * kPrefetchDistance])]);
             const std::vector<Item>& soon = buckets_[bucket_of(words[i + kPrefetchDistance])];
@@ -63,7 +64,7 @@ void PackFilter::insert(const IndexWords& words, Slot slot) {
         }
 
         std::vector<Item>& bucket = buckets_[bucket_of(words[i])];
-        // Doubling would waste a third of the memory.
+        // Grow in small steps, because doubling would waste a third of the memory.
         if (bucket.size() == bucket.capacity()) bucket.reserve(bucket.size() + kBucketGrowth);
         bucket.push_back({.tag = tag_of(words[i]), .slot = slot});
     }
@@ -82,7 +83,7 @@ std::vector<std::uint64_t> PackFilter::candidates(std::uint64_t hash) const {
     const std::uint16_t tag = tag_of(hash);
     for (const Item item : buckets_[bucket_of(hash)]) {
         if (item.tag != tag || slots_[item.slot].removed) continue;
-        // The items of one pack are neighbors.
+        // The items of one pack are adjacent, so comparing with the last entry is enough to skip duplicates.
         const std::uint64_t id = slots_[item.slot].pack_id;
         if (packs.empty() || packs.back() != id) packs.push_back(id);
     }

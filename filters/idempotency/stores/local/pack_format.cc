@@ -15,7 +15,7 @@ namespace {
 
 constexpr std::uint32_t kNoResponseOffset = std::numeric_limits<std::uint32_t>::max();
 constexpr std::uint64_t kOffsetMask = (std::uint64_t{1} << kPackOffsetBits) - 1;
-constexpr std::int64_t kArchiveMicrosMax = std::int64_t{1} << 53;  // as in a record
+constexpr std::int64_t kArchiveMicrosMax = std::int64_t{1} << 53;  // same limit as in records
 
 // These are the offsets of the fields in an entry's header.
 constexpr std::size_t kRecordSizeAt = 8;

@@ -99,7 +99,7 @@ void LocalRounds::apply(Command command) {
 // ---- Commands ---------------------------------------------------------------------------------------------
 
 void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional<Instant> parked_since) {
-    // The owner is in this process, so its lease needs no renewal and lasts for the whole attempt.
+    // The owner is in this process, so its lease lasts for the whole attempt and needs no renewal.
     command.policy.lease = command.policy.attempt;
     command.request.saw_in_flight = parked_since.has_value();
     Arrival arrival{.request = std::move(command.request),
@@ -114,12 +114,12 @@ void LocalRounds::apply_claim(Ticket ticket, ClaimCommand command, std::optional
     }
 
     ArrivalEffects effects = table_.arrive(arrival, command.policy);
-    // With content-based deduplication, a request ends the replays of its sender's other keys. It does so
-    // when it first arrives, and again when it claims its key after a wait.
+    // With content-based deduplication, a new request stops the replays of its sender's other keys. This
+    // happens when it first arrives, and again when it claims its key after a wait.
     if (arrival.request.person && (!parked_since || effects.persist))
         overtake(*arrival.request.person, arrival.request.key);
 
-    // StoreFull means a lack of memory only if the archiver has not forbidden the claim.
+    // StoreFull means that memory is full only if the archiver was not the one to reject the claim.
     if (std::holds_alternative<StoreFull>(effects.result)) memory_full_ = table_.accepts(arrival.request);
     if (const auto* forward = std::get_if<Forward>(&effects.result)) {
         memory_full_ = false;
@@ -174,7 +174,7 @@ void LocalRounds::client_gone(std::uint32_t client) {
 OwnerEffects LocalRounds::settle(SettleCommand& command) {
     if (auto* completed = std::get_if<Completed>(&command.report)) {
         const auto& response = completed->completion.response;
-        // An oversized record would make the log refuse the whole batch.
+        // Drop an oversized response, because its record would make the log reject the whole batch.
         if (response != nullptr &&
             response->headers.size() + response->body.size() + kRecordOverheadMax > wal::kPayloadBytesMax)
             completed->completion.response.reset();
@@ -300,7 +300,7 @@ void LocalRounds::take_replies(std::vector<Reply>& out) {
 }
 
 void LocalRounds::remember_unwritten(const KeyGeneration& id) {
-    // A record beyond the bound is never written, so its key may be unknown after a restart.
+    // A record above this limit is never written, so its key may have an unknown outcome after a restart.
     if (unwritten_.size() >= kUnwrittenMax) return;
     unwritten_.push_back(id);
     if (!rewrite_at_ || *rewrite_at_ <= now_) rewrite_at_ = now_ + kRewriteAfter;

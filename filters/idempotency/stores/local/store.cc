@@ -20,10 +20,10 @@ namespace {
 // The engine reads the wall clock at least this often, since the clock may be set at any time.
 constexpr Duration kSleepMax = std::chrono::seconds(1);
 
-// If the store's thread takes longer, the last status is shown.
+// If the store's thread takes longer than this to reply, the previous status is shown.
 constexpr Duration kStatusWaitMax = std::chrono::seconds(1);
 
-// A longer load counts as a problem, although no request fails.
+// Loading the archive for longer than this is reported as a problem, although no request fails.
 constexpr Duration kQuietLoadMax = std::chrono::seconds(15);
 
 std::optional<Volume> volume_of(const std::string& directory) {
@@ -159,8 +159,8 @@ Instant LocalStore::stalls_at(Instant now) const {
     const Instant halfway = std::min(std::max(oldest_work, loaded_at_.load()), now) + half;
     if (now < halfway) return halfway;
 
-    // The whole process may have been frozen, and the disk be healthy. So the second half of the wait begins
-    // only when some thread sees that the first one has passed.
+    // The whole process may have been frozen while the disk is healthy. The second half of the wait therefore
+    // begins only when some thread observes that the first half has passed.
     if (suspected_at_.load() < halfway) suspected_at_ = now;
     return suspected_at_.load() + half;
 }
@@ -237,7 +237,8 @@ void LocalStore::run_rounds(std::span<Command> commands, std::vector<AdminTask> 
         for (const AdminTask& task : std::exchange(tasks, {}))
             task();
 
-        // A client that has its reply must not find the store stalled by that same command.
+        // Reset the time before replying, so that a client cannot see the store as stalled by the command
+        // that just finished.
         if (commands.empty()) busy_since_ = uv::read_clock();
         dispatch_replies();
         engine_->maintain();
@@ -262,7 +263,8 @@ void LocalStore::serve_old_retries(Duration time) {
         if (now - arrived < settings_.operation_timeout) {
             engine_->round({&command, 1}, replies_);
         } else {
-            // As after a failed read, StoreFailed could let on_store_error execute the request again.
+            // Report a conflict, as after a failed read, because StoreFailed could let on_store_error execute
+            // the request again.
             replies_.push_back({.ticket = command.ticket, .what = Conflict{ConflictReason::kInFlight}});
         }
         old_retries_.pop_front();
@@ -278,7 +280,8 @@ bool LocalStore::wait_for_work(std::vector<Command>& commands, std::vector<Admin
     if (!ready() && old_retries_.empty()) {
         const Instant now = uv::read_clock();
         idle_ = true;
-        // An overdue time skips the wait; subtracting from Instant::min() would overflow.
+        // Skip the wait if the time has already passed, because subtracting from Instant::min() would
+        // overflow.
         if (!due || *due > now)
             wake_.wait_for(lock, due ? std::min(*due - now, kSleepMax) : kSleepMax, ready);
         idle_ = false;

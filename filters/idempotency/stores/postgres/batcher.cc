@@ -115,7 +115,7 @@ void Batcher::on_committed() {
     listener_.on_committed();
 }
 
-// The problem may have ended a batch for which queued calls wait.
+// The problem may have ended the running batch, so check whether queued calls can now be sent.
 void Batcher::on_problem(const Problem& problem) {
     loop_.add_turn_end(*this);
     listener_.on_problem(problem);

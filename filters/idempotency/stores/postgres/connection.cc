@@ -20,8 +20,8 @@ constexpr Duration kReconnectFirst = 20ms;
 constexpr Duration kReconnectMax = 2s;
 constexpr Duration kBrokenBatchMin = 2s;
 
-// SET TRANSACTION would write a warning to the server's log outside BEGIN, and BEGIN would need a ROLLBACK
-// after each error. This setting also ends with the transaction.
+// SET TRANSACTION outside BEGIN would write a warning to the server's log, and BEGIN would need a ROLLBACK
+// after each error. This setting has the same effect, and also ends with the transaction.
 constexpr const char* kIsolationSql = "SET transaction_isolation = 'read committed'";
 
 // Reads the schema's version, whether the server is read-only, and whether a pooler has invented the process
@@ -44,17 +44,20 @@ constexpr const char* kSetUpSql =
     "set_config('default_transaction_isolation', 'read committed', pooled) "
     "FROM (SELECT pg_backend_pid() <> $3 AS pooled) login";
 
-// Plain SQL cannot raise an error. So a division by zero aborts the batch if the schema has another version.
+// Plain SQL cannot raise an error, so a division by zero is used to abort the batch if the schema has a
+// different version.
 constexpr const char* kGuardSql = "SELECT 1 / (outrider.version() = $1)::integer";
 
-// This is the whole preamble of a prepared batch. If it fails, a stateless batch finds out why.
+// The entire preamble of a prepared batch. If it fails, the batch runs again as a stateless one, which finds
+// out why.
 constexpr const char* kShortPreambleSql =
     "SELECT 1 / (outrider.version() = $1 AND current_setting('transaction_read_only') = 'off')::integer, "
     "set_config('synchronous_commit', CASE WHEN NOT $2 THEN 'off' "
     "ELSE coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on') END, true)";
 
-// A commit that waits for a synchronous standby ignores statement_timeout and its client's departure. If each
-// new connection left such a process behind, the server would soon have no connection for the service.
+// Detects a commit that hangs waiting for a synchronous standby. Such a commit ignores statement_timeout and
+// client disconnects. If each new connection left such a process behind, the server would soon have no
+// connections left for the service.
 constexpr const char* kHungCommitSql =
     "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND datname = current_database() "
     "AND usename = session_user AND xact_start < now() - outrider.duration($1) LIMIT 1";
@@ -110,11 +113,12 @@ Connection::~Connection() {
 void Connection::connect() {
     connector_.emplace(loop_, settings_, password_,
                        [this](Result<Handle> connected) { on_connect_result(std::move(connected)); });
-    // This leaves time to pass over two dead hosts.
+    // This leaves enough time to skip two dead hosts.
     loop_.schedule(connect_deadline_, 3 * timeout_per_host(settings_));
 }
 
-// The attempt goes on, and no other starts, so hanging lookups cannot pile up threads.
+// Reports the failure, but lets the attempt continue instead of starting another, so that hanging DNS lookups
+// cannot pile up threads.
 void Connection::on_connect_deadline() {
     connect_failed(connect_problem("no connection within connect_timeout; check DNS and the store's url"));
 }
@@ -140,7 +144,8 @@ void Connection::on_connect_result(Result<Handle> connected) {
         {{.statement = Statement(kHungCommitSql).micros(settings_.operation_timeout), .done = nullptr}});
 }
 
-// The warning has no SQLSTATE of its own, and its text may be translated.
+// The warning is recognized by its source function, because it has no SQLSTATE of its own, and its text may
+// be translated.
 void Connection::on_notice(void* connection, const PGresult* notice) {
     const char* const source = PQresultErrorField(notice, PG_DIAG_SOURCE_FUNCTION);
     if (source != nullptr && std::string_view(source) == "SyncRepWaitForLSN")
@@ -182,7 +187,8 @@ void Connection::close_socket() {
     prepared_.reset();
 }
 
-// A server that ends a session sends the reason first, for example a full disk under its log.
+// A server that ends a session sends the reason first, for example that its write-ahead log's disk is full.
+// Report that reason if there is one.
 void Connection::on_socket_error() {
     if (batch_) {
         const std::size_t failed = first_error(batch_->results);
@@ -214,8 +220,9 @@ void Connection::send_batch(std::vector<Call> calls) {
     batch.prepared = prepared_.has_value();
     const bool sent = batch.prepared ? send_prepared(flush) : send_stateless(flush);
 
-    // The flush request makes the server write before it commits. If we have reset the connection by then,
-    // the server rolls back. So a frozen process cannot commit a claim after we have released that claim.
+    // The flush request makes the server write to the socket before it commits. If Outrider has reset the
+    // connection by then, the server rolls back. A frozen server process therefore cannot commit a claim that
+    // Outrider has since released.
     if (!sent || PQsendFlushRequest(connection) != 1 || PQpipelineSync(connection) != 1) {
         on_socket_error();
         return;
@@ -279,7 +286,7 @@ void Connection::take_results() {
     while (PQisBusy(handle_.get()) == 0 && batch_) {
         Rows result(PQgetResult(handle_.get()));
         if (result.raw() == nullptr) {
-            // One null follows each statement. A second one means that libpq expects no Sync any more.
+            // One null follows each statement. A second null means that libpq no longer expects a Sync.
             if (between_statements) {
                 on_socket_error();
                 return;
@@ -292,7 +299,8 @@ void Connection::take_results() {
             finish_batch();
             return;
         }
-        // Only queries count. So the error of a command or a preparation takes the index of the next query.
+        // Only the results of queries are kept, so an error from a command or a preparation gets the index of
+        // the next query.
         if (PQresultStatus(result.raw()) != PGRES_COMMAND_OK) batch_->results.push_back(std::move(result));
     }
 }
@@ -321,7 +329,7 @@ void Connection::finish_batch() {
                    /*in_doubt=*/true);
         return;
     }
-    // A new connection may help, because another host of the url may be the primary by now.
+    // Reconnecting may help, because another host in the url may be the primary by now.
     if (const std::optional<Problem> problem = preamble_problem()) {
         disconnect(*problem, committed);
         return;
@@ -348,7 +356,8 @@ void Connection::finish_batch() {
     }
 }
 
-// An error undoes the statements before it too. If the commit itself failed, its error is an extra result.
+// An error also rolls back the statements before it. If the commit itself failed, its error is an extra
+// result.
 void Connection::roll_back(Batch batch, std::size_t failed) {
     prepared_.reset();
     const auto run_again = [&] {
@@ -368,7 +377,8 @@ void Connection::roll_back(Batch batch, std::size_t failed) {
         return;
     }
 
-    // One request's values must not fail the other statements.
+    // Fail only this statement and run the others again, so that one request's values cannot fail other
+    // requests.
     const auto done = std::exchange(batch.calls[culprit].done, nullptr);
     run_again();
     if (done) done(Failure{.problem = problem, .in_doubt = false});
@@ -389,7 +399,7 @@ void Connection::arm_reply_deadline() {
 }
 
 void Connection::on_reply_deadline(Instant now) {
-    // If this thread was late, the results may have arrived already.
+    // If this thread was delayed, the results may have already arrived.
     if (batch_) read_input();
     expire_calls(now);
     if (batch_ && batch_->broken_at <= now) disconnect(timeout_problem(where_), /*in_doubt=*/true);

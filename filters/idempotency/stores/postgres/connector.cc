@@ -11,8 +11,8 @@
 namespace outrider::idempotency::postgres {
 namespace {
 
-// An abandoned thread may be in a handshake when the process exits, so OpenSSL must not free its tables then.
-// The option counts only in the first call into OpenSSL.
+// An abandoned thread may be in a handshake when the process exits, so OpenSSL must not free its tables at
+// exit. The option takes effect only in the first call into OpenSSL.
 [[maybe_unused]] const int kOpenSslStarted = OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, nullptr);
 
 Result<Handle> connect_blocking(const std::string& parameters, const std::string& password,

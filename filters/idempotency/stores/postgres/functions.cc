@@ -58,7 +58,7 @@ namespace survey_column {
 enum : std::uint8_t { kUnknown, kFsync, kSchemaIsOld, kIdentity, kCreated, kDatabase, kStarted };
 }  // namespace survey_column
 
-// Statements name their columns, because a prepared statement fails if its result gains a column.
+// Statements list their columns explicitly, because a prepared statement fails if its result gains a column.
 constexpr const char* kClaimSql =
     "SELECT result, generation, reexecution, fence, cause, expires_in, status, headers, body "
     "FROM outrider.claim($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
@@ -69,10 +69,10 @@ constexpr const char* kClaimContentSql =
 constexpr const char* kSettleSql =
     "SELECT outrider.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
 
-// On an exactly-once route, only the result shows whether a report needs a flush. If so, the WHERE clause
-// turns the flush of the whole batch on, at the level that Flush::kYes would have. A NULL restores the
-// database's own setting. Only this statement cannot name its columns: the schema of 0.5 returns just the
-// first.
+// On an exactly-once route, only the result shows whether a report needs a flush. If it does, the WHERE
+// clause turns on flushing for the whole batch, at the level that Flush::kYes would use. A NULL restores the
+// database's own setting. This is the only statement that cannot list its columns, because the schema of
+// version 0.5 returns only the first one.
 constexpr const char* kSettleFencedSql =
     "SELECT * FROM outrider.settle($1, $2, $3, $4::varchar, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, "
     "$15) "
@@ -214,7 +214,8 @@ Statement call_settle(const Settlement& settlement) {
     const Duration window_left = policy.window_from_response
                                      ? policy.window
                                      : std::max(policy.window, policy.attempt) - settlement.age;
-    // A NULL for on_unknown keeps the server from restoring a person's lost claim.
+    // With content-based deduplication, on_unknown is NULL, which keeps the server from restoring a lost
+    // claim.
     statement.optional_bytes(request.person ? std::nullopt
                                             : std::optional(sql_name_of(policy.on_lost_owner)));
     statement.micros(window_left).about(request.label.key);
@@ -242,8 +243,8 @@ std::optional<SettleReply> read_settle(const Rows& rows, bool released_before) {
     return std::nullopt;
 }
 
-// This needs no flush.
-// A crash also disconnects the sidecars, which then replay no older key of a person (shared/client.h).
+// This needs no flush. A server crash also disconnects the sidecars, which then stop replaying any user's
+// older keys (shared/client.h).
 Statement call_overtake(const Digest& person) {
     return Statement("SELECT outrider.overtake($1)", Flush::kNo).bytes(person.hex()).about(person.hex());
 }
@@ -259,7 +260,7 @@ Statement call_inspect(const Digest& key) {
         .bytes(key.raw());
 }
 
-// Without a row, the view is that of an absent key.
+// If there is no row, the result describes an absent key.
 Result<KeyView> read_inspect(const Rows& rows) {
     return view_of(rows[0]);
 }
@@ -277,7 +278,7 @@ Statement call_list(const KeyQuery& query, const std::optional<Digest>& after) {
 Result<KeyPage> read_list(const Rows& rows) {
     KeyPage page;
     for (int i = 0; i < rows.size(); ++i) {
-        // A last row with this state is no key, but carries the cursor.
+        // A last row with this state is not a key. It carries the cursor.
         if (rows[i].bytes(view_column::kState) == "more") {
             page.cursor = view_of(rows[i]).id.hex();
         } else {
@@ -310,7 +311,8 @@ Result<Resolved> read_resolve(const Rows& rows) {
     return Error{"an open transaction is changing this key; check the key again"};
 }
 
-// The schemas of 0.5 and 0.6 have the same version, but only the latter has this form of settle().
+// The schemas of Outrider 0.5 and 0.6 have the same version number, so they are told apart by this form of
+// settle(), which only 0.6 has.
 Statement call_survey() {
     return Statement(
         "SELECT outrider.count_unknown(), current_setting('fsync') = 'on', "

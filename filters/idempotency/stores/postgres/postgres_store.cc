@@ -24,14 +24,15 @@ namespace outrider::idempotency {
 namespace postgres {
 namespace {
 
-// An expired key is absent even before its row is deleted, so deleting only frees the disk.
+// An expired key counts as absent even before its row is deleted, so deleting only frees disk space.
 constexpr Duration kDeleteInterval = std::chrono::seconds(5);
 constexpr std::uint32_t kDeleteRowsMax = 200;
-// A restart of the server or a brief lock fails fewer deletions in a row.
+// A problem is reported only after this many failed deletions in a row, which is more than a server restart
+// or a brief lock causes.
 constexpr std::uint64_t kDeleteFailuresToReport = 3;
 
-// Runs one worker's commands (shared/backend.h) in the pool. It has no notifications, because LISTEN does
-// not work through PgBouncer. Waiting duplicates poll.
+// Runs one worker's commands (shared/backend.h) in the pool. Waiting duplicates poll instead of being
+// notified, because LISTEN does not work through PgBouncer.
 class PostgresBackend final : public Backend {
   public:
     PostgresBackend(uv::Loop& loop, StoreState& state, Pool& pool, Backend::Listener& listener)
@@ -71,7 +72,7 @@ class PostgresBackend final : public Backend {
     // Submits a statement, whose rows `read` turns into the reply. Returns false if the connection is down.
     template <typename CommandReply, typename Read>
     bool run(Statement statement, std::function<void(CommandReply)> done, Read read) {
-        // Statements wait for the first attempt to connect.
+        // Until the first connection attempt has ended, statements are queued instead of rejected.
         if (tried_ && !up_) return false;
 
         const auto on_reply = [this, read, reply_to = std::move(done)](const Reply& reply) {
@@ -227,7 +228,8 @@ class PostgresStore final : public Store, private Batcher::Listener {
         });
     }
 
-    // A new connection may lead to another server, or to one with other settings.
+    // Check for risks again, because a new connection may lead to another server, or to one with different
+    // settings.
     void on_connected() override {
         status([name = state_->settings.name](const StoreStatus& found) {
             for (const std::string& risk : found.risks)
@@ -236,10 +238,10 @@ class PostgresStore final : public Store, private Batcher::Listener {
         main_.schedule(delete_timer_, Duration(0));
     }
 
-    // The statement also does the other upkeep of schema.sql.
+    // The statement also performs the other maintenance tasks in schema.sql.
     void delete_expired_keys() {
         main_.schedule(delete_timer_, kDeleteInterval);
-        // This needs no warning, because the workers log a server that is down.
+        // No warning is needed here, because the workers already log that the server is down.
         if (batcher_.refusal()) return;
         ask<std::uint64_t>(call_delete_expired(kDeleteRowsMax), read_delete_expired,
                            [this](const Result<std::uint64_t>& deleted) { on_deleted(deleted); });

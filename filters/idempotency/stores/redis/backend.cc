@@ -74,8 +74,8 @@ bool run_redis_transaction(uv::Loop& loop, RedisRouter& router, RedisTransaction
 bool RedisBackend::claim(const Claim& claim, std::function<void(ClaimReply)> done) {
     if (!up_) return false;
 
-    // A server that has come back may have lost the format's marker, so claims wait for the check. A cluster
-    // does not wait, because one master must not delay the others.
+    // A server that has restarted may have lost the format marker, so claims wait until it has been checked
+    // again. A Redis Cluster does not wait, because one master must not delay the others.
     const bool check_is_due = checking_format_ || !router_.tried();
     const bool format_checked =
         shared_.format == RedisFormat::kCurrent && (!check_is_due || router_.names().sharded);

@@ -53,12 +53,12 @@ bool has_hash_tag(std::string_view name) {
 std::string with_hash_tag(std::string_view prefix) {
     const std::string plain(prefix);
     if (has_hash_tag(plain)) return plain;
-    // The tag comes last if possible, so that an ACL for the prefix still matches.
+    // The tag goes last if possible, so that an ACL for the prefix still matches.
     const std::string tag = "{keys}:";
     return has_hash_tag(plain + tag) ? plain + tag : tag + plain;
 }
 
-// "MOVED 3999 10.0.0.1:6381" has no brackets around an IPv6 address.
+// Parses a redirect such as "MOVED 3999 10.0.0.1:6381". Redis does not put brackets around an IPv6 address.
 std::optional<RedisRedirect> read_redirect(const redisReply& reply, const config::HostPort& from) {
     if (reply.type != REDIS_REPLY_ERROR) return std::nullopt;
     const std::string_view error = text_of(reply);

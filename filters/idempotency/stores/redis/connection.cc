@@ -117,7 +117,7 @@ void RedisConnection::Stream::on_turn_end() {
     write_stable(output_);
     loop().flush();
     output_.clear();
-    // One large response must not keep its memory for the life of the connection.
+    // Shrink the buffer, so that one large response does not hold its memory for the life of the connection.
     if (output_.capacity() > uv::Loop::kReadBuffer) output_.shrink_to_fit();
 }
 
@@ -173,7 +173,7 @@ Result<std::unique_ptr<RedisConnection>> RedisConnection::open(uv::Loop& loop, c
     return connection;
 }
 
-// A plain Redis takes the TLS handshake for the beginning of a command, and waits for its end.
+// A Redis without TLS mistakes the TLS handshake for the start of a command, and waits for the rest of it.
 std::string RedisConnection::timeout_hint(bool uses_tls) {
     return uses_tls ? "; if the port has no TLS, begin the url with redis, not rediss" : "";
 }

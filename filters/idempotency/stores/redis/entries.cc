@@ -77,7 +77,7 @@ std::optional<Parsed> parse(const redisReply& value, const redisReply& life) {
 
     Parsed parsed;
     KeyState& key = parsed.key;
-    // Redis rounds its clock down. Without the further millisecond, an attempt could end too early.
+    // Redis rounds its clock down. Without the extra millisecond, an attempt could end too early.
     key.window_end = kRedisNow + std::chrono::milliseconds(millis + 1);
 
     key.phase = static_cast<KeyPhase>(take<std::uint8_t>(in));

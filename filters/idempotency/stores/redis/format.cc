@@ -9,7 +9,8 @@ namespace {
 namespace redis_format {
 
 constexpr std::string_view kCurrent = "3";
-// The first tags have slots all over the range, so their copies of the marker are on different masters.
+// The first tags hash to slots across the whole range, so their copies of the marker end up on different
+// masters.
 constexpr std::size_t kMarkerCopies = 16;
 constexpr std::size_t kIdDigits = 16;
 
@@ -24,7 +25,7 @@ RedisRequest request(const RedisNames& names, WallTime now) {
                           {kCurrent, identity});
 }
 
-// Returns an empty identity for any other text.
+// Returns an empty identity if the string is malformed.
 StoreIdentity parse_identity(std::string_view text) {
     if (text.find_first_not_of("0123456789abcdef") != kIdDigits) return {};
     const std::uint64_t seconds = parse_decimal(text.substr(kIdDigits + 1, 12)).value_or(0);

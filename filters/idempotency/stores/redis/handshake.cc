@@ -17,7 +17,8 @@ RedisHandshake::RedisHandshake(const config::StoreSettings& settings, config::Ho
     for (std::size_t i = 0; i < kRedisScripts; ++i)
         add(Step::kRequired, redis_command({"SCRIPT", "LOAD", script_text(static_cast<RedisScript>(i))}));
 
-    // Without a hash tag, two names that differ in one bit of their last character never have the same slot.
+    // The probe detects a Redis Cluster: without a hash tag, two names that differ in one bit of their last
+    // character never have the same slot.
     add(Step::kProbe, redis_command({"EVAL", "return 'probed'", "2", settings.prefix + "absent0",
                                      settings.prefix + "absent1"}));
 }
@@ -60,12 +61,13 @@ std::optional<RedisFailure> RedisHandshake::on_probe_reply(const redisReply& rep
     const RedisError kind = error ? error->kind : RedisError::kNone;
     cluster_ =
         kind == RedisError::kCrossSlot || kind == RedisError::kMoving || kind == RedisError::kClusterDown;
-    // A user with EVALSHA but without EVAL can work until Redis forgets the scripts.
+    // A missing permission is tolerated, because a user with EVALSHA but not EVAL works until Redis forgets
+    // the scripts.
     if (error && !cluster_ && kind != RedisError::kNotPermitted) return error;
     if (!error && text_of(reply) != "probed")
         return RedisFailure{RedisError::kUnreachable, "the server does not appear to be Redis"};
 
-    // An older server would accept a claim, and then refuse its response.
+    // An older server would accept a claim, but then fail to store its response.
     constexpr std::uint64_t kMajorVersionMin = 6;
     if (info_.major_version && *info_.major_version < kMajorVersionMin)
         return RedisFailure{RedisError::kTooOld, {}};
@@ -78,7 +80,7 @@ std::optional<RedisFailure> RedisHandshake::on_probe_reply(const redisReply& rep
     // Without INFO, a replica is noticed when it refuses the first write.
     if (info_.replica) return RedisFailure{RedisError::kReadOnly, {}};
     if (settings_.url.sentinel) return std::nullopt;
-    // Independent servers would each have a part of the keys.
+    // Several hosts that are not a cluster would each have only some of the keys.
     if (settings_.url.hosts.size() > 1) return RedisFailure{RedisError::kNoCluster, {}};
     if ((has_no_slots || info_.outside_cluster) && server_ != settings_.url.hosts.front())
         return RedisFailure{RedisError::kUnreachable,

@@ -56,7 +56,8 @@ void RedisLink::start_connecting() {
         return;
     }
 
-    // Each attempt uses the next server, and each round of the servers uses the next address of their names.
+    // Each attempt uses the next server. After all servers have been tried, the next round uses the next IP
+    // address of each name.
     std::vector<config::HostPort> entries = is_entry_ ? master_.entries() : std::vector{server_};
     if (entries.empty()) entries.push_back(*choice.master);
     server_ = entries[attempts_ % entries.size()];
@@ -73,8 +74,8 @@ void RedisLink::start_connecting() {
     });
 }
 
-// Runs after a change of the master or of the passwords. The link leaves a former master at once, because
-// that server accepts writes for some seconds more, and then discards them.
+// Runs after the master or the passwords have changed. The link disconnects from a former master immediately,
+// because that server keeps accepting writes for a few seconds, and then discards them.
 void RedisLink::on_master_changed() {
     const bool replaced = settings_.url.sentinel && master_.get().master != server_;
     if (state_ != State::kBackoff && !replaced) {
@@ -163,8 +164,8 @@ void RedisLink::log_in_again() {
 }
 
 void RedisLink::disconnect() {
-    // Only a connection that has lasted resets the backoff. A server that refuses all writes passes the
-    // handshake, but its connections end at once.
+    // Only a connection that has stayed up resets the backoff. A server that rejects all writes passes the
+    // handshake, but its connections end immediately.
     if (ready() && loop_.now() - ready_since_ >= kBackoffMax) failures_ = 0;
     state_ = State::kBackoff;
 
@@ -231,8 +232,8 @@ bool RedisLink::submit(const RedisRequest& request, Done done) {
 void RedisLink::send(PendingCall pending, std::string_view command) {
     connection_->command(command);
     calls_.push_back(std::move(pending));
-    // A running timer is kept, because each call expires by its own `sent_at`. Behind an overdue call, a
-    // timeout below half of kBrokenAfterMin may last until kBrokenAfterMin.
+    // A running timer is left alone, because each call expires based on its own `sent_at`. As a result, a
+    // call behind an overdue one may wait until kBrokenAfterMin if its timeout is less than half of that.
     if (!call_deadline_.scheduled() && !read_delay_.scheduled()) arm_call_deadline();
 }
 
@@ -284,7 +285,7 @@ void RedisLink::wait_for_replicas() {
     if (!unconfirmed_.empty()) send_wait(settings_.operation_timeout / 2);
 }
 
-// The WAIT is brief, because it delays the replays behind it.
+// The WAIT is brief, because it delays the replays that are queued behind it.
 void RedisLink::probe_replicas() {
     if (!replicas_missing_ || state_ != State::kReady) return;
     send_wait(1ms);

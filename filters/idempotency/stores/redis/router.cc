@@ -11,8 +11,8 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// A request waits after this many redirects. Two are normal: a slot's former master names the new one, which
-// may name the target of a migration.
+// After this many redirects, a request waits before it tries again. Two are normal: a slot's former master
+// names the new one, which may name the target of a migration.
 constexpr unsigned kRedirectsAtOnce = 3;
 constexpr Duration kMovingSlotPoll = 20ms;
 constexpr Duration kRouterMaintenanceInterval = 250ms;
@@ -164,8 +164,8 @@ void RedisRouter::maintain() {
     if (refreshing_) return;
     const auto refreshed = [this] { refreshing_ = false; };
 
-    // Any link that reconnects may reach an unrelated server. The tables then show that our own nodes still
-    // respond.
+    // Refresh while any link reconnects, because it may reach an unrelated server. The refreshed tables then
+    // show that the cluster's own nodes still respond.
     const bool reconnects =
         !entry_->ready() || std::ranges::any_of(nodes_, [](const Node& node) { return !node.link->ready(); });
     if (table_is_stale_ || reconnects) {
@@ -199,7 +199,8 @@ void RedisRouter::refresh_through(RedisLink& link, const std::function<void()>& 
     if (owners_.empty() || !link.submit({.command = redis_command({"CLUSTER", "SLOTS"})}, on_table)) done();
 }
 
-// Without a table, only a redirect can name the successor of a master.
+// Sends the slots of dead masters through the entry link. Without a slot table, only a redirect can name a
+// master's successor.
 void RedisRouter::forget_dead_owners() {
     const auto is_dead = [](const RedisLink* owner) { return owner->tried() && !owner->ready(); };
     std::ranges::replace_if(owners_, is_dead, entry_.get());
@@ -258,7 +259,8 @@ void RedisRouter::on_reply(const RoutedRequestRef& routed, RedisLink& link, bool
 
     if (kind == RedisError::kClusterDown) cluster_down_ = true;
     link.on_error(kind, error->error);
-    // Redis raises these two errors at any point of a script, and all others before its first write.
+    // Redis can raise these two errors at any point in a script, so the script may have written something. It
+    // raises all others before the first write.
     const bool in_doubt = kind == RedisError::kOther || kind == RedisError::kNotPermitted;
     routed->done(no_answer_from(link, {.in_doubt = in_doubt, .full = kind == RedisError::kMemoryFull}));
 }
@@ -272,7 +274,7 @@ void RedisRouter::follow_redirect(const RoutedRequestRef& routed,
         return;
     }
 
-    // A server that hides its table may show only now that it belongs to a cluster.
+    // If the server hides its slot table, this redirect may be the first sign that it belongs to a cluster.
     owners_.resize(kRedisSlots, entry_.get());
     if (!maintenance_timer_.scheduled()) loop_.schedule(maintenance_timer_, kRouterMaintenanceInterval);
 

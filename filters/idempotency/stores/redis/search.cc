@@ -14,16 +14,16 @@ namespace redis_search {
 
 constexpr std::size_t kSetsPerStep = 128;
 constexpr std::size_t kKeysPerStep = 2000;
-// With either COUNT, a step takes Redis a few milliseconds. The second is larger, because few names match a
-// client's key, and only those entries are read.
+// With either COUNT, a step takes Redis a few milliseconds. The second is larger because few names match a
+// specific idempotency key, and only those entries are read.
 constexpr std::string_view kScanCount = "200";
 constexpr std::string_view kScanCountForKey = "5000";
 
-// A caller waits for this many steps of a count.
+// A caller waits for at most this many steps of a count.
 constexpr unsigned kAwaitedCountSteps = 40;
-// A count that took more commands is cached in Redis.
+// A count that took more commands than this is cached in Redis.
 constexpr std::uint64_t kUnsharedCommandsMax = 200;
-// The cached count lives this long for each command that it took. So counting takes less than a hundredth of
+// The cached count lives this long for each command that it took, so that counting uses less than 1% of
 // Redis's time.
 constexpr std::uint64_t kSharedMillisPerCommand = 2;
 constexpr std::uint64_t kSharedMillisMax = 300'000;
@@ -116,7 +116,7 @@ Result<PeekedKey> RedisSearch::decode_peek(const RedisAnswer& answer, const Redi
     return std::move(*key);
 }
 
-// A master that is down matters only if no other master has the key.
+// A master that is down causes an error only if no other master has the key.
 void RedisSearch::find(const Digest& id, const std::function<void(Result<PeekedKey>)>& done) {
     struct Probes {
         std::optional<RedisKey> found;
@@ -167,7 +167,7 @@ void RedisSearch::list(const KeyQuery& query, const Listed& done) {
     scan(query, *from, done);
 }
 
-// No redirect corrects a SCAN that goes to the wrong master, so the masters are looked up first.
+// Redis does not redirect a SCAN that goes to the wrong master, so the masters are looked up first.
 void RedisSearch::begin_listing(const KeyQuery& query, const Listed& done) {
     if (!query.key) {
         router_.refresh([this, query, done] { scan(query, {}, done); });

@@ -25,7 +25,7 @@ MasterChoice MasterChooser::choose(std::span<const SentinelState> sentinels) {
     const bool awaits_replies = replies + failures < sentinels.size();
     if (!followed_ && !majority && awaits_replies) return {};
 
-    // A majority may go back to a lower epoch, because reinstalled Sentinels start at 0.
+    // A lower epoch is accepted if a majority reports it, because reinstalled Sentinels start at 0.
     if (newest != nullptr && (!followed_ || newest->epoch >= followed_->epoch || majority)) {
         followed_ = *newest;
         if (newest->promoting)

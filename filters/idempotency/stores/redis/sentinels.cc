@@ -41,7 +41,7 @@ Result<config::HostPort> read_address(const redisReply& reply) {
     return config::HostPort{std::string(text_of(*reply.element[0])), static_cast<std::uint16_t>(port)};
 }
 
-// Sends AUTH if there is a password, and then returns true.
+// Sends AUTH if there is a password, and returns whether it did.
 bool log_in(RedisConnection& connection, std::string_view user, const Passwords& passwords) {
     const bool has_own_password = !passwords.sentinel.empty();
     if (!has_own_password && passwords.server.empty()) return false;
@@ -68,7 +68,8 @@ class RedisSentinels::Announcements final : private RedisConnection::Listener {
   private:
     void on_connected() override {
         log_in(*connection_, owner_.settings_.url.user, owner_.master_.passwords());
-        // The Sentinel that leads a failover sends +switch-master only at the very end.
+        // Subscribe to the earlier stages too, because the Sentinel that leads a failover sends
+        // +switch-master only at the very end.
         for (const char* channel : {"+failover-state-select-slave", "+promoted-slave", "+switch-master"}) {
             connection_->channel_command(redis_command({"SUBSCRIBE", channel}));
         }
@@ -204,7 +205,8 @@ class RedisSentinels::Sentinel final : private RedisConnection::Listener {
     void on_channel(std::string_view, std::string_view) override {}
     void on_broken(const std::string& why) override { fail(why); }
 
-    // The reply may have arrived during a stall of this thread, so the loop reads once more.
+    // The reply may have arrived while this thread was stalled, so let the loop read once more before
+    // failing.
     void on_query_deadline() { owner_.loop_.schedule(read_delay_, RedisConnection::kReadDelay); }
 
     void on_read_delay_end() {

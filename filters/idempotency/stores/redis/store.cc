@@ -20,8 +20,8 @@
 namespace outrider::idempotency {
 namespace {
 
-// Adds one master's risks to the status. The status shows the memory of the fullest master, which is the
-// first to refuse keys.
+// Adds one master's risks to the status. The status shows the memory of the fullest master, which will be the
+// first to reject keys.
 void add_redis_master(StoreStatus& status, const RedisInfo& info, const config::StoreSettings& settings) {
     const auto fraction_used = [](std::uint64_t bytes, std::uint64_t bytes_max) {
         return static_cast<double>(bytes) / static_cast<double>(bytes_max == 0 ? UINT64_MAX : bytes_max);
@@ -82,7 +82,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
                 .command = redis_command({"PING"}), .slot = shards[i], .may_be_refused = true};
         };
         const auto take = [passed](std::size_t, const RedisAnswer& answer) {
-            // A Redis that forbids PING, or has renamed it, works all the same.
+            // A Redis that forbids PING, or has renamed it, still counts as working.
             const std::string_view text = answer.reply != nullptr ? text_of(*answer.reply) : "";
             *passed &= text == "PONG" || text.starts_with("NOPERM") || text.starts_with("ERR unknown");
             return *passed;
@@ -123,7 +123,8 @@ class RedisStore final : public Store, private RedisRouter::Listener {
     }
 
     void status(std::function<void(StoreStatus)> done) override {
-        // The admin page must not hang during an outage that the workers have already reported.
+        // Do not wait for a connection during an outage that the workers have already reported, or the admin
+        // UI would hang.
         const bool down = shared_->clients != 0 && shared_->connected == 0 &&
                           !router_.problem(router_.shards().front()).empty();
         enqueue([this, done] { read_status(done); }, down ? Duration(0) : shared_->settings.connect_timeout);
@@ -132,7 +133,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
   private:
     static constexpr std::size_t kPendingMax = 1000;
 
-    // An operator's query waits for a connection. At `until` the query starts anyway, and fails.
+    // An operator's query that is waiting for a connection. At `until`, the query starts anyway, and fails.
     struct PendingQuery {
         std::function<void()> start;
         Instant until{};
@@ -145,7 +146,7 @@ class RedisStore final : public Store, private RedisRouter::Listener {
     void enqueue(std::function<void()> start, Duration wait) {
         const Instant until = pending_.size() < kPendingMax ? main_.now() + wait : main_.now();
         pending_.push_back({.start = std::move(start), .until = until});
-        // A timer would add a millisecond to each step of a listing.
+        // Post instead of using a timer, which would add a millisecond to each step of a listing.
         main_.post(posted_.wrap([this] { start_pending(); }));
     }
 
@@ -215,7 +216,7 @@ void RedisStore::read_status(const std::function<void(StoreStatus)>& done) {
     const auto status = std::make_shared<StoreStatus>();
     const std::vector<std::uint16_t> shards = router_.shards();
 
-    // A Redis that forbids INFO, or has renamed it, works all the same.
+    // A Redis that forbids INFO, or has renamed it, still counts as working.
     const auto ask_info = [shards](std::size_t i) {
         return RedisRequest{.command = redis_command({"INFO"}), .slot = shards[i], .may_be_refused = true};
     };
@@ -240,7 +241,8 @@ void RedisStore::read_status(const std::function<void(StoreStatus)>& done) {
             return;
         }
         shared_->error_log.on_risks(status->risks);
-        // A count may cache its result in Redis, but a store of another version must stay untouched.
+        // Skip the count, because it may cache its result in Redis, and a store in another format must not be
+        // modified.
         if (shared_->format != RedisFormat::kCurrent) {
             finish(std::nullopt);
             return;

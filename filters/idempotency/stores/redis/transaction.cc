@@ -7,11 +7,12 @@
 namespace outrider::idempotency {
 namespace {
 
-// A swap fails only because another one succeeded, so a few rounds suffice.
+// A swap fails only if another one has succeeded, so a few rounds are enough.
 constexpr unsigned kTransactionRepliesMax = 32;
 constexpr Generation kFirstExecution{1};
 
-// A void claim's entry has one of these values. The second says that an operator has discarded its response.
+// The entry that marks a claim as void has one of these values. The second means that an operator has
+// discarded the claim's response.
 constexpr std::string_view kVoidRemoved = "removed";
 constexpr std::string_view kVoidDiscarded = "discarded";
 
@@ -70,7 +71,8 @@ RedisRequest RedisTransaction::begin() {
         return request;
     }
 
-    // The record is predictable until the first renewal, which comes after a third of the lease.
+    // Until the first renewal, which comes after a third of the lease, the stored record is known and does
+    // not have to be read.
     const bool before_first_renewal = age_ < (key_.lease_end - key_.claimed) / 3;
     if (!std::holds_alternative<Report>(input_.intent) || !before_first_renewal) return read();
 
@@ -92,7 +94,8 @@ RedisTransaction::Step RedisTransaction::on_reply(const redisReply& reply, Durat
     if (!take_entries(reply)) return Error{std::string(kRedisNotUnderstood)};
     age_ = input_.age + elapsed;
 
-    // A script can read only the entries that it declares, so a newly found holder needs another read.
+    // A script can read only the entries that it declares, so another read is needed if a different key turns
+    // out to hold the operation.
     const KeyPhase phase = phase_at(key_, kRedisNow);
     const bool may_take_operation = phase == KeyPhase::kAbsent || phase == KeyPhase::kUnknown;
     if (may_take_operation && named_holder() != holder_id_) return read();
@@ -193,11 +196,11 @@ RedisTransaction::Step RedisTransaction::claim() {
     const auto& [request, policy, token] = input_.claim;
     const Arrival arrival{.request = request, .token = token, .arrived = kRedisNow, .now = kRedisNow};
     if (person()) {
-        // The person's entry names the claim of that person's latest write.
+        // The `person` entry names the claim of that user's latest write.
         key_.overtaken = entries_[kOperation].found != std::to_string(key_.owner.token.value);
         if (key_is_absent() || is_stale(key_, arrival, policy)) return claim_content();
-        // The person has sent A, B, and now A again while the first A is in flight. This request waits, but
-        // it also overtakes B.
+        // The user has sent A, then B, and now A again while the first A is in flight. This request waits,
+        // but it also overtakes B, so that B is no longer replayed.
         if (key_.overtaken && !request.saw_in_flight && !entries_[kOperation].found.empty()) {
             entries_[kOperation].action = "delete";
             return swap(ClaimReply(InFlight{.lease_left = key_.lease_end - kRedisNow, .key = request.key}));
@@ -224,7 +227,7 @@ RedisTransaction::Step RedisTransaction::renew() {
 }
 
 RedisTransaction::Step RedisTransaction::complete(const Completion& completion) {
-    // A response proves an execution, so it also restores a claim that was removed.
+    // A response proves that the request was executed, so it also restores a claim that was removed.
     if (entries_[kVoid].found != kVoidDiscarded) restore(&KeyState::window_end);
     const Settled settled = completed(key_, owner(), completion, kRedisNow).settled;
     if (settled != Settled::kTooLate) return write_key(SettleReply(settled));
@@ -236,7 +239,7 @@ RedisTransaction::Step RedisTransaction::complete(const Completion& completion) 
 
 RedisTransaction::Step RedisTransaction::release() {
     const bool was_absent = key_is_absent();
-    // A renewal that is in doubt must not restore the claim afterwards.
+    // Mark the claim as void, so that a renewal whose reply was lost cannot restore it afterward.
     if (input_.again) write(kVoid, std::string(kVoidRemoved), claimed_key().window_end + age_);
     key_.overlaps = input_.claim.policy.on_lost_owner == OnLostOwner::kDeduplicated;
     const Settled settled = released(key_, owner(), kRedisNow).settled;
@@ -253,7 +256,7 @@ RedisTransaction::Step RedisTransaction::abort() {
 }
 
 RedisTransaction::Step RedisTransaction::resolve_as(const Resolution& resolution) {
-    // The operator knows nothing about a request that has claimed the key meanwhile.
+    // If another request has claimed the key in the meantime, the operator's decision does not apply to it.
     if (!key_is_absent() && key_.owner != owner()) return Resolved::kNotUnknown;
 
     const std::string_view void_as = key_.status != 0 ? kVoidDiscarded : kVoidRemoved;
@@ -320,16 +323,17 @@ RedisRequest RedisTransaction::write_key(Outcome outcome) {
     } else {
         write(kKey, encode_redis_key(key_), key_.window_end);
         if (expiry_ == key_.window_end) entries_[kKey].action = "update";
-        // A person's entry is rewritten so that it expires with its key. An operation's entry is written only
-        // with a new or restored claim.
+        // A `person` entry is rewritten so that it expires with its key. An `operation` entry is written only
+        // for a new or restored claim.
         const bool writes_operation =
             person() ? entries_[kOperation].found == id : !expiry_ && !operation_is_held();
         if (writes_operation) write(kOperation, id, key_.window_end);
     }
 
     RedisRequest request = swap(std::move(outcome));
-    // If a failover loses a claim or a completion, a request may be executed again. The loss of any other
-    // write leaves a key in flight or unknown, or fails to restore a key that was lost already.
+    // Claims and completions must reach the replicas, because a request may be executed again if a failover
+    // loses one. Losing any other write only leaves a key in flight or with an unknown outcome, or fails to
+    // restore a key that was already lost.
     request.needs_replicas = std::holds_alternative<Claiming>(input_.intent) || key_.phase == KeyPhase::kDone;
     return request;
 }

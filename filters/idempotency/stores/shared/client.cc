@@ -84,7 +84,8 @@ bool SharedClient::send(const PendingClaimRef& pending, bool is_poll) {
 void SharedClient::on_reply(Command& command, const ClaimReply& reply) {
     const PendingClaimRef& pending = command.pending;
     if (const auto* failure = std::get_if<CommandFailed>(&reply)) {
-        // The generation is unknown without a reply, and an empty one matches any.
+        // Without a reply, the generation is unknown, so the release uses an empty one, which matches any
+        // generation.
         if (failure->in_doubt) claims_->release_unused(std::move(command.claim), {}, command.sent);
         ClaimResult result = StoreFailed{};
         if (failure->full) result = StoreFull{loop_.now() + kFullRetryAfter};
@@ -115,7 +116,8 @@ void SharedClient::on_claimed(Command& command, const ClaimReply& reply) {
     const Owner owner{command.claim.token, granted.generation};
     const Instant attempt_end = command.sent + pending->policy.attempt;
 
-    // A waiter that has left its queue has its result already, or gets it from a posted task.
+    // A waiter that has left its queue no longer needs the claim. It already has its result, or gets it from
+    // a posted task.
     const bool wanted = !command.is_poll || pending->waiter.has_value();
     if (!wanted || loop_.now() >= attempt_end) {
         claims_->release_unused(std::move(command.claim), granted.generation, command.sent);
@@ -185,7 +187,7 @@ void SharedClient::settle(Claimant& claimant, const Digest&, const Owner& owner,
     if (!accepted) run_later([&claimant] { claimant.on_settled(Settled::kTooLate, /*durable=*/true); });
 }
 
-// ---- Other writes of a person -----------------------------------------------------------------------------
+// ---- A user's other writes --------------------------------------------------------------------------------
 
 bool SharedClient::overtake(const Digest& person, std::function<void(bool recorded)> done) {
     if (backend_ == nullptr) return false;
@@ -208,7 +210,8 @@ void SharedClient::resend_overtakes_later() {
     loop_.after(kOvertakeResendDelay, posted_.wrap([this] { resend_overtakes(); }));
 }
 
-// Sends one command at a time. The newest write goes first, because its person most likely has a live key.
+// Sends one command at a time. The newest write goes first, because its user is the most likely to have an
+// unexpired key.
 void SharedClient::resend_overtakes() {
     resends_overtakes_ = !failed_overtakes_.empty();
     if (!resends_overtakes_) return;
@@ -224,7 +227,7 @@ void SharedClient::resend_overtakes() {
             resend_overtakes();
             return;
         }
-        // A shard that is down must not hold up the others.
+        // Move this user to the end of the line, so that a shard that is down does not hold up the others.
         if (failed_overtakes_.size() < kFailedOvertakesMax) failed_overtakes_.push_front(person);
         resend_overtakes_later();
     };

@@ -109,7 +109,7 @@ void WaitingDuplicates::remove(PendingClaim& pending) {
 
     const auto id = *std::exchange(pending.waiter, std::nullopt);
     --waiting_;
-    waiters_.erase(id);  // `pending` may be gone
+    waiters_.erase(id);  // may free `pending`
     if (queue == nullptr || !queue->waiters.empty()) return;
     queues_.erase(key);
 }
@@ -120,8 +120,8 @@ void WaitingDuplicates::on_poll_due(WaitQueue& queue) {
         return;
     }
 
-    // The store is unreachable, and a person's requests may then pass unprotected. The waiters are copied,
-    // because the last removal destroys the queue.
+    // The store is unreachable, and content-based deduplication may then forward requests unprotected. The
+    // waiters are copied, because the last removal destroys the queue.
     const std::deque<PendingClaimRef> all = queue.waiters;
     for (const PendingClaimRef& each : all)
         remove(*each);
@@ -148,7 +148,7 @@ void WaitingDuplicates::on_key_changed(const Digest& key) {
     if (WaitQueue* const queue = queue_of(key)) poll_key(*queue);
 }
 
-// Another key has taken the operation over, so the request waits for that key.
+// Another key now holds the operation, so the request waits for that key instead.
 void WaitingDuplicates::change_queue(const PendingClaimRef& pending, const InFlight& found) {
     if (!pending->waiter) return;
     remove(*pending);

@@ -13,7 +13,7 @@ using namespace std::chrono_literals;
 
 namespace {
 
-// Two renewals in a row may fail before a lease ends.
+// With three renewals per lease, two in a row may fail before the lease expires.
 constexpr int kRenewalsPerLease = 3;
 constexpr Duration kRenewalRetryDelayMax = 1s;
 
@@ -22,12 +22,12 @@ constexpr Duration kResendAfterBusy = 5ms;
 constexpr Duration kResendAfterFailure = 250ms;
 constexpr Duration kResendDelayMax = 4s;
 
-// A claim whose reply was lost is released repeatedly. The delay between those releases doubles within these
-// bounds.
+// A claim whose reply was lost may reach the server late, so it is released repeatedly. The delay between
+// those releases doubles within these bounds.
 constexpr Duration kRecheckDelayMin = 1s;
 constexpr Duration kRecheckDelayMax = 64s;
 
-// Returns the owner's result for a report that did not reach the server.
+// Returns the result to give the owner if its report did not reach the server.
 Settled intended_result(const Report& report) {
     if (std::holds_alternative<Released>(report)) return Settled::kReleased;
     if (std::holds_alternative<Aborted>(report)) return Settled::kUnknown;
@@ -43,8 +43,8 @@ std::size_t reported_bytes(const Report& report) {
 
 }  // namespace
 
-// Holds one open claim. An entry lives at least until the reply to its outstanding command, and both timers
-// are idle meanwhile.
+// Holds one open claim. An entry lives at least until its outstanding command gets a reply, and neither timer
+// runs until then.
 struct OpenClaims::Entry {
     Entry(OpenClaims& all, Claim granted) : claims(all), claim(std::move(granted)) {}
 
@@ -121,7 +121,7 @@ void OpenClaims::on_report_due(Entry& entry) {
     if (overdue || !try_report(entry)) retry_report(entry, kResendAfterFailure, /*owner_may_wait=*/true);
 }
 
-// The commands leave at once, so they precede the claims of the retries that arrive next.
+// The commands are sent immediately, so that they precede the claims of any retries that arrive next.
 void OpenClaims::resume() {
     for (const auto& [token, entry] : entries_) {
         if (entry->outstanding || entry->rechecking) continue;
@@ -197,7 +197,8 @@ void OpenClaims::release_unused(Claim claim, Generation generation, Instant sent
     erase(entry);
 }
 
-// The timer handles a report that cannot be sent, so this function makes no callback and erases no entry.
+// If the report cannot be sent, the timer handles it, so this function never invokes a callback or erases an
+// entry.
 void OpenClaims::send_report(Entry& entry) {
     if (!try_report(entry)) loop_.schedule(entry.report_timer, 0ns);
 }
@@ -222,11 +223,11 @@ void OpenClaims::on_settle_reply(Entry& entry, const SettleReply& reply) {
         return;
     }
     if (const auto* failure = std::get_if<CommandFailed>(&reply)) {
-        // With `again`, a release that finds no claim counts as a success. That would end the rechecks of a
-        // claim in doubt.
+        // Do not set `again` if the claim itself is in doubt. With `again`, a release that finds no claim
+        // counts as a success, which would end the rechecks.
         if (failure->in_doubt && !entry.in_doubt()) entry.again = true;
-        // A server that has refused the report would soon refuse it again, so the owner does
-        // not wait for that.
+        // A server that has rejected the report would probably reject the resend too, so in that case the
+        // owner does not wait for it.
         retry_report(entry, kResendAfterFailure, failure->in_doubt);
         return;
     }
@@ -265,8 +266,8 @@ void OpenClaims::retry_report(Entry& entry, Duration delay_min, bool owner_may_w
     if (claimant == nullptr) return;
 
     const Instant reported = entry.reported;
-    // The person now gets the response, so an equal request may be a new write. A late record must not be
-    // replayed to that request.
+    // The user is about to get the response, so a later identical request may be a new write. Release the key
+    // instead of recording the response late, which could replay it to that request.
     if (entry.claim.request.person) entry.report = Released{};
     const bool kept = enter_backlog(entry, kBacklogMax);
     const Settled intended = intended_result(*entry.report);
