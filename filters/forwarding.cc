@@ -127,8 +127,9 @@ class Forwarding final : public Filter {
         append_peer(context, kept.forwarded_for_bytes, kept.passed);
         if (kept.passed && context.to_member) added.add(http::kPassedField, client_scheme(context));
 
-        // A new header could contradict one that is passed through. In that case, Outrider adds only what the
-        // service could not see otherwise: that the client used TLS, or the Host before a rewrite.
+        // A new header could contradict one that is passed through. When headers are passed through, Outrider
+        // therefore adds only what the service could not see otherwise: that the client used TLS, or the Host
+        // before a rewrite.
         if (!kept.has_proto && (!kept.passed || (!context.to_member && client_scheme(context) == "https")))
             added.add("X-Forwarded-Proto", client_scheme(context));
         if (!context.caller.empty()) added.add(http::kCallerField, context.caller);

@@ -169,8 +169,8 @@ FilterStatus accept_key(Context& context, const config::IdempotencySettings& set
 // for the body, and then with the body.
 FilterStatus read_content(Context& context, const config::IdempotencySettings& settings) {
     if (context.request->method_text() != "POST") return Continue{};
-    // A gRPC stream or a tunnel may never end, so its body cannot be hashed. If the body is too large,
-    // FilterLayer sets this outcome instead.
+    // A gRPC stream or a tunnel may never end, so its body cannot be hashed. FilterLayer sets the same
+    // outcome for a body that does not fit.
     if (context.grpc || context.request->upgrade || !person_of(context, settings))
         context.key_outcome = KeyOutcome::kUnprotected;
     if (context.key_outcome == KeyOutcome::kUnprotected) return Continue{};

@@ -85,8 +85,8 @@ class Admin::AdminExchange final : public http::RequestHandler, private uv::Defe
     bool from_operator() const {
         if (has_field("Origin") || has_field("Via")) return false;
         const std::string_view ip = client_.peer_ip();
-        // A browser or a proxied URL cannot reach a Unix socket, and the socket file's permissions have
-        // already authorized this client.
+        // A URL cannot name a Unix socket, and the socket file's permissions have already authorized this
+        // client.
         if (ip == "unix:") return true;
         const http::RequestHead& head = client_.request();
         const auto forwards = [&](const http::FieldRef& field) {

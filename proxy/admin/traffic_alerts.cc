@@ -21,7 +21,8 @@ constexpr std::uint64_t kSymptomsMin = 10;
 // A search box abandons many of its requests, but a service that hangs causes nearly all of them to be
 // abandoned.
 constexpr std::uint64_t kHungPercent = 90;
-// Even a long poll gets its first response within this time, so a longer wait means that the service hangs.
+// A wait of this length makes the alert about overdue requests severe, because even a long poll normally gets
+// its first response sooner.
 constexpr Duration kHungWait = std::chrono::minutes(2);
 constexpr std::size_t kCausesMax = 5;
 

@@ -99,8 +99,8 @@ std::string advertised_address(const config::Settings& settings,
     return endpoint_id(config::is_wildcard(ip) ? settings.node.address : ip, open->second.port());
 }
 
-// Merges the endpoints from all sources of one cluster. The Timer base class logs a warning if the sources of
-// a reloaded cluster find no endpoints.
+// Merges the endpoints from all sources of one cluster. on_timeout() logs a warning if the sources of a
+// reloaded cluster find no endpoints.
 class Discovery::Cluster final : private Timer {
   public:
     Cluster(Discovery& owner, config::ClusterSettings settings)

@@ -25,8 +25,8 @@ void HealthChecker::Cluster::configure(const config::ClusterSettings& settings) 
     settings_ = settings.health.value_or(tcp_check_settings());
     connect_timeout_ = settings.connect_timeout;
 
-    // Only local clusters are probed for this. If the cluster has moved to other machines, the last result
-    // would stay stale forever.
+    // If the cluster has moved to other machines, forget the result of probe_ports(), because no later probe
+    // would correct it.
     if (!config::is_local(settings)) listens.reset();
 
     question_ = {.kind = settings_.kind,

@@ -90,10 +90,10 @@ bool HalfCloseProbe::poll(Instant now) {
     char byte = 0;
     const ssize_t size = ::recv(fd_, &byte, 1, 0);
     if (size >= 0 || errno != EAGAIN) {
-        // Any received byte shows that a server is running, because HTTP/2 servers send their preface first.
-        // A single reset is inconclusive, because a listener that closes resets its queued connections. A
-        // closed listener would refuse the next connection, though, so two resets in a row also mean that a
-        // server is running.
+        // Any received byte, such as the preface that an HTTP/2 server sends first, shows that a server is
+        // running. A single reset is inconclusive, because a listener that closes resets its queued
+        // connections. A closed listener would refuse the next connection, though, so two resets in a row
+        // also mean that a server is running.
         const bool passed = size > 0 || (stage_ == Stage::kFinSent && (size == 0 || was_reset_));
         close();
         was_reset_ = stage_ == Stage::kFinSent;

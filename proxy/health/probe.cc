@@ -62,7 +62,7 @@ class BodySearch {
   public:
     explicit BodySearch(std::string text) : text_(std::move(text)), found_(text_.empty()) {}
 
-    // A small body is read to the end, because servers log an error if the client disconnects early.
+    // A small body is read to the end, because servers log a client that disconnects early.
     http::FetchStep read(std::string_view piece) {
         bytes_ += piece.size();
         found_ = found_ || tail_.append(piece).find(text_) != std::string::npos;

@@ -193,8 +193,8 @@ void BatchLayer::Batch::abandon(const Part& part) {
     expire_unless_awaited();
 }
 
-// Prevents any further retries. A retry that is already scheduled still includes the part, because the
-// outcome of the part's idempotency key would otherwise stay unknown.
+// No new retry is scheduled after this. A retry that is already scheduled still includes the part, because
+// the outcome of the part's idempotency key would otherwise stay unknown.
 void BatchLayer::Batch::time_out(Part& part, const Failed& failed) {
     request_->late = true;
     copy_log_fields(*part.request);

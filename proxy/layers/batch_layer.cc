@@ -291,9 +291,9 @@ void BatchLayer::Part::on_whole_body() {
     queue(decision.rest);
 }
 
-// A part is never evicted, because it is waiting for the service. A stalled route must therefore stop queuing
-// early, to leave memory for other routes. Within its own share, a route may use the full budget, so that
-// slow clients on other routes cannot lock out its writes.
+// A part is never evicted, because it is waiting for the service. A stalled route must leave memory for other
+// routes, so it stops queuing once the budget is half full. A route whose parts are still within its own
+// share may queue until the budget is full, so that slow clients on other routes cannot lock out its writes.
 bool BatchLayer::Part::charge_item() {
     Budget& budget = loop().budget();
     const std::size_t item_bytes = item.text.capacity() + item.received.capacity();

@@ -24,8 +24,9 @@ using filters::KeyOutcome;
 
 namespace {
 
-// Claiming an idempotency key requires the whole request, but the client of a bidirectional stream waits for
-// responses before it ends its request. A gRPC request that is silent for this long is therefore rejected.
+// Claiming an idempotency key requires the whole request, but the client of a bidirectional stream may wait
+// for responses before it ends its request. A gRPC request that stays silent between messages for this long
+// is therefore rejected.
 constexpr Duration kGrpcSilenceMax = std::chrono::seconds(10);
 
 // Returns true for gRPC and for gRPC-Web.

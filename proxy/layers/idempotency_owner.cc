@@ -282,8 +282,8 @@ void IdempotentRequest::cancel() {
     decide(request_->sent ? OwnerEvent::kBrokenOff : OwnerEvent::kNotSent);
 }
 
-// Lets the key's owner continue until the request's timeout, or until attempt_end if that timeout has already
-// passed.
+// Lets the key's owner continue until the request's timeout, or until attempt_end if the client has already
+// been sent a timeout error (Request::late).
 void IdempotentRequest::continue_without_client() {
     cancel_response_timers();
     limit_unused_stream();

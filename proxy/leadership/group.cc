@@ -190,8 +190,8 @@ leadership::MemberStatus Leadership::Group::own_status() const {
 }
 
 void Leadership::Group::read_statuses(Instant now) {
-    // A mismatch is only logged. A hot standby may still become the leader, because its program may already
-    // be running, and a cold standby must not start a second one.
+    // A mismatch is only reported, in the log and as an alert. A hot standby may still lead, because its
+    // program may already be running, and a cold standby must not start a second one.
     const std::string mismatch =
         leadership::standby_mismatch(self_, standby_.has_value(), backend_->statuses());
     if (mismatch != standby_mismatch_ && !mismatch.empty())
@@ -359,15 +359,16 @@ void Leadership::Group::advance_hand_over(Instant now) {
         return;
     }
 
-    // wind_down() must come last. Until then, a transfer can still be rejected, but a stopped program cannot
-    // resume.
+    // wind_down() must come last. The earlier steps may still reject a transfer, and a program that
+    // wind_down() has stopped cannot resume.
     if (compare_positions(now).releases && transfers_.may_release(now) && wind_down(now))
         candidacy().on_quiesced(now);
 }
 
 leadership::RequestWait::Patience Leadership::Group::patience() const {
-    // The default Patience applies in three cases: a drain has a deadline, a cold standby's program must be
-    // stopped in order to recover, and without statuses this member cannot know whether another one may lead.
+    // Writes get no extra time during a drain, which has a deadline, or on a cold standby, whose program must
+    // be stopped in order to recover. They get none without statuses either, because this member then cannot
+    // know whether another one may lead.
     if (owner_.draining_ || standby_ || !backend_->has_statuses()) return {};
     const bool other_may_lead =
         std::ranges::any_of(backend_->statuses(), [](const auto& other) { return other.second.may_lead; });

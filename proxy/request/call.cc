@@ -151,7 +151,8 @@ Admission Call::admit(Ref<Endpoint>& endpoint) {
                            request_->batch_calls);
 }
 
-// A new request must not overtake the requests that are waiting in the cluster's queue.
+// Neither a first attempt nor a retry may overtake the requests that are waiting in the cluster's queue,
+// unless the queue itself has just released it.
 void Call::begin_attempt(AttemptOptions options) {
     if (!expect(!responded() && !attempt_.active(), "a call has one attempt at a time")) {
         fail(Failure::kInternal);

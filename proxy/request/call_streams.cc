@@ -206,8 +206,8 @@ void Call::attempt_head(http::ResponseHead& head) {
     if ((head.status >= 400 || status >= 400) && discard_response(head)) return;
     accept(kind_of(head), head.status);
 
-    // Pass the service's `Connection: close` on now, because the client must learn of it from this response's
-    // headers.
+    // Report the service's `Connection: close` now. If the client's connection is to close too, this
+    // response's headers must say so.
     if (!head.keep_alive && attempt_.endpoint()->local && request_->downstream && !request_->late &&
         request_->body.complete())
         request_->downstream->on_application_close(head_at_);

@@ -9,8 +9,8 @@
 namespace outrider::proxy {
 
 namespace {
-// A sidecar is not ready until its key stores have worked, so that a rolling update with a wrong password
-// does not replace the working pods.
+// Reports a key store that has not worked yet, so that a rolling update with a wrong password does not
+// replace the working pods. Readiness::Facts::store says how long this keeps the sidecar unready.
 void add_store_facts(const Snapshot& snapshot, Readiness::Facts& facts) {
     for (const ListenerEntry& listener : snapshot.listeners) {
         for (const RouteEntry& route : listener.routes) {

@@ -19,8 +19,8 @@ bool uses(const config::RouteSettings& route, const config::ClusterSettings& clu
 // attempts. Duration::max() means no limit.
 Duration silence_max(const config::RouteSettings& route, const config::ClusterSettings& cluster) {
     if (cluster.read_timeout == Duration(0)) return Duration::max();
-    // With a timeout of 0, the wait is unlimited, so the default timeout is used instead. A timeout shorter
-    // than the default ends the request by itself, so it does not need to lower this limit.
+    // Assume a wait of at least the default timeout. A timeout of 0 would give no bound, and a shorter
+    // timeout ends the request by itself.
     const Duration wait = std::max(route.timeout_or_default(), route.default_timeout);
     return wait + cluster.read_timeout_or_default() * route.retry.value_or(config::RetrySettings{}).attempts;
 }

@@ -15,8 +15,8 @@ namespace {
 constexpr std::uint32_t kRejectedWeight = 0;
 constexpr std::uint32_t kServedWeight = 1;
 constexpr std::uint32_t kTroubledWeight = 2;  // slow or failed
-// A rarely used, slow path must keep its row. Otherwise, its usual response time would be forgotten, and its
-// next requests would be reported as overdue again.
+// A rarely used, slow path must keep its row. Otherwise, its slowest response time would be forgotten, and
+// its next requests would be reported as overdue again.
 constexpr std::uint32_t kVerySlowWeight = 10;
 constexpr Duration kSlowWaitMin = std::chrono::seconds(1);
 

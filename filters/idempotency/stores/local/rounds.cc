@@ -300,7 +300,8 @@ void LocalRounds::take_replies(std::vector<Reply>& out) {
 }
 
 void LocalRounds::remember_unwritten(const KeyGeneration& id) {
-    // A record above this limit is never written, so its key may have an unknown outcome after a restart.
+    // Once the list is full, further records are never written, so their keys may have an unknown outcome
+    // after a restart.
     if (unwritten_.size() >= kUnwrittenMax) return;
     unwritten_.push_back(id);
     if (!rewrite_at_ || *rewrite_at_ <= now_) rewrite_at_ = now_ + kRewriteAfter;
