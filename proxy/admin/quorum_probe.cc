@@ -8,11 +8,11 @@ namespace outrider::proxy {
 
 namespace {
 constexpr Duration kQuorumProbeTimeout = std::chrono::seconds(1);
-// An open page asks each second. It gets the last findings while the next probes run.
+// An open admin UI polls every second. It gets the previous findings while the next probes run.
 constexpr Duration kQuorumProbeInterval = std::chrono::seconds(1);
 constexpr Duration kFindingsFreshFor = std::chrono::seconds(3);
-// The findings last this long, so that the alert keeps its `since` for a client that asks a few
-// times a minute.
+// The findings are kept this long, so that the alert's `since` does not reset for a client that polls only a
+// few times a minute.
 constexpr Duration kFindingsKeptFor = std::chrono::seconds(60);
 constexpr std::size_t kFindingsMax = 10;
 constexpr std::size_t kNodeNameMax = 64;
