@@ -18,7 +18,6 @@ store::Compare compare_from(const v3::Compare& in) {
     out.range = {in.key(), in.range_end()};
     out.result = enum_of(in.result(), store::Compare::Result::kNotEqual);
     out.target = enum_of(in.target(), store::Compare::Target::kLease);
-    // Only the value for the compared target is read.
     switch (out.target) {
         case store::Compare::Target::kVersion:
             out.number = in.version();

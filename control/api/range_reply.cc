@@ -9,7 +9,8 @@
 namespace outrider::api {
 namespace {
 
-// These two count a protobuf field with a tag of one byte. A default value is omitted.
+// These two functions return the encoded size of a protobuf field with a one-byte tag. Protobuf omits a field
+// that has its default value.
 std::uint64_t number_field_bytes(std::int64_t number) {
     return number == 0 ? 0 : 1 + store::varint_bytes(static_cast<std::uint64_t>(number));
 }
@@ -27,7 +28,7 @@ std::uint64_t element_bytes(const store::Record& record, bool keys_only) {
                             number_field_bytes(fields.lease.value));
 }
 
-// Returns the text without the given numbers of bytes at its two ends.
+// Returns `text` without its first `front` bytes and its last `back` bytes.
 std::string_view without_ends(const std::string& text, std::size_t front, std::size_t back) {
     return std::string_view(text).substr(front, text.size() - front - back);
 }
@@ -56,7 +57,8 @@ std::uint64_t RangeReply::memory_bytes(const store::Store& store) const {
     return read_.list_bytes() + (read_.overtaken(store) ? held_bytes_ : 0);
 }
 
-// Protobuf merges concatenated messages. In JSON the pieces are cut out of complete objects.
+// Protobuf pieces can simply be concatenated, because the parser merges them. For JSON, each piece is encoded
+// as a complete object, and its enclosing brackets are then trimmed.
 std::string RangeReply::next(const Identity& identity) {
     require(prepared_ && status() == store::Status::kOk && !done(), "a reply has a next piece");
     const bool first = !begun_;

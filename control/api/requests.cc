@@ -161,7 +161,7 @@ bool is_about_unknown_field(std::string error) {
            error.find("nosuchfield") != std::string::npos;
 }
 
-// Returns null if `type` has no such field, by the schema's name or in camelCase.
+// Looks up a field by its name in the schema or its camelCase name. Returns null if `type` has no such field.
 const google::protobuf::FieldDescriptor* find_json_field(const google::protobuf::Descriptor& type,
                                                          const std::string& name) {
     for (int i = 0; i < type.field_count(); ++i) {
@@ -190,7 +190,7 @@ void erase_unknown_fields(nlohmann::json& value, const google::protobuf::Descrip
     }
 }
 
-// Ignores unknown fields. Protobuf's option for that also ignores unknown enum names, and a misspelt
+// Ignores unknown fields. Protobuf's option for that also ignores unknown enum names, and a misspelled
 // comparison must not turn into a different one.
 auto read_json(const std::string& object, google::protobuf::Message& message) {
     auto status = google::protobuf::util::JsonStringToMessage(object, &message);
@@ -382,7 +382,7 @@ Parsed parse_member_call(Call call, Encoded body) {
 
 std::variant<Call, HttpResponse> find_call(std::string_view method, std::string_view target) {
     std::string path(target.substr(0, target.find('?')));
-    constexpr std::string_view kOldPrefix = "/v3beta/";  // etcd 3.3's
+    constexpr std::string_view kOldPrefix = "/v3beta/";  // the prefix in etcd 3.3
     if (path.starts_with(kOldPrefix)) path.replace(0, kOldPrefix.size(), "/v3/");
 
     const auto it =
@@ -434,7 +434,8 @@ std::variant<Request, HttpResponse> parse_request(Call call, std::string_view by
             return parse_as<v3::MoveLeaderRequest>(body,
                                                    [](const auto& in) { return MoveLeader{in.targetid()}; });
         case Call::kHash:
-            // The only field of HashKV's request is a revision, so any message that is not empty names one.
+            // The only field of a HashKV request is the revision, so a non-empty message must be asking for
+            // one.
             if (encoding == Encoding::kGrpc && bytes.size() > grpc::kPrefixSize)
                 return refuse(Code::kInvalidArgument, "only the latest state has a hash: omit the revision");
             return parse_empty<v3::HashRequest, HashCall>(body);

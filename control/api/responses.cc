@@ -46,7 +46,8 @@ void write_header(const Identity& identity, store::Revision revision, v3::Respon
 }
 
 HttpResponse refuse(Call call, const Problem& problem) {
-    // kUnavailable is kept even for elections, because another node may be able to serve the call.
+    // Election calls report their errors as kUnknown. kUnavailable is the exception, because it tells the
+    // client that another node may be able to serve the call.
     const bool loses_code = is_election(call) && problem.code != Code::kUnavailable;
     return refuse(loses_code ? Code::kUnknown : problem.code, problem.text);
 }
@@ -67,7 +68,8 @@ template <typename Message, typename Body>
 HttpResponse Responder::respond_with_body(const store::Response& response) const {
     auto message = with_header<Message>(identity_, response.revision);
     const auto* body = std::get_if<Body>(&response.body);
-    // A body of another type is the stored response to another call with the same session and sequence.
+    // If the body has another type, it is the stored response to a different call that used the same session
+    // and sequence number.
     if (body == nullptr) return refuse(kSequenceReused);
     to_proto(*body, message);
     return respond(message);
@@ -205,7 +207,7 @@ HttpResponse Responder::members(const std::vector<Member>& members, const Member
             write_member(member, *message.add_members());
         return respond(message);
     };
-    // Membership has no revision in its header.
+    // Membership responses have no revision in their header.
     if (added == nullptr) return with_members(with_header<v3::MemberListResponse>(identity_, {}));
     auto message = with_header<v3::MemberAddResponse>(identity_, {});
     write_member(*added, *message.mutable_member());

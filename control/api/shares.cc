@@ -25,7 +25,8 @@ Shares::Charges Shares::charges_of(const store::Command& command) const {
 }
 
 bool Shares::reserve(const Charges& charges, store::Store& store) {
-    // Compaction bounds the history, so history counts only while the store is full.
+    // Old revisions count against a service's share only while the store is full, because compaction normally
+    // limits their size.
     const bool full = store.bytes() >= options_.store_bytes_max;
     for (const auto& [service, bytes] : charges) {
         std::uint64_t total = bytes + in_flight_[service];

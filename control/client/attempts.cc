@@ -10,7 +10,7 @@ bool is_code(const AttemptEnd& end, api::Code code) {
     return end.code == static_cast<int>(code);
 }
 
-// Says whether a member refused the call because it cannot serve, before proposing anything.
+// Returns true if the member refused the call before proposing anything, because it cannot serve requests.
 bool refused_before_proposal(const AttemptEnd& end) {
     // etcd raises these errors before it proposes. "unhealthy cluster" comes from membership changes.
     static constexpr std::string_view kTexts[] = {
@@ -40,12 +40,13 @@ AttemptDecision decide_session_refusal(const AttemptEnd& end, bool maybe_applied
                       is_refusal(end, store::Status::kSessionStale) || end.text == api::kSequenceReused.text;
     if (lost) return maybe_applied ? AttemptDecision::kUnknown : AttemptDecision::kNewSession;
 
-    // A full store and a proxy (code 0) refuse outside the log, so an earlier attempt may still take effect.
+    // These refusals come from a full store or a proxy (code 0) and never go through the Raft log. The
+    // session was not checked, so an earlier attempt may still take effect.
     const bool session_not_checked = is_refusal(end, store::Status::kNoSpace) || end.code == 0;
     return maybe_applied && session_not_checked ? AttemptDecision::kUnknown : AttemptDecision::kDeliver;
 }
 
-// Says whether the member, or a proxy in front of it, could not tell the outcome.
+// Returns true if the member, or a proxy in front of it, does not know whether the call took effect.
 bool uncertain(const AttemptEnd& end) {
     if (is_code(end, api::Code::kUnavailable) || is_code(end, api::Code::kDeadlineExceeded)) return true;
     // A response without a gRPC code comes from a proxy or another server. Its 501 only means that the method
@@ -82,7 +83,7 @@ AttemptDecision decide(const AttemptEnd& end, Effect effect, bool maybe_applied)
 }
 
 bool denies_access(const AttemptEnd& end) {
-    // A port for TLS responds to plain text with 400, and without a gRPC code.
+    // A TLS port responds to a plaintext request with 400 and no gRPC code.
     const bool expects_tls = end.http_status == 400 && end.code == 0;
     return expects_tls || end.http_status == 401 || end.http_status == 403 ||
            end.text == api::kTokenMissing.text;

@@ -31,7 +31,8 @@ Result<HostPort> split_endpoint(const std::string& text) {
     return HostPort{std::move(host), static_cast<std::uint16_t>(*port)};
 }
 
-// An etcd, or a proxy in front of it, responds that the path for sessions does not exist.
+// Returns true if the code means that the session API does not exist, which is how etcd or a proxy in front
+// of it responds.
 bool means_no_sessions(int code) {
     return code == 0 || code == static_cast<int>(api::Code::kNotFound) ||
            code == static_cast<int>(api::Code::kUnimplemented);
@@ -230,7 +231,7 @@ void Client::look_up(std::size_t endpoint, std::function<void(Result<uv::SocketA
     const auto lookup = lookups_.emplace(lookups_.end(), at, std::move(found));
     loop_.schedule(*lookup, options_.connect_timeout / 4);
     resolver_.resolve_addresses(at.host, [this, lookup](const uv::Resolution& resolution) {
-        // The lookup leaves the client's list first, because its callback may destroy the client.
+        // Remove the lookup from the client's list first, because its callback may destroy the client.
         std::list<Lookup> finished;
         finished.splice(finished.end(), lookups_, lookup);
         lookup->on_resolved(resolution);
@@ -265,7 +266,7 @@ void Client::on_pipeline_gone(Pipeline& pipeline, bool at_fault) {
     }
     state.key.restart();
 
-    // Like a wrong secret, a server that wants plain text or certificates is a mistake in the configuration.
+    // A TLS mode or certificate mismatch is a configuration error, so it is reported like a wrong secret.
     if (pipeline.tls_refused() || failure.kind == tls::FailureKind::kPlainText ||
         failure.kind == tls::FailureKind::kCertificate)
         was_denied_ = true;
@@ -349,7 +350,8 @@ void Client::on_session_opened(RawReply raw) {
             raw.reason;
         raw.reason_names_endpoint = false;
     }
-    // A write that is still in flight in a closed session has its own outcome.
+    // Fail only the writes that are waiting for a session. A write that is still in flight in a closed
+    // session gets its own result.
     for (const CallId id : std::set<CallId>(writes_)) {
         if (!calls_.at(id)->awaits_session()) continue;
         writes_.erase(id);

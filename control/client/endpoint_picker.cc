@@ -14,8 +14,8 @@ EndpointPicker::EndpointPicker(std::size_t count, const BackoffOptions& backoff,
 
 EndpointPicker::Pick EndpointPicker::pick(Instant now, const EndpointSet& tried) {
     std::optional<std::size_t> soonest;
-    // Returns the first endpoint that is not in backoff. Meanwhile it records in `soonest` whose
-    // backoff ends first.
+    // Returns the first endpoint that is not in backoff. As a side effect, it sets `soonest` to the endpoint
+    // whose backoff ends first.
     const auto find_ready = [&](bool include_tried) {
         for (std::size_t step = 0; step < endpoints_.size(); ++step) {
             const std::size_t i = (current_ + step) % endpoints_.size();

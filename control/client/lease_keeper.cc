@@ -17,7 +17,8 @@ Instant LeaseKeeper::next_renewal() const {
 }
 
 Instant LeaseKeeper::next_action() const {
-    // A lost lease is due at once, so an owner that only sets its timer cannot miss the loss.
+    // For a lost lease, return a time in the past. The owner's timer then fires immediately, so the owner
+    // cannot miss the loss.
     return state_ == State::kHeld ? std::min(renew_at_, expires_) : newest_sent_;
 }
 

@@ -30,7 +30,7 @@ void Client::PendingCall::end_later(RawReply reply) {
 
 void Client::PendingCall::fail_attempt_later(tls::Failure handshake) {
     handshake_failure_ = handshake;
-    // No timeout may come first, or it would hide the reason for the failure.
+    // Cancel the timeouts. If one of them fired first, it would hide the real reason for the failure.
     client_.loop_.cancel(deadline_timer_);
     client_.loop_.cancel(attempt_timer_);
     client_.loop_.schedule(connect_failure_timer_, Duration(0));
@@ -251,7 +251,7 @@ void Client::PendingCall::on_connect_failed() {
         return;
     }
 
-    // The stream has logged why a handshake failed.
+    // If the handshake failed, the stream has already logged the reason.
     const bool certificates = tls::uses_certificates(client_.options_.tls.mode);
     end_attempt({.kind = AttemptEnd::Kind::kNotSent},
                 certificates ? "the connection or its TLS handshake failed" : "cannot be reached");

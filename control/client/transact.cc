@@ -25,7 +25,7 @@ CallId transact(Client& client, const store::TxnRequest& txn, Duration timeout,
             done(error);
             return;
         }
-        // An empty response must not look like a service without keys.
+        // Without this check, an empty response would look like a service that has no keys.
         if (reply.body.header().revision() < 1) {
             done(Error{reply.endpoint + " sent a response without a revision"});
             return;

@@ -113,7 +113,7 @@ void Watch::connect(const Result<uv::SocketAddress>& address) {
     }
 
     ++streams_;
-    // The fetch owns the reader, because a line must outlive a watch that on_update() destroys.
+    // The callback owns the reader, because on_update() may destroy the watch while a line is still in use.
     auto on_body = [this, reader = StreamReader(options_.message_bytes_max)](std::string_view bytes) mutable {
         return on_stream_bytes(reader, bytes);
     };
@@ -137,7 +137,7 @@ void Watch::on_create_deadline() {
 
 http::FetchStep Watch::on_stream_bytes(StreamReader& reader, std::string_view bytes) {
     reader.add(bytes);
-    // Each line may drop the stream, or destroy the watch.
+    // Handling a line may drop the stream or destroy the watch, so check both on every iteration.
     for (const std::weak_ptr<bool> alive = alive_; !alive.expired() && stream_.in_flight();) {
         const auto line = reader.next();
         if (line && !*line) return http::FetchStep::kContinue;
@@ -190,7 +190,7 @@ void Watch::on_stream_closed(const std::string& reason, bool secret_refused) {
 void Watch::on_stream_line(std::string_view text) {
     v3::WatchLine line;
     if (!from_json(text, line) || (!line.has_result() && !line.has_error())) {
-        // Outrider's nodes end a stream with the refusal of a single call.
+        // An Outrider node ends a stream with an error in the same format as for a unary call.
         v3::Refusal refusal;
         const bool refused = from_json(text, refusal) && !refusal.message().empty();
         on_stream_closed(refused ? refusal.message() : "the endpoint sent an invalid message on the stream");
@@ -231,7 +231,7 @@ void Watch::on_stream_line(std::string_view text) {
 
 void Watch::check_liveness() {
     if (!created_) {
-        // The server has sent messages, but no confirmation.
+        // The server has sent messages, but has not confirmed that it created the watch.
         on_create_deadline();
         return;
     }

@@ -93,7 +93,8 @@ Result<void> WatchCursor::on_read(const v3::RangeResponse& response, const Deliv
     if (want_ != Want::kRead) return Error{"the endpoint sent an unexpected read response"};
 
     if (auto added = add_page(response); !added) {
-        // Some keys of the page may have been added, and would make its retry seem out of order.
+        // Start over. Some keys of this page may already have been added, so a retry of the page would appear
+        // to be out of order.
         reset_read();
         return added;
     }
@@ -277,7 +278,7 @@ void WatchCursor::on_disconnected() {
     pending_.clear();
     pending_bytes_ = 0;
     if (want_ != Want::kWatch) return;
-    // Until a revision has been seen, a check has nothing to compare with.
+    // The check compares revisions, so it is skipped until the cursor has seen one.
     if (began_) {
         want_ = Want::kCheck;
     } else {

@@ -25,7 +25,8 @@ bool refuses_secret(const v3::Refusal& refusal) {
     // In etcd's protocol, the field `error` is the error's identifier.
     const bool bad_token =
         refusal.error() == api::kTokenMissing.text || refusal.error() == api::kTokenWrong.text;
-    // An etcd has users instead of a secret. It uses the same identifiers, but adds no message of its own.
+    // etcd authenticates users instead of checking a secret. It uses the same error identifiers, but its
+    // message only repeats the identifier.
     const bool from_etcd = refusal.message() == refusal.error();
     return bad_token && !from_etcd;
 }

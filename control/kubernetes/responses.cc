@@ -28,7 +28,8 @@ std::string explain_status(const Resource& resource, int code, const nlohmann::j
     if (!message.empty()) out += " (" + message + ")";
     if (code == 401)
         out += ". The pod's token is not valid: the pod or its service account may have been deleted";
-    // Quotas and admission rules refuse with 403 too, and no Role would help then.
+    // Suggest a Role only for RBAC errors. Quotas and admission rules also respond with 403, and a Role would
+    // not help with those.
     if (code == 403 && (message.empty() || message.find("\" cannot ") != std::string::npos)) {
         out +=
             fmt::format(". Bind the pod's service account to a Role in the namespace {} with this rule: {}",

@@ -13,7 +13,7 @@ constexpr Duration kAsideAfterTransfer = 1s;
 
 void Candidacy::set_healthy(bool healthy, Instant now, HandOver kind) {
     now_ = now;
-    // A repeated report may make a handover urgent.
+    // A leader also processes a repeated unhealthy report, because it may make the handover urgent.
     if (healthy == healthy_ && (healthy || !lead_)) return;
     healthy_ = healthy;
     if (!healthy) {
@@ -27,7 +27,8 @@ void Candidacy::set_eligible(bool eligible, Instant now) {
     now_ = now;
     if (eligible == eligible_) return;
     eligible_ = eligible;
-    // Two rivals that hear each other's proposal must not both abort their rounds.
+    // Keep the current round if a leader is known. Otherwise two candidates that hear each other's proposals
+    // would both abort their rounds.
     if (lead_ || (!eligible && leader(now))) return;
     if (!eligible) abort_round();
     schedule_round(0ms, kCampaignJitter);
@@ -85,7 +86,7 @@ void Candidacy::on_quiesced(Instant now) {
 
 void Candidacy::on_stuck(Instant now) {
     now_ = now;
-    // Outside a handover the report is obsolete, so renewals continue.
+    // The report only matters during a handover. At any other time it is stale, and renewals continue.
     renews_ = !hand_over_;
     if (!renews_) abort_round();
 }

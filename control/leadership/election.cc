@@ -95,7 +95,8 @@ void Election::on_time(Instant now, WallTime wall) {
     if (lead_ && now >= lead_->until) end_lead(/*released=*/false);
     if (round_ && (now >= round_->ends || (!round_->proposed && !wants_rounds()))) abort_round();
     if (round_ && round_->waits_until) propose_if_ready();
-    // An outbid round had until now to find a majority among the other members.
+    // A round that was outbid is not resent. It only had until this resend time to find a majority among the
+    // other members.
     if (round_ && now >= round_->resend_at) {
         if (round_->outbid) {
             abort_round();
@@ -148,9 +149,10 @@ void Election::vote(const Message& message) {
     }
 
     const bool held_by_other = now_ < vote_.until && vote_.process != process_of(message);
-    // A restarted process may use a ballot of its predecessor.
+    // A restarted process may reuse a ballot number from before its restart.
     const bool reused = message.ballot == promised_ && promised_to_ != process_of(message);
-    // While a leader renews, a higher token can only stem from a round that has failed.
+    // A renewal may carry a lower token than the accepted one. While a leader is renewing, a higher token can
+    // only come from a failed round.
     const bool token_too_low = message.token < accepted_ && !message.renews;
     const bool is_stale = message.ballot < promised_ || (prepare ? reused : token_too_low);
     if (held_by_other || is_stale) {
@@ -179,7 +181,7 @@ void Election::vote(const Message& message) {
     effects_.send.back().durable = message.token;
 }
 
-// Leaves the other candidate time for its round, which a higher ballot of this member would spoil.
+// Gives another candidate time to finish its round, which would fail if this member sent a higher ballot.
 void Election::yield() {
     if (lead_ || yields_until_) return;
     // The other candidate may need three trips of a tenth of the lease each, and a quarter of the lease to
@@ -197,8 +199,8 @@ void Election::yield() {
 // sender probably wins.
 void Election::note_proposal(const Message& message) {
     tokens_.observe(message.token);
-    // Ballots start again from zero when a majority restarts, which takes more than a lease. So only a recent
-    // ballot can outrank this one.
+    // Ballots restart from zero when a majority restarts, which takes longer than a lease. The last ballot
+    // heard can therefore outrank this one only if it is recent.
     const bool recent = now_ < heard_at_ + settings_.lease;
     if (message.boot == boot_ || (message.ballot <= heard_.ballot && recent)) return;
     if (process_of(message) == released_.process && message.ballot <= released_.ballot) return;
@@ -239,8 +241,8 @@ void Election::on_release(const Message& message) {
     if ((leader_released || yielded) && !lead_ && !round_) schedule_round(0ms, kCampaignJitter);
 }
 
-// The sender has different members or a different lease. A running process continues; a starting one waits
-// until no process runs with different settings.
+// Handles a sender with a different member list or lease duration. A process that already votes carries on. A
+// process that is starting waits until all running processes have the same settings.
 void Election::on_settings_mismatch(const Message& message) {
     if (votes(now_)) {
         const bool request =
@@ -279,8 +281,8 @@ void Election::send_request() {
         message.port = settings_.port;
     }
 
-    // A round that waits for clocks asks all members again, because a quicker reply bounds a clock more
-    // tightly. No member has accepted at that stage.
+    // While a round waits for clock samples, it asks all members again, because a faster reply gives a
+    // tighter bound on a member's clock. `accepted` is still empty at that stage.
     const std::uint32_t agreed =
         round_->proposed || round_->waits_until ? round_->accepted : round_->promised;
     for (std::size_t i = 0; i < settings_.members.size(); ++i) {
@@ -302,8 +304,8 @@ void Election::on_reply(const Message& message, std::uint32_t member) {
     const int majority = static_cast<int>(settings_.members.size()) / 2 + 1;
     const std::uint32_t bit = 1u << member;
     if (message.kind == Kind::kRefuse) {
-        // After the Propose, only the refusal of a member that has promised counts. The promised majority may
-        // merely be waiting for its disks.
+        // After the Propose, ignore refusals from members that did not promise. The majority that did promise
+        // may just be waiting for disk writes.
         if (message.promised > ballot_ && (!round_->proposed || (round_->promised & bit) != 0))
             round_->outbid = true;
     } else if (message.kind == Kind::kAccept) {

@@ -9,7 +9,8 @@ constexpr std::size_t kSamplesMax = 16;  // four polls per max_staleness
 
 void Freshness::on_leader(Position last, Instant asked) {
     newest_ = std::max(newest_, last);
-    // A new leader's service may still be catching up with the former leader's.
+    // Store the highest position seen rather than `last`, because a new leader's service may still be
+    // catching up with the former leader's.
     samples_.push_back({asked, newest_});
     while (samples_.size() > kSamplesMax || asked - samples_.front().asked > max_staleness_)
         samples_.pop_front();
@@ -22,7 +23,7 @@ void Freshness::on_applied(Position applied, Instant now) {
 }
 
 std::optional<Position> Freshness::min_position(Instant now) const {
-    // The oldest valid sample demands the lowest position.
+    // Use the oldest sample within max_staleness, because it requires the lowest position.
     const auto sample = std::find_if(samples_.begin(), samples_.end(),
                                      [&](const Sample& one) { return now - one.asked <= max_staleness_; });
     if (sample == samples_.end()) return {};

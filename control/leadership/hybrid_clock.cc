@@ -44,7 +44,8 @@ void MajorityClock::on_reply(std::size_t member, Token wall, Instant asked, Inst
     if (asked > now || known_is_tighter) return;
     known = offset;
 
-    // Clocks that agree later do not raise a token that was too low.
+    // Clear the doubt only if the token was also high enough. If it was too low, it stays too low even after
+    // the clocks agree.
     const bool high_enough =
         majority_within(std::numeric_limits<std::int64_t>::min(), token_offset_ + tolerance_millis_);
     if (agreed() && high_enough) doubt_.clear();

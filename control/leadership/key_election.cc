@@ -8,7 +8,7 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// The backoff doubles at most this often.
+// The maximum number of times that the backoff doubles.
 constexpr int kFailuresMax = 4;
 
 }  // namespace
@@ -77,8 +77,8 @@ void KeyElection::send_request(Kind kind) {
     requests_.push_back(std::move(request));
 }
 
-// A renewal's timeout leaves time for a second renewal. Writes get longer, because they wait for the control
-// plane's disks.
+// A renewal times out early enough to allow a second attempt. Writes get a longer timeout, because they wait
+// for the control plane's disks.
 Duration KeyElection::timeout_of(Kind kind) const {
     const bool writes = kind != Kind::kRead && kind != Kind::kRenew;
     return writes ? settings_.lease : settings_.lease / 3;
@@ -190,8 +190,8 @@ void KeyElection::on_taken(std::uint64_t round, bool written, Instant now) {
         end_round(0ms, kCampaignJitter);
         return;
     }
-    // After slow writes a renewal is already due. The renewal comes first, or the term could end right after
-    // it began.
+    // If the writes were so slow that a renewal is already due, renew before taking the leadership. Otherwise
+    // the term could end right after it began.
     if (now >= lease_sent_at_ + settings_.lease / 3) {
         end_round(0ms, 0ms);
         return;
@@ -248,7 +248,7 @@ void KeyElection::on_watch_event(const std::optional<Leader>& leader, LeaseId le
     // The token is noted now, because the control plane may lose its data before the next read.
     if (leader) tokens_.observe(leader->token);
     if (lead_) {
-        // The event may be old, or a person has deleted the key. A renewal finds out.
+        // Either the event is stale or someone has deleted the key. Renew immediately to find out which.
         if (!leader || lease != lease_) next_round_at_ = now;
         return;
     }
@@ -288,7 +288,8 @@ void KeyElection::revoke(LeaseId lease) {
     requests_.push_back({.kind = Kind::kRevoke, .lease = lease, .timeout = timeout_of(Kind::kRevoke)});
 }
 
-// True for the lease of this process, and for a former one that `leader` may still be attached to.
+// Returns true for this process's current lease, and for an earlier lease of its own that the `leader` key
+// may still be attached to.
 bool KeyElection::is_own(LeaseId lease) const {
     return lease != 0 && (lease == lease_ || lease == taken_with_);
 }

@@ -10,7 +10,8 @@ using namespace std::chrono_literals;
 
 constexpr int kLeaseBackoffDoublingsMax = 6;
 
-// Each request opens a TLS connection, which a busy machine does not finish in a third of a short lease.
+// The minimum request timeout. Each request opens a TLS connection, which on a busy machine can take longer
+// than a third of a short lease.
 constexpr Duration kLeaseTimeoutMin = 1s;
 constexpr const char* kSuccessorWanted = "wanted";
 constexpr const char* kSuccessorWithStoreWanted = "wanted-with-store";
@@ -35,7 +36,7 @@ void LeaseElection::on_time(Instant now, WallTime wall) {
     sent_at_ = now;
     sent_expires_at_ = expires_at_;
     event_versions_.clear();
-    // The timeout of a renewal leaves time for a second renewal.
+    // A renewal times out early enough to allow a second attempt.
     request_ = LeaseRequest{.timeout = std::max(settings_.lease / 3, kLeaseTimeoutMin)};
     if (step_ != Step::kRead) request_->write = record_for(step_, wall);
 }
@@ -140,7 +141,8 @@ void LeaseElection::on_response(const LeaseRecord& record, Instant now) {
         failures_ = 0;
         observe(record);
         if (step == Step::kTake || step == Step::kRenew) on_claimed(step);
-        // This write was the only change, so a dead holder gains no time from it.
+        // Keep the previous expiry. This member's own write was the only change, and it must not extend the
+        // lease of a dead holder.
         if (step == Step::kVolunteer) expires_at_ = sent_expires_at_;
     } else if (!must_read_) {
         on_read(record);
@@ -199,7 +201,8 @@ void LeaseElection::on_watch_event(const LeaseRecord& record, Instant now) {
     if (step_ != Step::kNone && event_versions_.size() < 2) event_versions_.insert(record.version);
     if (record.version == record_.version) return;
 
-    // An old event must not end a lead, or bring a former leader back.
+    // Confirm the event with a read first, so that a stale event cannot end this leadership or bring back a
+    // former leader.
     const bool old = record.token < recorded_token_ || (record_.released && record.token == recorded_token_);
     if (lead_ || (old && !record.uid.empty())) {
         must_read_ = true;
@@ -231,10 +234,11 @@ void LeaseElection::observe(const LeaseRecord& record) {
     informed_ = informed_ || !record.uid.empty();
     recorded_token_ = std::max(recorded_token_, record.token);
     tokens_.observe(record.token);
-    // A process that has just started may have created the Lease again. The leader then restores its secret.
+    // A process that has just started may have recreated the Lease with a new secret. A known secret is
+    // replaced only from a Lease that has a holder, so the leader can restore the original.
     if (!record.secret.empty() && (held || secret_.empty())) secret_ = record.secret;
 
-    // The former holder of a deleted or emptied Lease still leads.
+    // If the Lease was deleted or emptied rather than released, its former holder is still the leader.
     if (!held && !record.released) return;
     const std::string node = node_of_holder(record.holder);
     if (node.empty() || record.holder == identity_) {
@@ -252,13 +256,14 @@ void LeaseElection::observe(const LeaseRecord& record) {
 
 void LeaseElection::plan_next_step() {
     if (lead_) {
-        // After a write by anything else, a renewal at once restores the fields that the others rely on.
+        // If anything else has written to the Lease, renew immediately to restore the fields that the other
+        // members rely on.
         const bool current = record_.version == renewed_version_ && asked_ == wanted_;
         next_round_at_ = current && !must_read_ ? renew_at_ : now_;
     } else if (must_read_ || next_step() != Step::kRead) {
         schedule_round(0ms, is_own() ? 0ms : kCampaignJitter);
     } else {
-        // While the watch reports each renewal, this read never happens.
+        // This read is a fallback. It keeps being postponed as long as the watch reports each renewal.
         next_round_at_ = now_ + settings_.lease / 2;
         if (!expired_) next_round_at_ = std::min(next_round_at_, expires_at_);
         if (aside_until_ > now_) next_round_at_ = std::min(next_round_at_, aside_until_);

@@ -39,7 +39,8 @@ bool is_within_depth(const LeaseJson& value, int depth) {
            });
 }
 
-// Cuts a long text instead of dropping it, because a holder with a long identity is still a holder.
+// Truncates a long string instead of dropping it. Otherwise a Lease whose holder has a long identity would
+// appear to have no holder.
 std::string lease_text(const LeaseJson& object, const char* key) {
     return json::printable_text_of(json::at(object, key), kLeaseTextMax);
 }
@@ -138,7 +139,7 @@ std::optional<LeaseRecord> decode_lease(const LeaseJson& object) {
         out.lease = std::chrono::seconds(std::min(seconds.get<std::uint64_t>(), kLeaseSecondsMax));
 
     out.token = decimal_or_zero<Token>(lease_text(annotations, kTokenAnnotation));
-    // A token near the maximum counts as garbage, because later tokens could not rise above it.
+    // Treat a token near the maximum as invalid, because there would be no room for higher tokens.
     if (out.token >= kTokenMax / 4 * 3) out.token = 0;
     read_lease_address(lease_text(annotations, kAddressAnnotation), out);
     out.released = out.holder.empty() && lease_text(annotations, kReleasedAnnotation) == out.uid;

@@ -20,8 +20,8 @@ constexpr unsigned kListsPerPingMax = 4;
 constexpr unsigned kNoticesPerSecondMax = 100;
 static_assert(kIdSize + sizeof(Kind) + kNumberSize + kPayloadMax <= kContentMax);
 
-// Returns the IP address to bind, or an empty string for all addresses. A host name may resolve differently
-// on other machines, so only an IP address says where the other members send.
+// Returns the IP address to bind, or an empty string for all addresses. A specific address is used only if
+// all members are configured by IP address, because a host name may resolve differently on other machines.
 std::string own_ip_of(const Mesh::Settings& settings) {
     const auto own = uv::SocketAddress::parse(settings.members.at(settings.name).host, 0);
     if (!own) return {};
@@ -78,7 +78,7 @@ Mesh::~Mesh() {
 Result<void> Mesh::open() {
     const auto receive = std::bind_front(&Mesh::on_datagram, this);
     auto socket = uv::UdpSocket::open(loop_, port_, receive, own_ip_);
-    // Behind a NAT, the address belongs to another machine.
+    // Behind a NAT, the configured address belongs to another machine, so fall back to binding all addresses.
     if (!socket && !own_ip_.empty()) socket = uv::UdpSocket::open(loop_, port_, receive);
     if (!socket) return socket.error();
 
@@ -238,7 +238,8 @@ void Mesh::on_ack(const Sessions::Received& ack, Member& member, const uv::Socke
     }
     if (member.resolves_to(from) || member.lists(from)) member.confirmed = from;
 
-    // Another process at an outdated address responds to a list with an Ack, which must not go on forever.
+    // Limit the address lists per Ping. A different process at an outdated address responds to each list with
+    // an Ack, and the exchange would otherwise never end.
     if (member.lists_sent == kListsPerPingMax) return;
     ++member.lists_sent;
     const std::string list = sessions_.addresses(std::string(ack.from), member.own_sources);

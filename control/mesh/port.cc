@@ -66,7 +66,8 @@ class Port::Connection final : public uv::TcpStream, private Timer {
         }
 
         if (had_message || conversation_.message() == nullptr) return;
-        // The caller closes the connection, so the whole response has time to leave.
+        // The side that opened the connection closes it, so that the responder has time to send its whole
+        // response.
         if (is_outbound()) {
             close();
             return;
@@ -102,14 +103,14 @@ class Port::Connection final : public uv::TcpStream, private Timer {
 
 Port::Port(uv::Loop& loop, std::vector<std::string> keys, Handlers handlers)
     : loop_(loop), handlers_(std::move(handlers)), envelopes_(std::move(keys), new_id()) {
-    // Each reason appears in the metrics from the start.
+    // Start each counter at zero, so that every reason appears in the metrics.
     for (const char* reason : {"busy", "malformed", "not_decrypted", "not_sent", "other_receiver", "oversize",
                                "reflected", "repeated"})
         dropped_[reason] = 0;
 }
 
 Port::~Port() {
-    // Closing the acceptor hands over its pending connections, so it closes first.
+    // Close the acceptor first, because closing it delivers its pending connections to this port.
     if (acceptor_ != nullptr) uv::Acceptor::close(acceptor_);
     for (Connection* connection : connections_)
         connection->abandon();

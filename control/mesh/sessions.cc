@@ -88,7 +88,7 @@ std::optional<std::string> Sessions::notice_for(std::size_t secret, const Opened
     return seal_next(secret, datagram.sender, Kind::kNotice, body + notice_);
 }
 
-// A replayed Notice must not pretend that its sender still runs.
+// Rejects a replayed Notice, which would otherwise make its sender appear to be still running.
 Sessions::Received Sessions::on_notice(std::string_view body) {
     if (body.size() < kNumberSize) return {.dropped = "malformed"};
     const std::uint64_t counter = read_number(body.substr(0, kNumberSize));

@@ -23,7 +23,7 @@ store::Limits limits_of(const config::ControlSettings& settings) {
     return limits;
 }
 
-// The lowest bit is set so that the id is never 0, which a raft::Command without a client has.
+// Sets the lowest bit so that the id is never 0, which marks a raft::Command that has no client.
 std::uint64_t client_id_from(std::uint64_t seed) {
     return mix64(seed + 1) | 1;
 }
@@ -339,9 +339,9 @@ void Node::save_known_logs(const KnownLogs& logs, std::function<void()> done) {
     storage_->save_known_logs(logs, std::move(done));
 }
 
-// The joining node has no data, so only a committed learner gets its id. A voter without its data would vote
-// twice and retract acknowledgments. A learner that was seen with data is refused too, because its
-// acknowledgments may count after a promotion.
+// The joining node has no data, so it is given an id only if it is a committed learner. A voter without its
+// data could vote twice and lose entries that it had acknowledged. A learner that was previously seen with
+// data is refused too, because its acknowledgments may count after a promotion.
 void Node::on_join_ask(const proto::JoinAsk& ask, proto::JoinTell& tell) {
     const raft::ConfigurationRef committed = core_->log().configuration_at(core_->commit_index());
     tell.set_cluster_id(identity_.cluster_id);

@@ -72,7 +72,8 @@ void Node::apply_command(raft::Entry& entry) {
     if (std::holds_alternative<store::CompactRequest>(command.request)) deliver_watch_events();
     const store::Store::Applied applied = store_->apply(entry.index.value, command);
     hub_.applied(applied.events);
-    // A replayed response is stale: its granted lease may be gone, or its revoked lease granted again.
+    // Skip replayed responses, because they are stale: a granted lease may be gone by now, and a revoked
+    // lease may have been granted again.
     if (lease_clock_running_ && !applied.replayed) update_lease_clock(command, applied.response);
     if (waiting) waiting->request->on_applied(applied.response);
 }
@@ -103,7 +104,8 @@ void Node::refuse_sent_before(raft::Term term) {
 }
 
 void Node::apply_configuration(const raft::Entry& entry) {
-    // A new leader's no-op may follow in this batch, and would refuse the request for this change.
+    // Complete the request now. A new leader's no-op entry may follow in this batch, and applying it would
+    // fail the request.
     complete_member_changes();
 
     const bool member = entry.configuration->find(identity_.node) != nullptr;
@@ -205,8 +207,8 @@ void Node::on_saved(const std::optional<raft::SnapshotMeta>& meta) {
     step(raft::Compact{meta->index, kept});
 }
 
-// Returns the first entry to keep after a snapshot. A short tail always stays, and a longer one if a slow
-// follower needs it. A follower that needs still more gets the snapshot.
+// Returns the first entry to keep after a snapshot. A short tail of the log is always kept, and a longer one
+// if a slow follower needs it. A follower that is even further behind gets the snapshot.
 raft::LogIndex Node::first_kept(raft::LogIndex snapshot) const {
     const raft::Log& log = core_->log();
     const raft::LogIndex wanted = std::min(core_->low_water_mark(), snapshot) + 1;

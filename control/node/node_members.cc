@@ -8,11 +8,12 @@
 namespace outrider::node {
 namespace {
 
-// Refuses a kind of change that only a newer version knows. The peer protocol has no number for this case,
-// so it borrows the number of a refusal that no follower retries.
+// The refusal for a kind of change that only a newer version supports. The peer protocol has no code for this
+// case, so this reuses a code that followers do not retry.
 constexpr raft::Refusal kUnsupportedChange = raft::Refusal::kTooManyMembers;
 
-// Raft stores only an address for each member, so that text also carries this mark (environment/identity.h).
+// Raft stores only an address for each member, so the promotion flag is encoded in that string
+// (environment/identity.h).
 bool wants_promotion(const raft::Member& member) {
     return parse_member_address(member.address).promote;
 }
@@ -154,8 +155,8 @@ void Node::on_member_tell(const proto::MemberTell& tell) {
     on_change_outcome(tell.sequence(), outcome);
 }
 
-// Completes the requests whose change this node has applied. A change that a new leader overwrote has no
-// request any more: refuse_sent_before() failed it when that leader's first entry was applied.
+// Completes the requests whose change this node has applied. If a new leader overwrote a change, its request
+// is already gone: refuse_sent_before() failed it when that leader's first entry was applied.
 void Node::complete_member_changes() {
     for (const std::uint64_t sequence : requests_.of_kind(Kind::kMembers)) {
         const RequestTable::Entry* entry = requests_.find(sequence);

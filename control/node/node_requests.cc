@@ -65,7 +65,7 @@ void Node::dispatch_all() {
     }
 }
 
-// Sends a request on its way: into this node's next batch, or to the leader.
+// Adds a request to this node's next batch, or forwards it to the leader.
 void Node::dispatch(std::uint64_t sequence, RequestTable::Entry& entry) {
     if (entry.kind == Kind::kRead) {
         reads_.add({.sequence = sequence});
@@ -151,7 +151,7 @@ void Node::begin_proposals() {
     if (metrics_.proposals != nullptr) metrics_.proposals->add(outcome.accepted);
 
     for (std::size_t i = outcome.accepted; i < batch.size(); ++i) {
-        // One oversized command is no reason to refuse the commands behind it.
+        // Refuse only the oversized command, and queue the commands behind it again.
         const bool too_large = outcome.refusal == raft::Refusal::kTooLarge;
         if (too_large && i > outcome.accepted) {
             proposals_.push_back(std::move(batch[i]));
@@ -177,11 +177,11 @@ void Node::on_forward(raft::NodeId from, proto::Forward& forward) {
     Proposal proposal{{forward.client(), forward.sequence(),
                        std::make_shared<const std::string>(std::move(*forward.mutable_data()))},
                       from};
-    // Every member must be able to read the log's commands.
+    // Validate the command before it enters the log, because every member must be able to decode it.
     if (const auto command = api::decode_command(*proposal.command.data); !command) {
         log_warning("rejected a command from {}: {}", peers_->status(from).name, command.error());
-        // No Refusal describes an unreadable command. kTooLarge stands in, because the follower does not
-        // retry it.
+        // There is no Refusal for an unreadable command. kTooLarge is used instead, because the follower does
+        // not retry it.
         refuse_proposal(proposal, raft::Refusal::kTooLarge);
         return;
     }
@@ -245,7 +245,8 @@ void Node::on_read_refused(std::uint64_t context) {
         if (item.from == raft::kNoNode) {
             parked_.push_back(item.sequence);
         } else {
-            // This node may lead, but its lease clock is only valid after a round has confirmed that.
+            // Make the follower retry. Even if this node is the leader, its lease clock is valid only after a
+            // round has confirmed its leadership.
             send_lease_response(item, std::nullopt);
         }
     }
@@ -344,7 +345,7 @@ void Node::on_housekeeping() {
         lease_results_.erase(sequence);
         refuse(sequence, never_began ? api::kNoLeader : api::kTimeout);
     }
-    requests_.next_deadline();  // drops finished requests' deadlines
+    requests_.next_deadline();  // drops deadlines of finished requests
 
     // A message to or from the leader may have been lost.
     if (!leads()) retry_reads(settings_.election_timeout);

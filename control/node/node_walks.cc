@@ -1,8 +1,7 @@
 // Drives garbage collection and the "walks", which scan the whole store for a hash, a backup or a snapshot.
-// Each advances in small steps, so that no request or heartbeat waits for long.
-//
-// A walk pauses garbage collection, and a snapshot needs a collected state. So no new walk starts while there
-// is garbage to collect.
+// Each advances in small steps, so that requests and heartbeats are not delayed for long. A walk pauses
+// garbage collection, and a snapshot needs a fully collected store, so new walks wait until collection has
+// finished.
 #include <utility>
 
 #include "control/node/node.h"

@@ -21,13 +21,13 @@ using Severity = Fleet::Severity;
 
 // At most this many unhealthy services are expanded when the page opens.
 constexpr std::size_t kServicesOpenMax = 5;
-// A service shows this many sidecars at once. The others are folded away.
+// The number of sidecars shown for each service. The remaining rows are collapsed.
 constexpr std::size_t kRowsOpenMax = 5;
 // A list within one line or cell shows at most this many items.
 constexpr std::size_t kItemsMax = 5;
 constexpr std::size_t kShownBytesMax = 500;
 constexpr std::size_t kStateBytesMax = 120;
-// Folded rows have their own budget, so that one large service cannot displace the other services.
+// Collapsed rows have their own size budget, so that one large service cannot crowd out the other services.
 constexpr std::size_t kFoldedBytesMax = std::size_t{1} << 20;
 // Once the page is this large, each further service gets one line and no table.
 constexpr std::size_t kTablesBytesMax = std::size_t{2} << 20;
@@ -39,7 +39,7 @@ std::string html_text(std::string_view text) {
     return escaped(printable_text(text, kShownBytesMax));
 }
 
-// The result may hold elements, so it must not stand in an attribute.
+// The result may contain HTML elements, so it must not be used in an attribute.
 std::string short_message(std::string_view text, std::size_t bytes_max = kShownBytesMax) {
     return message_html(printable_text(text, bytes_max));
 }
@@ -157,7 +157,7 @@ std::string service_notes(const Fleet::Service& service, const std::vector<Share
     }
 
     if (service.sidecars.size() <= kRowsOpenMax) return out;
-    // The remaining lines sum up what the folded rows would hide.
+    // The following lines summarize the problems that the collapsed rows would hide.
     for (const SharedProblem& problem : std::span(problems).first(std::min(problems.size(), kItemsMax))) {
         out +=
             fmt::format(R"(<p><span class="{}">{}:</span> {}</p>)", problem.first->failing ? "bad" : "warn",

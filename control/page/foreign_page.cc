@@ -16,7 +16,7 @@ bool is_for_foreign_page(const RequestOrigin& request) {
             if (value != "same-origin" && value != "none") return true;
             browser = true;
         } else if (iequals(name, "User-Agent") && value.starts_with("Mozilla/")) {
-            // Uptime monitors and PowerShell call themselves Mozilla too.
+            // Uptime monitors and PowerShell also send a User-Agent that starts with Mozilla.
             browser |= !request.probe && value.find("PowerShell/") == std::string_view::npos;
         }
     }

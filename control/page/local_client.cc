@@ -15,12 +15,12 @@ constexpr std::string_view kIstioInbound = "127.0.0.6";
 constexpr std::string_view kProxyFields[] = {
     "Via", "Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-IP"};
 
-// A name such as 127.0.0.1.example.org is no address.
+// Checks every character, so that a host name such as 127.0.0.1.example.org is not mistaken for an address.
 bool is_loopback_ipv4(std::string_view text) {
     return text.starts_with("127.") && text.find_first_not_of("0123456789.") == std::string_view::npos;
 }
 
-// An empty authority is accepted too. Only HTTP/1.0 allows it, which no browser speaks.
+// An empty authority is also accepted. Only HTTP/1.0 allows one, and browsers do not use HTTP/1.0.
 bool names_loopback(std::string_view authority) {
     const std::size_t colon = authority.find_last_not_of("0123456789");
     const bool has_port = colon != std::string_view::npos && authority[colon] == ':';

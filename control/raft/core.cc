@@ -13,7 +13,8 @@ namespace {
 
 // The random part of an election deadline is at most this many election timeouts.
 constexpr std::uint64_t kSpreadMax = 16;
-// After LeaderGone, a follower allows 1/16 of an election timeout for voters that heard the leader later.
+// After LeaderGone, a follower waits an extra 1/16 of an election timeout, because other voters may have
+// heard from the leader more recently.
 constexpr int kContactSkewDivisor = 16;
 // The follower then waits for a random time of up to 1/4 of an election timeout.
 constexpr int kLeaderGoneJitterDivisor = 4;
@@ -216,7 +217,8 @@ void Core::on(const Persisted& persisted) {
     log_.persisted(persisted.write);
     if (hard_state_write_ && *hard_state_write_ <= persisted.write) {
         hard_state_write_.reset();
-        // Vote requests and responses are only sent now, so the election starts now.
+        // Vote requests and responses were held back until this write was durable, so the election timeout
+        // starts now.
         if (leader_ == kNoNode) reset_election_deadline();
         if (role_ == Role::kCandidate) {
             // Other votes may take as long to persist as this one. The wait is bounded, because a local stall
@@ -236,13 +238,13 @@ void Core::on(const Persisted& persisted) {
 
 void Core::on(const Compact& compact) {
     require(compact.snapshot <= applied_, "a snapshot covers applied entries only");
-    // A snapshot from the leader may have overtaken this one.
+    // A newer snapshot from the leader may have been installed in the meantime.
     if (compact.snapshot < log_.snapshot().index) return;
     log_.compact(compact.snapshot, compact.first_kept);
 }
 
-// The campaign waits a little, because a voter that heard the leader later refuses until its own timeout
-// ends. Jitter keeps two followers from campaigning together.
+// Campaigns after a short delay, because a voter that heard from the leader more recently refuses to vote
+// until its own timeout ends. Jitter keeps two followers from campaigning at the same time.
 void Core::on(const LeaderGone& gone) {
     if (role_ != Role::kFollower || gone.leader == kNoNode || gone.leader != leader_) return;
 

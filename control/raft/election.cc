@@ -46,7 +46,8 @@ void Core::request_votes(bool pre, bool transfer) {
     }
 
     reset_election_deadline();
-    // A voter that heard the leader later may refuse. Retrying a pre-vote is always safe.
+    // Retry the pre-vote soon, because a voter that heard from the leader more recently may refuse this one.
+    // Retrying a pre-vote is always safe.
     const Duration retry_delay = options_.election_timeout / 4;
     if (pre && leader_gone_) election_deadline_ = now_ + retry_delay + jitter(retry_delay);
 

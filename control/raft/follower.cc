@@ -7,7 +7,7 @@
 
 namespace outrider::raft {
 
-// The sender leads this term: check_term() has compared terms, and there is one leader in a term.
+// The sender is the leader of this term: check_term() has compared the terms, and a term has only one leader.
 void Core::note_leader_contact(NodeId leader) {
     if (role_ == Role::kPreCandidate || role_ == Role::kCandidate || leader_ != leader) {
         become_follower(hard_state_.term, leader);

@@ -183,7 +183,7 @@ void Core::on_body(const Message& message, const AppendResponse& response) {
     from->note_contact(now_);
 
     if (response.rejected) {
-        // The peer cannot hold entries of this log that lie after the hint or have a later term.
+        // The peer's log cannot match this log at any entry that comes after the hint or has a later term.
         const LogIndex guess = log_.last_with_term_at_most(response.hint_index, response.hint_term);
         if (from->rejected(response.index, guess)) send_appends(*from, /*send_if_empty=*/true);
         return;

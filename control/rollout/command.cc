@@ -93,7 +93,8 @@ void Command::on_response(Instant now, const TxnResult& reply) {
     if (writing_ || outcome_) return;
 
     view_ = plan_.keys.view_of(reply);
-    // No sidecar registers without a lease. Such a key never expires, and would hold up every rollout.
+    // Ignore registrations without a lease. Real sidecars always have one, and such a key would never expire
+    // and would block every rollout.
     std::erase_if(view_.sidecars, [](const auto& one) { return one.second.registration.lease.value == 0; });
     if (!final_wait_) {
         decide();
@@ -154,14 +155,15 @@ void Command::finish(Outcome outcome, std::string step, std::string text) {
 
 // ---- writing ----------------------------------------------------------------------------------------------
 
-// After a restore only the sidecars remember the highest numbers, so their reports count. A report may be
-// forged, so its number counts only if it would keep a sidecar from following. No sidecar will take the
-// result for an older version.
+// Returns an unused version number that the sidecars will not mistake for an older version. After a restore,
+// only the sidecars remember the highest numbers, so their reports are included. Because a report may be
+// forged, its number counts only if it would keep a sidecar from following the new version.
 std::uint64_t Command::free_number() const {
     std::set<std::uint64_t> used{view_.current->id.number};
     for (const auto& [number, old] : view_.versions)
         used.insert(number);
-    // Only a forged key reaches this bound. The numbers then continue from a lower one.
+    // Only a forged key can have a number this high. Ignore such keys and continue from the highest number
+    // below the bound.
     const auto sane_end = used.lower_bound(kDryRunsFrom / 2);
     std::uint64_t free = sane_end == used.begin() ? 1 : *std::prev(sane_end) + 1;
 
@@ -192,8 +194,8 @@ void Command::drop_old_versions(std::vector<store::Op>& writes) const {
             // A higher number is forged, unless it belongs to a dry run, whose record has a lease.
             kept = old.lease.value != 0;
         }
-        // Twenty rejected proposals must not evict the config that new sidecars need, or the one that `undo`
-        // restores.
+        // Always keep the version that new sidecars need and the one that `undo` restores. Otherwise twenty
+        // rejected proposals would evict them.
         const bool needed = number == view_.current->id.number || number == view_.current->previous;
         if (!kept && !needed && writes.size() < kDropsMax) writes.push_back(drop(plan_.keys.version(number)));
     }
@@ -271,8 +273,8 @@ Command::Adoption Command::adoption() const {
         if (report.draining) continue;
         if (report.committed.id.number >= number && report.committed.id != next_.id &&
             view_.current->id == next_.id) {
-            // Only a restored control plane is behind a sidecar. At the same number, the sidecar may still
-            // follow.
+            // A sidecar can be ahead of the control plane only after a restore. If the numbers are equal, the
+            // sidecar may still switch to this version.
             out.refused = true;
             add(report.committed.id.number == number ? out.pending : out.refusing, name);
             out.remarks["has a version that the control plane has lost; run the command again"].push_back(

@@ -65,7 +65,7 @@ void Coordinator::decide() {
 
 // ---- proposing --------------------------------------------------------------------------------------------
 
-// A dry run ends within seconds, and must not make another command fail.
+// Waits for another command's dry run instead of failing, because a dry run ends within seconds.
 bool Coordinator::waits_for_dry_run() const {
     return view_.next->id.dry_run() && now_ - stage_began_ < 2 * kSilence;
 }
@@ -154,7 +154,8 @@ void Coordinator::advance() {
 }
 
 // Returns whether the command starts over with a new number. A restored control plane has outdated reports,
-// so only the votes may show that the number is used. A report may be forged, so this happens only once.
+// so the votes may be the first sign that the number is already in use. The command renumbers only once,
+// because a report may be forged.
 bool Coordinator::renumber() {
     const bool used = std::ranges::any_of(view_.sidecars, [this](const auto& one) {
         return one.second.report->committed.id.number >= next_.id.number;
@@ -171,7 +172,8 @@ bool Coordinator::renumber() {
     return true;
 }
 
-// A sidecar that registers after the view has not voted, and makes the transaction fail.
+// The transaction fails if a sidecar has registered since the view was read, because that sidecar has not
+// voted.
 store::TxnRequest Coordinator::if_votes_hold() const {
     return {.compare = {unchanged(plan_.keys.next(), view_.next.modified),
                         not_newer(plan_.keys.registry(), view_.revision)},
@@ -185,7 +187,8 @@ void Coordinator::commit() {
     commit_sent_ = true;
 }
 
-// Once `next` is gone no commit can follow, and the record says whether one came first.
+// Deletes `next`, after which the version can no longer be committed. The version's record shows whether a
+// commit happened first.
 void Coordinator::withdraw() {
     const Keys& keys = plan_.keys;
     const std::string result = result_.step + ": " + result_.text;

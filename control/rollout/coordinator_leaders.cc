@@ -51,7 +51,8 @@ Coordinator::GroupTrial Coordinator::trial_of(const std::string& group) const {
             best_rank = rank;
         }
     }
-    // A second leader helps only if the requests go to its partitions, and not to those of the canary.
+    // Recruit a second leader only if it has served requests, which means that they go to its partitions
+    // rather than to the canary's.
     const bool recruit_served = best_rank.first;
     if (out.tried || (out.led && !recruit_served)) out.recruit.clear();
     return out;

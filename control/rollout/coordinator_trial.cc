@@ -44,7 +44,8 @@ bool Coordinator::count_votes() {
         return false;
     }
 
-    // A sidecar that vanished without a vote is still awaited: the check may have killed it.
+    // Keep waiting for a sidecar that vanished without voting, because checking the version may have crashed
+    // it.
     std::vector<std::string> silent;
     for (const auto& [name, since] : awaited_) {
         if (now_ - since >= kSilence) silent.push_back(name);
@@ -99,7 +100,8 @@ void Coordinator::end_check() {
                                                std::min(kCanariesMax, count - 1));
     enter(Stage::kTry);
     add_leaders();
-    // Leaders with few requests would hold up the canary phase, so a busy sidecar joins them.
+    // If the only canaries are leaders with few requests, the canary phase would stall, so add a busy
+    // sidecar.
     if (!canaries_.empty() && !has_busy_canary())
         canaries_wanted_ = std::max(canaries_wanted_, std::min(canaries_.size() + 1, kCanariesMax));
 }
@@ -138,7 +140,8 @@ std::vector<std::string> Coordinator::rank_candidates() {
                           !sidecar.registration->ready, !sidecar.report->health.alerts.empty());
     });
 
-    // One of several busy sidecars stays for the comparison, even if an idle one must be a canary instead.
+    // If several sidecars are busy, keep one of them out of the canaries for comparison, even if an idle
+    // sidecar has to take its place.
     const auto busy = std::ranges::count_if(names, is_busy);
     const auto free = static_cast<std::ptrdiff_t>(canaries_wanted_) - std::ssize(canaries_);
     if (busy >= 2 && busy <= free && free < std::ssize(names))
@@ -163,7 +166,7 @@ void Coordinator::draw_canaries() {
     if (all_named && canaries_.size() >= canaries_wanted_ && others_stay) return;
 
     for (const std::string& name : names) {
-        // The last sidecar stays for the comparison, unless the canary phase would have no canary, or no busy
+        // Keep the last sidecar for comparison, unless the canary phase would then have no canary, or no busy
         // one.
         if (canaries_.size() < canaries_wanted_ &&
             (canaries_.empty() || name != names.back() || !has_busy_canary())) {
@@ -253,8 +256,8 @@ void Coordinator::try_version(bool agreed) {
     }
 
     Judge::CanaryResult canary_result = judge_.evaluate(now_, reports);
-    // A canary that was killed keeps its keys for a lease, so each must report once more when the time is
-    // nearly over.
+    // The keys of a killed canary remain until its lease expires. To prove that it is alive, each canary must
+    // report again near the end of the canary phase.
     const auto is_over = [&](Duration time) {
         const Instant end = stage_began_ + time;
         return now_ >= end && !judge_.round_open() && std::ranges::all_of(canaries_, [&](const auto& canary) {

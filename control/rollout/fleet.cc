@@ -66,7 +66,7 @@ std::map<std::string_view, ServiceValues> values_by_service(const std::string& p
     return out;
 }
 
-// The alerts of a report may be 5 s older than its other fields, so those fields correct the alerts.
+// A report's alerts may be 5 s older than its other fields, so the alerts are corrected using those fields.
 std::vector<Health::Alert> problems_of(const Fleet::Sidecar& sidecar, const Report& report,
                                        const Current& current) {
     std::vector<Health::Alert> out = report.health.alerts;
@@ -147,7 +147,7 @@ Fleet::Service service_of(std::string_view name, const ServiceValues& values) {
     }
 
     Unregistered unregistered;
-    // A service that was scaled down to zero is not wanted, so it needs no ready sidecar.
+    // Stays false for a service that was scaled down to zero, which is not expected to have a ready sidecar.
     bool wanted = false;
     for (const auto& [sidecar_name, sidecar] : values.sidecars) {
         if (sidecar.registration != nullptr) {

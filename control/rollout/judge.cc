@@ -11,7 +11,7 @@
 namespace outrider::rollout {
 namespace {
 
-// These four are differences between two shares of requests, so 0.01 is one percentage point.
+// These four thresholds are differences between two fractions of requests, so 0.01 is one percentage point.
 constexpr double kMoreErrors = 0.01;
 constexpr double kMoreRejections = 0.05;
 constexpr double kClearlyMore = 0.15;
@@ -20,19 +20,19 @@ constexpr double kFarMore = 0.5;
 // Canaries starve if they get less than this share of the expected requests.
 constexpr double kStarved = 0.2;
 
-// A canary with few requests needs this many bad ones before they count for its streak.
+// A low-traffic canary needs this many bad requests before they count toward its streak.
 constexpr double kFailuresMin = 3;
 
-// A baseline with fewer requests says nothing.
+// The minimum number of requests for a meaningful baseline.
 constexpr double kComparisonMin = 10;
 
-// A canary is bad once it was worse this often in a row.
+// A canary is bad once it has been worse than the baseline this many times in a row.
 constexpr unsigned kStreak = 3;
 
 // A round waits this long for late reports.
 constexpr Duration kLateReportTimeout = 1s;
 
-// Limits the different failures and alerts that the judge remembers.
+// The maximum number of distinct failures and alerts that the judge remembers.
 constexpr std::size_t kKindsMax = 1000;
 
 constexpr double kMillisPerMinute = 60'000;
@@ -41,8 +41,8 @@ double rise(std::uint64_t from, std::uint64_t to) {
     return to > from ? static_cast<double>(to - from) : 0;
 }
 
-// A service that always fails a tenth of its requests differs by several points through chance alone. So the
-// difference must also exceed two standard deviations.
+// If a service always fails a tenth of its requests, two samples can differ by several percentage points by
+// chance. The difference must therefore also exceed two standard deviations.
 bool fails_more(const Sample& own, const Sample& other, double margin) {
     if (own.bad < 2) return false;
     const double variance = other.share() * (1 - other.share());
@@ -55,14 +55,16 @@ bool fails_far_more(const Tally& own, const Sample& other) {
            sample_of(own, kRejections).share() - other.share() >= kFarMore;
 }
 
-// A client that follows a redirect to its end gets a success, too. In a loop the successes vanish.
+// Detects a redirect loop. A client that follows a normal redirect also gets a success, whereas in a loop the
+// successes disappear.
 bool only_redirects(const Tally& own, const Sample& other) {
     const double successes = 1 - sample_of(own, kRedirects).share();
     return own.requests >= Judge::kRequestsMin && 2 * own.redirects > own.requests &&
            1 - other.share() >= kStarved && successes < kStarved * (1 - other.share());
 }
 
-// A few stray requests beside the guarded ones do not stand for a whole sidecar. RouteJudge still sees them.
+// On a sidecar with guarded traffic, a few other requests are too small a sample to judge the whole sidecar.
+// RouteJudge still evaluates them.
 bool has_unguarded_traffic(const Counts& counts) {
     if (counts.guarded.requests == 0) return counts.all.requests != 0;
     return (counts.all - counts.guarded).requests >= Judge::kRequestsMin;
@@ -155,8 +157,9 @@ Judge::CanaryResult Judge::conclude() {
     return result_;
 }
 
-// Returns the median of the others, in their last window or in the whole canary phase. If all clients stick
-// to the canaries, only the canaries' own past shows the usual outcomes, so that past is added.
+// Returns the median of the non-canary sidecars, over their last window or the whole canary phase. If all
+// clients stick to the canaries, only the canaries' own history shows the usual outcomes, so that history is
+// added.
 Judge::Samples Judge::baseline(bool last_window) const {
     Samples out;
     for (const Level level : kLevels) {
@@ -175,9 +178,9 @@ Judge::Samples Judge::baseline(bool last_window) const {
     return out;
 }
 
-// Without any request to compare with, the judge cannot know how many 404s are ordinary. If most others are
-// also not ready, the service is down and its balancer sends nothing. The version may be the fix, so it
-// passes unless it fails most requests.
+// Without requests to compare with, the judge cannot know how many 404s are normal. If most of the other
+// sidecars are also not ready, the service is down and its load balancer sends no traffic. The new version
+// may be the fix, so it passes unless it fails most requests.
 Judge::Margins Judge::margins_for(const Sample& usual) const {
     if (usual.requests >= kComparisonMin) return {.failures = kMoreErrors, .rejections = kMoreRejections};
 
@@ -191,8 +194,9 @@ Judge::Margins Judge::margins_for(const Sample& usual) const {
     return {.failures = 2 * unready > others ? kFarMore : kMoreErrors, .rejections = kFarMore};
 }
 
-// Returns whether the canary looks worse. Ten requests without a failure prove nothing, and neither does one
-// failure. So the windows of a quiet canary add up before they count for its streak.
+// Returns whether the canary looks worse than the baseline. Small samples, such as ten successes or a single
+// failure, are inconclusive, so a low-traffic canary's windows are added up before they count toward its
+// streak.
 bool Judge::compare(Reporter& canary, const Margins& margins) {
     const Sample own = sample_of(canary.unjudged, kRejections);
     const bool more = fails_more(sample_of(canary.unjudged, kFailures), canary.unjudged_baseline[kFailures],
@@ -262,8 +266,8 @@ Judge::CanaryResult Judge::evaluate_requests() {
             "the canaries redirect nearly all requests, perhaps in a loop; if that is intended, use --now";
         return CanaryResult::kBad;
     }
-    // In one of 200 healthy canary phases, three consecutive error bursts hit a lone canary, so it gets a
-    // fourth report.
+    // A single canary gets a fourth report before it fails, because in 1 of 200 healthy canary phases it sees
+    // three error bursts in a row.
     const bool doubtful = busy == 1 && longest == kStreak &&
                           sample_of(tried, kRejections).share() - lately[kRejections].share() < kClearlyMore;
     if (canaries_.all.requests >= kRequestsMin && 2 * bad > busy && !doubtful)
@@ -272,9 +276,9 @@ Judge::CanaryResult Judge::evaluate_requests() {
     return 2 * worse > busy ? CanaryResult::kSuspect : CanaryResult::kGood;
 }
 
-// An alert shows what no request reaches, such as a follower's path to its own service. It must last for two
-// reports, since the others may notice a common cause a little later. One other sidecar that has long been
-// sick excuses nothing.
+// Alerts reveal problems that requests do not exercise, such as a follower's path to its own service. An
+// alert must last for two reports, because the other sidecars may notice a common cause slightly later. An
+// old alert excuses a canary only if most of the other sidecars have it.
 Judge::CanaryResult Judge::evaluate_alerts() {
     std::map<AlertId, unsigned> old;
     unsigned others = 0;
@@ -292,7 +296,7 @@ Judge::CanaryResult Judge::evaluate_alerts() {
     for (const auto& [name, reporter] : reporters_) {
         if (!reporter.counts.canary) continue;
         for (const auto& [id, what] : reporter.counts.new_alerts) {
-            // A failing alert at the others also excuses the warning with the same name.
+            // A failing alert on the other sidecars also excuses a warning with the same name on the canary.
             const AlertId failing{.name = id.name, .failing = true};
             const bool began_elsewhere = common_alerts_.contains(id) || common_alerts_.contains(failing);
             const unsigned others_with_alert = old[failing] + (id.failing ? 0 : old[id]);
@@ -307,10 +311,9 @@ Judge::CanaryResult Judge::evaluate_alerts() {
     return result;
 }
 
-// One quiet window may be chance. A bad result needs two, and kRequestsMin missing requests.
-//
-// Only successes count at the others. Clients retry failed requests, so the fix for a broken service may well
-// reduce the canaries' requests.
+// Checks whether the canaries' traffic has dropped. One quiet window may be chance, so a bad result needs
+// two, and a shortfall of kRequestsMin requests. On the other sidecars only successes count: clients retry
+// failed requests, so a version that fixes a broken service may well reduce the canaries' traffic.
 Judge::CanaryResult Judge::evaluate_traffic(Instant now) {
     struct Flow {
         double requests = 0, expected = 0;
@@ -341,8 +344,8 @@ Judge::CanaryResult Judge::evaluate_traffic(Instant now) {
         "missing");
 }
 
-// Names the failure of which the canaries have the greatest excess. A failure that is common everywhere
-// explains nothing.
+// Fails the canary phase, and reports the failure whose rate on the canaries most exceeds its rate elsewhere.
+// A failure that is common on all sidecars would not explain the result.
 Judge::CanaryResult Judge::fail_trial(const std::string& finding) {
     reason_ = finding;
     double greatest = 0;

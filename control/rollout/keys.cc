@@ -30,7 +30,7 @@ bool is_utf8_continuation(char byte) {
     return (byte & 0xc0) == 0x80;
 }
 
-// Returns at most `bytes` bytes of the line, and splits no character.
+// Truncates the line to at most `bytes` bytes without splitting a UTF-8 character.
 std::string cut_line(const std::string& line, std::size_t bytes = kLineBytesMax) {
     while (bytes > 0 && bytes < line.size() && is_utf8_continuation(line[bytes]))
         --bytes;
@@ -72,7 +72,7 @@ Current as_current(const Json& in) {
     return out.id.number == 0 ? Current{} : out;
 }
 
-// The outcomes of a decoded tally never exceed its requests.
+// Clamps the outcome counts, so that their sum never exceeds the number of requests.
 Tally as_tally(const Json& requests, const Json& failures, const Json& rejections, const Json& redirects) {
     Tally out{as_number(requests)};
     out.failures = std::min(as_number(failures), out.requests);

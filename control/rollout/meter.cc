@@ -12,7 +12,8 @@ namespace {
 
 constexpr std::size_t kRecentSamples = 10;
 constexpr Duration kPastEvery = 60s;
-// The alerts of a bad version outlast its canary phase for a moment. They must not excuse the next attempt.
+// The alerts caused by a bad version persist briefly after its canary phase. They must not count as
+// preexisting alerts in the next attempt.
 constexpr Duration kRecovery = 10s;
 constexpr Duration kAlertMemory = 10min;
 
@@ -47,8 +48,8 @@ void add_causes(std::map<std::string, std::uint64_t>& out, const std::map<std::s
     }
 }
 
-// `from` has the layout under which the requests came. A forwarded request ends as the leader's version
-// decides, and that may be a canary's. So the others leave such requests out.
+// `from` has the route layout under which the requests arrived. Non-canaries leave out forwarded requests,
+// because their outcome depends on the leader's version, and the leader may be a canary.
 std::map<RouteId, Tally> growth_by_route(const Totals& from, const Totals& to, bool canary) {
     std::map<RouteId, Tally> out;
     if (!from.layout) return out;
@@ -132,9 +133,11 @@ std::uint64_t Meter::per_minute(Instant now, const Totals& totals) const {
 }
 
 void Meter::restart(Instant now, const Totals& totals, const Role& role) {
-    // A late canary has forwarded requests to an earlier one, so its past ends where the canary phase began.
+    // A canary that joins late has been forwarding requests to an earlier canary, so its baseline ends where
+    // the canary phase began.
     const Totals past_end = role.trial == counts_.version ? base_ : totals;
-    // The failures that a follower has relayed from a rolled-back version must not excuse the next attempt.
+    // Reset a follower's history. Otherwise the failures that it relayed from a rolled-back version would
+    // become the baseline for the next attempt.
     if (role.trial == 0 && !counts_.forwarded_groups.empty()) past_.fill(totals);
 
     counts_ = {};
@@ -179,7 +182,7 @@ void Meter::remember_alerts(Instant now, const Alerts& alerts) {
         past.seen = now;
     };
     for (const Health::Alert& alert : alerts) {
-        // A failing alert also makes the warning with the same name usual.
+        // Remember a failing alert as a warning too, so that a warning with the same name counts as usual.
         const AlertId id = id_in_counts(alert);
         remember({.name = id.name, .failing = false}, /*warning=*/!alert.failing);
         if (alert.failing) remember(id, /*warning=*/false);
@@ -251,7 +254,8 @@ void Meter::list_routes(const Totals& totals) {
             counts_.routes_before.insert(*before);
     }
 
-    // A route that has always failed must not take the place of one that the version has broken.
+    // Discount each route by its usual failure rate, so that a route that has always failed does not displace
+    // one that the new version broke.
     keep_greatest(counts_.route_names, Counts::kRouteNamesMax, [&](RouteId id, const std::string&) {
         const auto before = routes_before_.find(id);
         const double usual =
@@ -260,7 +264,8 @@ void Meter::list_routes(const Totals& totals) {
     });
 }
 
-// A forwarded request tries nothing, because the leader's version serves that request.
+// Lists the changed routes that have had no requests. Routes that forward are skipped, because the leader's
+// version serves their requests.
 void Meter::list_untried(const Totals& totals) {
     counts_.untried.clear();
     for (const auto& [key, route] : totals.layout->routes) {

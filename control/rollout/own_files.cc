@@ -10,7 +10,7 @@
 namespace outrider::rollout {
 namespace {
 
-// A report may hold any words, so only known ones are repeated.
+// A report can contain arbitrary strings, so only the known guardrail names are included in the result.
 std::string known_guardrails(const Lines& words) {
     Lines out;
     for (const char* const guardrail : {"callers", "keys", "ranges"}) {

@@ -14,7 +14,8 @@ namespace {
 
 constexpr Duration kFetchRetryDelay = 1s;
 constexpr Duration kFileSettled = 10s;
-// Texts are fetched from this many members at once, so one member that withholds a text blocks nothing.
+// A version's text is fetched from this many members at once, so that one member cannot block it by
+// withholding the text.
 constexpr std::size_t kOffersMax = 3;
 
 }  // namespace
@@ -47,7 +48,8 @@ std::optional<Participant::Effect> Participant::poll(Instant now, const Conditio
 
     Meter::Role role =
         Meter::role_of(settings_.name, presence_.view().next.value, canary(), vote_.version.id);
-    // No other canary's list shows how a leader's routes fare.
+    // A canary that leads always lists its routes, because the other canaries' lists do not show how a
+    // leader's routes perform.
     if (role.canary && !presence_.health().leads.empty()) role.lists_routes = true;
     meter_.observe(now, condition.totals, presence_.health().alerts, role);
 
@@ -158,8 +160,8 @@ void Participant::apply_view(Instant now) {
     if (presence_.informed() && !informed_) {
         informed_ = true;
         start_by_ = now + kStartTimeout;
-        // A canary phase that names this sidecar in the first view has chosen an earlier process with the
-        // same name.
+        // If the very first view lists this sidecar as a canary, the coordinator chose an earlier process
+        // with the same name.
         if (listed(view.next->canaries, settings_.name)) abandoned_trial_ = view.next->id;
     }
 
@@ -181,8 +183,8 @@ void Participant::list_candidates() {
 
     for (const VersionId& id : needed) {
         Candidate& candidate = candidates_[id];
-        // A disk error or a canary phase's rules can cause a no vote, but neither counts against a committed
-        // version.
+        // Check a rejected proposal again once it is committed. The no vote may have come from a disk error
+        // or from the canary phase's rules, and neither applies to a committed version.
         const bool committed = id == saved_.current.id;
         if (candidate.proposed && committed && !candidate.good()) candidate = {};
         candidate.version.id = id;
@@ -203,7 +205,8 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     if (candidate.stage == Stage::kNew && now >= candidate.fetch_at) {
         version.text = text_of(version.id.sha256);
         if (version.id.number == 0 && current_defect_ != Defect::kNone) {
-            // The service probably has a version, whose guardrails the local config file may not have.
+            // Refuse the local config file. The service probably has a config version, and the file may be
+            // missing that version's guardrails.
             candidate.refuse(std::string(current_defect_ == Defect::kDamaged ? kCurrentDamaged : kNotSigned));
         } else if (version.id.number == 0) {
             candidate.stage = Stage::kChecked;
@@ -218,8 +221,9 @@ std::optional<Participant::Effect> Participant::examine(Instant now, Candidate& 
     const bool proposed = candidate.proposed;
     if (!proposed && version.text) saved_.current = version;
     if (candidate.stage != Stage::kFetched) return std::nullopt;
-    // The check of a stored version may crash the process, so an undo must be able to arrive first.
-    // A vote compares the proposal with the served version, so it waits for the start.
+    // Checking a stored version may crash the process, so wait for the control plane first in case it has an
+    // undo. A proposal is compared with the version being served, so its check waits until the sidecar has
+    // started.
     if (waits_for_quorum(now) || (proposed && !started_)) return std::nullopt;
     // Without the current text, the check would compare the proposal's guardrails with those of the local
     // config file.
@@ -270,8 +274,8 @@ void Participant::on_checked(std::uint64_t round, Lines why, Lines warnings, Lin
     }
 }
 
-// A file that keeps changing on disk must not flood the control plane. The report gets that file once it has
-// settled, or with a vote, a switch or a reload.
+// To avoid flooding the control plane when the file on disk keeps changing, its digest is reported only once
+// it has settled, or together with a vote, a version switch or a reload.
 void Participant::on_digests(Instant now, FileDigests digests) {
     if (digests.deployed != digests_.deployed) deployed_at_ = now;
     const bool switched = digests.loaded != digests_.loaded || digests.version != digests_.version;
@@ -316,7 +320,8 @@ void Participant::vote() {
     if (!proposed->why.empty() || (proposed->good() && durable)) vote_ = *proposed;
 }
 
-// A disk error turns a yes into a no. It does not keep a sidecar from serving a committed version.
+// A disk error turns a yes vote into a no vote. It does not keep the sidecar from serving a committed
+// version.
 void Participant::on_saved(const std::string& error) {
     const bool for_vote = saving_->accepted != disk_.accepted;
     disk_ = std::move(*saving_);
@@ -343,22 +348,23 @@ bool Participant::may_try(Instant now) {
     return may;
 }
 
-// Returns whether the control plane refuses a sidecar that knows no version. That sidecar must not serve its
-// local config file: a deploy with a wrong secret would replace the service's version on every pod. A sidecar
-// that serves already goes on, since all pods may be refused at once.
+// Returns whether the control plane has denied access to a sidecar that knows no config version. That sidecar
+// must not serve its local config file, or a deploy with a wrong secret would replace the service's version
+// on every pod. A sidecar that is already serving continues, because all pods may be denied at once.
 bool Participant::locked_out() const {
     const bool knows_version = informed_ || saved_.current.id.number != 0 || saved_.never_rolled_out;
     return denied_ && !knows_version && (!started_ || suspended());
 }
 
 bool Participant::waits_for_quorum(Instant now) const {
-    // The crash of a canary ends its canary phase, so a commit is unlikely.
+    // If this sidecar crashed as a canary, the crash ended the canary phase, so it is unlikely to have missed
+    // a commit.
     const bool missed = in_doubt() && saved_.accepted.id != crashed_trial_;
     const bool sure = (saved_.current.id.number != 0 || saved_.never_rolled_out) && !missed;
     return !started_ && !informed_ && now < (sure ? start_by_ : long_start_by_);
 }
 
-// Returns what to serve outside of canary phases, or nothing while the start waits.
+// Returns the version to serve outside of canary phases, or nullopt while startup is still waiting.
 std::optional<Version> Participant::wanted_version(Instant now) const {
     const Candidate& committed = *current();
     if (waits_for_quorum(now)) return std::nullopt;
@@ -388,7 +394,7 @@ void Participant::on_served(Instant, const Version& version, Lines why) {
     if (!why.empty()) {
         if (const auto it = candidates_.find(version.id); it != candidates_.end())
             it->second.why = std::move(why);
-        // A canary that cannot go back must still leave its canary phase.
+        // A canary must leave the canary phase even if it cannot switch back to the stable version.
         if (version == stable_) stable_ = Version::none();
         return;
     }
@@ -424,7 +430,8 @@ std::string Participant::not_ready() const {
                            why.empty() ? "waiting for its text from the control plane" : why.front(),
                            replaceable ? ". `outrider ctl rollout apply` replaces the version" : "");
     }
-    // A rollout that follows a deploy must find each ready sidecar in the registry.
+    // Stay unready until registered, so that a rollout that follows a deploy finds every ready sidecar in the
+    // registry.
     return presence_.was_registered() || registration_overdue_ ? "" : "waiting for its registration";
 }
 

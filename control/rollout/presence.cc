@@ -14,7 +14,8 @@ void Presence::on_lease(store::LeaseId lease) {
 }
 
 const Registration* Presence::successor() const {
-    // No sidecar registers without a lease. Such a key would keep this sidecar out forever.
+    // Ignore a registration without a lease. Real sidecars always have one, and such a key would lock this
+    // sidecar out forever.
     const bool taken =
         was_registered_ && own_.registration.lease.value != 0 && own_.registration->process != process_;
     return taken ? &own_.registration.value : nullptr;

@@ -9,10 +9,10 @@ namespace {
 
 // A route is worse if its share of bad requests exceeds the usual share by this much. The index is a Level.
 constexpr std::array kRouteMargins{0.05, 0.1, 0.5};
-// Judge notices one percentage point of failures, but leaves guarded routes out. So they get
-// that margin here.
+// Judge detects a rise in failures of one percentage point, but skips guarded routes, so the same margin is
+// applied to them here.
 constexpr std::array kGuardedMargins{0.01, 0.1, 0.5};
-// Without a past, the judge cannot know how many rejections are ordinary.
+// Without a history, the judge cannot know how many rejections are normal.
 constexpr std::array kMarginsWithoutPast{0.05, 0.5, 0.5};
 constexpr double kPastMin = 10;  // requests
 constexpr double kFarWorse = 0.5;
@@ -35,9 +35,9 @@ Tally tally_in(const std::map<RouteId, Tally>& routes, RouteId id) {
     return it == routes.end() ? Tally{} : it->second;
 }
 
-// Returns the sample with which the canaries are compared. Their failures before the canary phase are not
-// caused by the version: a client that always gets 404 may stick to a canary. Their past also stands in for
-// others that have too few requests.
+// Returns the baseline with which the canaries are compared. Failures that they had before the canary phase
+// are not caused by the version: for example, a client that always gets 404 may stick to a canary. The
+// canaries' history is also used if the other sidecars have too few requests.
 Sample baseline_of(Sample elsewhere, const Sample& before) {
     if (before.bad >= 2 && before.share() > elsewhere.share()) return before;
     if (elsewhere.requests < kSmallSample || elsewhere.bad == 0) elsewhere += before;
@@ -52,7 +52,7 @@ RouteJudge::Evidence evidence_of(double p_value, const Sample& own, unsigned wor
     return p_value <= kWeakPValue ? Evidence::kWeak : Evidence::kNone;
 }
 
-// Compares one guarded route of a canary with its past, on one level.
+// Compares one guarded route of a canary with that route's history, at one Level.
 class PastComparison {
   public:
     PastComparison(const Counts& counts, RouteId id, Level level)
@@ -61,7 +61,8 @@ class PastComparison {
           level_(level),
           own_(sample_of(tally_in(counts.routes, id), level)),
           past_(sample_of(tally_in(counts.routes_before, id), level)) {
-        // A route with a new match has taken its requests from other routes.
+        // A route whose match has changed gets requests that used to go to other routes, so compare it with
+        // the history of all guarded routes.
         if (past_.requests == 0 && counts.rerouted) past_ = sample_of(counts.guarded_before, level);
     }
 
@@ -74,7 +75,7 @@ class PastComparison {
         if (own_.bad < 2 || !is_worse(own_)) return {};
         const bool far_worse = own_.share() - past_.share() >= kFarWorse;
         const double p_value = p_value_against_past();
-        // All writes of the group are at stake, so a plain case needs no second report.
+        // A clear-cut case does not wait for a second report, because it affects all of the group's writes.
         const bool plain = far_worse && own_.requests >= kSmallSample && p_value <= kCertainPValue;
         return {.evidence = plain ? RouteJudge::Evidence::kCertain
                                   : evidence_of(p_value, own_, worse_windows, far_worse),
@@ -83,8 +84,8 @@ class PastComparison {
 
   private:
     double p_value_against_past() const {
-        // A short past could never prove anything, so it is scaled up to the number of requests in the canary
-        // phase.
+        // A short history could never give a significant result, so it is scaled up to the number of requests
+        // in the canary phase.
         const Sample usual = past_.requests < std::min(kPastMin, own_.requests)
                                  ? Sample{.requests = own_.requests, .bad = own_.requests * past_.share()}
                                  : past_;
@@ -150,7 +151,8 @@ class RouteJudge::Round {
         if (own.bad < 2 || excess < kRouteMargins[level] || 2 * route.worse[level] <= route.windows)
             return {};
 
-        // Without a comparison, the question is whether chance sent all these requests to the canaries.
+        // Without a baseline, test how likely it is that all these bad requests went to the canaries by
+        // chance.
         double p_value = usual.requests != 0 ? fisher_p_value(own, usual)
                                              : fisher_p_value({static_cast<double>(all_.requests), own.bad},
                                                               {old_version_requests(), 0});
@@ -168,8 +170,8 @@ class RouteJudge::Round {
                                           : fmt::format(", and {:.1f}% otherwise", 100 * usual.share()))};
     }
 
-    // Every unrouted request fails, so these count as a share of all requests. Scanners send them too. The
-    // version is to blame only if it has removed a route whose requests account for them.
+    // Every unrouted request fails, so these are measured as a fraction of all requests. Scanners also send
+    // such requests, so the version is blamed only if it removed a route whose traffic accounts for them.
     Finding judge_unrouted(const Route& route) const {
         const auto unrouted = [](const Tally& all, const Tally& part) {
             return sample_of({all.requests, part.failures}, kFailures);
@@ -315,8 +317,8 @@ RouteJudge::Finding GuardedJudge::evaluate(const Counts& earlier, const Counts& 
             const bool worse_now = comparison.is_worse(sample_of(window, level));
             if (worse_now) ++windows.worse[level];
             RouteJudge::Finding finding = comparison.finding(windows.worse[level]);
-            // A minority of bad windows is a burst, unless the canary has just begun to lead. So the evidence
-            // stays weak until further reports arrive.
+            // If at most half of the windows are bad, this is a short burst, unless the canary has only just
+            // become the leader. The evidence therefore stays weak until more reports arrive.
             if (2 * windows.worse[level] <= windows.all) {
                 if (!worse_now) continue;
                 finding.evidence = std::min(finding.evidence, RouteJudge::Evidence::kWeak);

@@ -50,7 +50,8 @@ Tally operator-(const Tally& later, const Tally& earlier) {
     return out;
 }
 
-// The terms of the hypergeometric tail fall faster than a geometric series, whose sum needs no loop.
+// The terms of the hypergeometric tail decrease faster than a geometric series. The closed-form sum of that
+// series is used as an upper bound, which avoids a loop.
 double fisher_p_value(const Sample& own, const Sample& other) {
     if (other.requests == 0 || own.share() <= other.share()) return 1;
     const double first = std::exp(log_choose(own.requests, own.bad) + log_choose(other.requests, other.bad) -

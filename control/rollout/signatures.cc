@@ -10,7 +10,7 @@
 namespace outrider::rollout {
 namespace {
 
-// Each part has its length in front, so different lists never give the same bytes.
+// Prefixes each part with its length, so that different lists never produce the same bytes.
 std::string framed(const Lines& parts) {
     std::string out;
     for (const std::string& part : parts)

@@ -12,12 +12,12 @@
 namespace outrider::rollout {
 namespace {
 
-// A dead sidecar stays registered for a lease, and must not delay an undo for so long.
+// A dead sidecar stays registered until its lease expires, and an undo should not wait that long.
 constexpr Duration kStragglerTimeout = 3s;
 
 struct GuardrailWord {
     std::string_view allow;
-    // If this setting does not occur in a config text, that text does not have the guardrail.
+    // A config that does not contain this setting does not have the guardrail.
     const char* setting;
 };
 constexpr GuardrailWord kGuardrailWords[] = {
@@ -71,14 +71,14 @@ const Record* Undo::record_of(std::uint64_t number) {
     return nullptr;
 }
 
-// Two undos that race choose the same number and text. Both then report the one commit.
+// If two undos race, they choose the same number and text, and both report the single commit that results.
 bool Undo::commit_has_failed() {
     const Record* const own = record_of(next_.id.number);
     if (own == nullptr) return false;
     if (own->result == kInUse && own->text == plan_.text) {
         await_commit(kStragglerTimeout);
     } else if (view_.current.modified == current_before_ && !view_.versions.contains(next_.id.number)) {
-        // The first write may still arrive, and a fresh start would commit twice.
+        // Resend the same write. The first attempt may still arrive, so starting over could commit twice.
         write_ = commit_;
         record_to_read_ = next_.id.number;
     } else {
@@ -89,7 +89,8 @@ bool Undo::commit_has_failed() {
     return false;
 }
 
-// Ends a rollout in progress. Returns true if there is none, so that the undo goes on to the current version.
+// Ends the rollout in progress. Returns true if there is no rollout to end, in which case the undo goes on to
+// the current version.
 bool Undo::no_rollout_to_end() {
     const Stored<Next>& next = view_.next;
     // A dry run or a leftover key is not a rollout. The undo's commit removes it.
@@ -152,8 +153,9 @@ bool Undo::choose_previous(std::uint64_t from) {
                         plan_.keys.current(), from));
     }
 
-    // The operator may have meant a canary phase that the judge ended a moment ago. The record of a killed
-    // command stays at kProposed.
+    // Refuse if a later version was already rolled back, because the operator may have meant a canary phase
+    // that the judge ended a moment ago. kProposed counts too: a killed command leaves its record in that
+    // state.
     for (auto it = view_.versions.upper_bound(from); it != view_.versions.end(); ++it) {
         if (it->first >= kDryRunsFrom) break;
         const Record* const later = record_of(it->first);
@@ -168,8 +170,9 @@ bool Undo::choose_previous(std::uint64_t from) {
     return true;
 }
 
-// An undo has no votes, so the reports must show whether the sidecars accept its signing key. A report may be
-// forged. So one accepting sidecar is enough if the key stays the same, since no sidecar is worse off then.
+// An undo has no votes, so the reports must show whether the sidecars accept its signing key. Because a
+// report may be forged, one accepting sidecar is enough if the key is unchanged. In that case the undo cannot
+// leave any sidecar worse off.
 bool Undo::signing_key_is_accepted(std::uint64_t from) {
     const Record* const last = record_of(from);
     if (last == nullptr) return false;
@@ -244,8 +247,8 @@ std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std:
     Remarks weaker;
     bool compared = false;
     for (const auto& [name, sidecar] : view_.sidecars) {
-        // A canary compares its file with the canary version, and ending a canary phase does not need
-        // --allow.
+        // Skip canaries. A canary compares its file with the canary version, and ending a canary phase does
+        // not need --allow.
         if (listed(view_.next->canaries, name)) continue;
         compared |= sidecar.report->serves == from;
         for (const GuardrailWord& guardrail : kGuardrailWords) {
@@ -268,8 +271,8 @@ std::vector<Undo::Loss> Undo::losses_to_own_files(std::uint64_t from, const std:
     return lost;
 }
 
-// Asks the sidecars, with a dry run, which guardrails they would lose. Silence and other objections do not
-// stop the undo.
+// Uses a dry run to ask the sidecars which guardrails they would lose. Missing responses and other objections
+// do not stop the undo.
 std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
     if (dry_run_.number == 0) {
         dry_run_ = draw_dry_run();
@@ -285,7 +288,8 @@ std::optional<std::vector<Undo::Loss>> Undo::ask_sidecars() {
         }
         const Report& report = sidecar.report.value;
         for (std::size_t i = 0; i < std::min(report.why.size(), report.guardrails.size()); ++i) {
-            // The word goes into a printed command, so only a known one counts.
+            // Accept only known guardrail names, because the name becomes part of a command that is printed
+            // for the operator.
             if (contains(kGuardrailWords, report.guardrails[i], &GuardrailWord::allow))
                 objections[report.guardrails[i]][report.why[i]].push_back(name);
         }

@@ -33,8 +33,8 @@ void SnapshotWriter::end_frame() {
     ready_.append(header, sizeof header).append(payload_);
 }
 
-// Writes the frames of the header, the leases and the sessions. A payload of one byte has only its kind, and
-// is not written.
+// Writes the frames for the header, the leases and the sessions. A one-byte payload contains only the frame's
+// kind, so that frame is skipped.
 void SnapshotWriter::write_tables() {
     Encoder out(payload_);
     begin_frame('H');

@@ -33,7 +33,7 @@ Status check_op(const Op& op, const Limits& limits, std::size_t ops_left, std::s
     return Status::kKeyNotFound;  // as etcd does
 }
 
-// As in etcd, each level of nesting uses up as many of `ops_left` as its longest list has elements.
+// As in etcd, each level of nesting reduces `ops_left` by the length of its longest list.
 Status check_request(const TxnRequest& txn, const Limits& limits, std::size_t ops_left,
                      std::size_t depth_left) {
     const std::size_t ops = std::max({txn.compare.size(), txn.success.size(), txn.failure.size()});
@@ -84,8 +84,9 @@ bool collect_nested_writes(const TxnRequest& txn, Writes& out) {
     return true;
 }
 
-// Returns false if a key would be put twice, or put and deleted, in one revision. The order decides what
-// passes, and follows etcd's checkIntervals: this level's deletions, nested transactions, this level's puts.
+// Returns false if a key would be put twice, or both put and deleted, in one revision. The order of the
+// checks affects the result, so it follows etcd's checkIntervals: this level's deletions, then nested
+// transactions, then this level's puts.
 bool collect_writes(const std::vector<Op>& ops, Writes& out) {
     for (const Op& op : ops) {
         if (const auto* erase = std::get_if<DeleteRequest>(&op.request)) out.deletes.push_back(erase->range);

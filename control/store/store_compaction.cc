@@ -89,8 +89,8 @@ void Store::bump_revision(std::int64_t revisions) {
 void Store::collect(std::size_t records) {
     if (!collecting() || pinned()) return;
 
-    // Phase 1: a record below compacted() hides its predecessor from every permitted read. The key's still
-    // older records have already been dropped.
+    // Phase 1: drop the predecessor of each record below compacted(), because reads can no longer see it. The
+    // key's even older records have already been dropped.
     for (; !history_.empty(); --records) {
         Record* record = history_.front();
         if (record->mod() >= compacted_) break;
@@ -100,7 +100,7 @@ void Store::collect(std::size_t records) {
         if (record->tombstone()) tombstones_.insert(record);
     }
 
-    // Phase 2: the records at compacted() stay, for watchers that start there. Their older versions go.
+    // Phase 2: keep the records at compacted() for watchers that start there, but drop their older versions.
     for (; boundary_visited_ < history_.size(); --records) {
         Record* record = history_[boundary_visited_];
         if (record->mod() > compacted_) break;
@@ -109,7 +109,7 @@ void Store::collect(std::size_t records) {
         if (record->prev() != nullptr && record->prev()->mod() != compacted_) drop_predecessor(record);
     }
 
-    // Phase 3: the remaining deletions go. Their order is arbitrary, because it is not observable.
+    // Phase 3: drop the remaining tombstones. The order is arbitrary, because it is not observable.
     for (; !tombstones_.empty(); --records) {
         if (records == 0) return;
         Record* record = *tombstones_.begin();

@@ -77,7 +77,8 @@ bool Store::find_more(const RangeRequest& request, Revision revision, const Plan
         request.min_mod_revision.value != 0 || request.max_mod_revision.value != 0 ||
         request.min_create_revision.value != 0 || request.max_create_revision.value != 0;
     const std::size_t limit = limit_of(request);
-    // One record beyond the limit shows that there are more. Sorting and filtering need all records.
+    // Fetch one record beyond the limit to find out whether there are more. Sorting and filtering need all
+    // records.
     const bool needs_all =
         has_revision_filter || request.order != RangeRequest::Order::kNone || limit == SIZE_MAX;
     std::size_t wanted = needs_all ? SIZE_MAX : limit + 1;

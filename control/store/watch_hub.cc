@@ -165,7 +165,7 @@ WatchBatch WatchHub::read_history(const Store& store, WatchId id, Watcher& watch
         const Record::Fields fields = record->fields();
         const bool wanted = watcher.request.range.contains(fields.key) && wants(watcher, *record);
         const bool same_revision = !batch.events.empty() && record->mod() == last_event_revision;
-        // A batch ends within a revision only before a change that the next fragment will carry.
+        // A batch may end in the middle of a revision only if the next fragment will carry this change.
         const bool may_stop = !same_revision || (watcher.request.fragment && wanted);
         if (may_stop && (bytes >= options_.batch_bytes || scanned >= options_.scan_max)) break;
         ++scanned;

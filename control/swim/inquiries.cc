@@ -26,8 +26,8 @@ constexpr std::size_t kInquiriesMax = 64;
 
 }  // namespace
 
-// Pinging the ring neighbour ensures that every member is pinged each second. Pinging a random member finds
-// the partitions that spare neighbours.
+// Pinging the ring neighbor ensures that every member is pinged each second. Pinging a random member detects
+// network partitions that do not separate neighbors.
 void Swim::start_round() {
     for (std::size_t index = living_.index_of(self_.id) + 1;; ++index) {
         const Member& neighbour = living_.at(index);
@@ -103,8 +103,8 @@ void Swim::report(const Inquiry& inquiry, ProbeResult finding) {
 
 void Swim::on_probe(Id member, std::uint64_t number, ProbeResult finding, Instant now) {
     now_ = now;
-    // If TCP succeeds while a requester's UDP ping is a whole step old, UDP may be blocked. A helper sends
-    // both probes at once, so their order proves nothing.
+    // If TCP succeeds while a requester's UDP ping has gone unanswered for a whole step, UDP may be blocked.
+    // This does not apply to a helper, which sends both probes at the same time.
     const auto found = inquiries_.find(member);
     if (finding == ProbeResult::kAcked && found != inquiries_.end() && found->second.number == number &&
         found->second.own_since == 0)
@@ -145,7 +145,8 @@ void Swim::on_report(const Message& message) {
     inquiries_.erase(found);
 }
 
-// Ends the inquiry if its target counts as dead, or if no requester waits for it. No other inquiry is erased.
+// Ends the inquiry if its target counts as dead, or if all requesters have stopped waiting for it. It never
+// erases another inquiry.
 void Swim::conclude(Inquiry& inquiry) {
     const Id id = inquiry.target.id;
     if (!inquiry.own_since) {
@@ -162,7 +163,8 @@ void Swim::conclude(Inquiry& inquiry) {
     // The target is still in living_, because store() ends an inquiry at any change of its target.
     Member dead = *living_.find(id);
     dead.state = State::kDead;
-    // A target that is only paused reads this message first when it resumes, and refutes its death.
+    // If the target is only paused, it reads this message as soon as it resumes and announces that it is
+    // alive.
     send({id, dead.address}, {.kind = Message::Kind::kNews, .members = {dead}});
     // The death is gossiped only if a helper has confirmed it.
     merge_member(std::move(dead), inquiry.witness.has_value());

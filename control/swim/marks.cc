@@ -34,7 +34,8 @@ Mark Marks::successor(Mark mark) const {
         history.insert(history.end(), old.versions.begin() + 1, old.versions.end());
     }
 
-    // A full vector drops the authors whose marks were replaced longest ago.
+    // Sort so that, if the version vector fills up, it drops the authors whose marks were replaced longest
+    // ago.
     std::stable_sort(history.begin(), history.end(),
                      [](const auto& a, const auto& b) { return a.count > b.count; });
     seen.insert(seen.end(), history.begin(), history.end());

@@ -142,7 +142,7 @@ void Swim::on_ping(const Peer& from, const Message& ping) {
         // The sender is looking for unknown members; see look_for_others().
         ack.members = {self_};
     } else if (const auto accused = gone_.find(from.id); accused != gone_.end()) {
-        // The sender counts as dead here. It must learn that, so that it can refute its death.
+        // This member considers the sender dead. Tell the sender, so that it can refute that.
         ack.members = {accused->second.member};
     }
     send(from, std::move(ack));
@@ -162,8 +162,8 @@ void Swim::on_ack(const Peer& from, const Message& ack) {
     note_ack(from.id, ack.digest);
 }
 
-// Updates the scores for blocked UDP and differing digests, and starts a repair if one is due. An ack by TCP
-// has no digest. That ack counts as a mismatch, because news needs UDP.
+// Updates the scores for blocked UDP and differing digests, and starts a repair if one is due. An ack over
+// TCP has no digest and counts as a mismatch, because gossip needs UDP.
 void Swim::note_ack(Id member, std::optional<std::uint64_t> peer_digest) {
     tcp_only_score_ = std::clamp(tcp_only_score_ + (peer_digest ? -1 : 2), 0, kTcpOnlyScoreMax);
     udp_blocked_ = udp_blocked_ ? tcp_only_score_ > 0 : tcp_only_score_ == kTcpOnlyScoreMax;
@@ -191,7 +191,7 @@ void Swim::on_state(const Message& state, Instant now) {
 }
 
 void Swim::merge_all(const Message& message) {
-    // A joining member learns only what the others know already, so it gossips none of that.
+    // A joining member does not gossip what it learns, because the others already know it.
     const bool spreads = !alone();
     for (const Member& member : message.members) {
         if (message.kind == Message::Kind::kState && member.state != State::kAlive && member.id != self_.id) {
@@ -234,7 +234,8 @@ void Swim::merge_member(Member member, bool spreads) {
         return;
     }
 
-    // Another member at this process's address must be its predecessor, and only this process can know that.
+    // Another member with this process's address must be its predecessor. Only this process can know that, so
+    // it announces that the predecessor has left.
     if (member.address == self_.address && member.state == State::kAlive) {
         member.state = State::kLeft;
         member.ready = false;

@@ -22,7 +22,8 @@ constexpr int kEagerFanOut = 3;
 constexpr std::size_t kWatchDatagramsMax = 100;  // in one tick
 constexpr std::size_t kWatchCallsMax = 4;        // in one tick
 
-// After these numbers of unanswered requests, a watched member is asked by TCP, and then counts as silent.
+// The number of unanswered requests after which a watched member is asked over TCP, and after which it counts
+// as silent.
 constexpr int kMissesForTcp = 2;
 constexpr int kMissesForSilence = 4;
 
@@ -79,7 +80,7 @@ void Swim::exchange_versions() {
 
 void Swim::watch_successors() {
     std::map<Id, Watched> before = std::exchange(watched_, {});
-    // The next member is usually registered, so the list grows only step by step.
+    // The watched list grows gradually, because the next member is usually registered, which ends the list.
     const std::size_t size_max = version_.registered ? 2 * before.size() + 1 : 0;
     const std::uint64_t interval = kIdleTicks + before.size() / kWatchDatagramsMax;
     std::size_t sent = 0;

@@ -13,7 +13,7 @@ constexpr std::size_t kNameBytesMax = 253;
 constexpr std::size_t kAddressBytesMax = 64;
 constexpr std::size_t kCommitBytesMax = 512;
 
-// These bound what protobuf needs for tags, lengths and numbers, beside the bytes of the strings.
+// Upper bounds on protobuf's overhead for tags, lengths and numbers, excluding the bytes of the strings.
 constexpr std::size_t kMemberOverheadBytes = 57;
 constexpr std::size_t kMarkOverheadBytes = 28;
 constexpr std::size_t kMarkVersionBytes = 18;

@@ -9,19 +9,22 @@
 namespace outrider::leadership {
 namespace {
 
-// A standby copes with one crash. Repeated failures, and a failed start, need an operator.
+// A standby can take over after a single crash, so only repeated failures or a failed start need an operator.
 constexpr unsigned kFailuresToReport = 2;
 
-// A member that never leads again cannot show that its program works, so its alert ends after this time.
+// The alert expires after this time, because a member that never leads again has no way to show that its
+// program works.
 constexpr Duration kFailuresReportedFor = std::chrono::minutes(5);
 
-// SIGKILL follows the stop timeout, and ends any process that is not stuck in the kernel within this time.
+// How long to wait after the SIGKILL that follows the stop timeout. Only a process that is stuck in the
+// kernel takes longer to exit.
 constexpr Duration kKillWaitMax = std::chrono::seconds(5);
 
-// A port that is taken is probed this often.
+// The interval between probes while the port is in use.
 constexpr Duration kProbeAgainAfter = std::chrono::seconds(1);
 
-// A program dies with its wrapper. After this silence, the wrapper is the likely cause of a failed check.
+// A program dies with its wrapper. If the wrapper has been silent for this long, it is the likely cause of a
+// failed health check.
 constexpr Duration kWrapperSuspectAfter = 5 * kReportInterval;
 constexpr const char* kWrapperSilent = "its wrapper stopped reporting";
 
@@ -35,8 +38,8 @@ void ColdStandby::advance(const Lead& lead, Instant now) {
     if (program_->token != lead_.token) stop_program();
     if (now >= gone_at()) {
         fail(kWrapperSilent);
-        // fail() ignores a program that is stopping. But the silence also explains that program's earlier
-        // failure.
+        // fail() does nothing for a program that is already stopping. If that program failed earlier, record
+        // the silent wrapper as the cause.
         if (program_->failed) failure_ = kWrapperSilent;
         end_program();
         return;
@@ -81,7 +84,8 @@ WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
     Program& program = *program_;
     program.reported_at = now_;
     program.leaving |= report.leaving;
-    // A report without the token proves nothing: an order to run may still be on its way to the wrapper.
+    // A report without the token does not show that the program has ended, because the order to run may still
+    // be on its way to the wrapper.
     const bool has_order = report.token == program.token;
     if (!report.running && (has_order || report.leaving)) {
         // Renewals normally leave more than half of the lease. If much less is left, the wrapper has killed
@@ -99,7 +103,7 @@ WrapperOrder ColdStandby::on_own_report(const WrapperReport& report) {
     }
 
     if (program.token != lead_.token) return {};
-    // The wrapper has not confirmed the start, so it gets no more lease. It either confirms that it will
+    // The wrapper has not confirmed the start, so do not extend its lease. Either it confirms that it will
     // never start this program, or its lease runs out.
     if (program.stopping && !has_order)
         return {.action = WrapperOrder::Action::kStop, .token = program.token};
@@ -196,8 +200,8 @@ void ColdStandby::end_program() {
     program_.reset();
 }
 
-// Returns when the program is certainly gone. The other members wait longer than the leader's lease by the
-// drift, and that margin lets a killed program end.
+// Returns the time by which the program has certainly exited. The other members wait for the leader's lease
+// plus the drift allowance, and that margin gives a killed program time to exit.
 Instant ColdStandby::gone_at() const {
     return program_->granted_until + drift(lease_);
 }

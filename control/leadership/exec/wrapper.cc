@@ -28,13 +28,14 @@ bool Wrapper::on_order(const WrapperOrder& order, Instant now) {
 
     if (order.token == 0 || order.token == state_.token) return false;
     if (!runs || state_.leaving) {
-        // The next report tells the sidecar that this lead will never have a program.
+        // Record the token, so that the next report tells the sidecar that no program will run in this term.
         state_.token = order.token;
         return false;
     }
 
     run_ = {.lease_ends = lease_ends, .lease_longest = order.lease_left};
-    // A late order does not use up its token, so the next order may still start the program.
+    // If the order arrived too late, leave its token unused, so that the next order can still start the
+    // program.
     if (now >= lease_terminate_at()) return false;
     state_.token = order.token;
     state_.running = true;
@@ -102,7 +103,7 @@ Wrapper::Effects Wrapper::step(Instant now) {
 }
 
 Instant Wrapper::wake_at() const {
-    // The caller's timer may stand still while the machine sleeps, so no wait is long.
+    // Keep every wait short, because the caller's timer may stop while the machine is suspended.
     Instant at = std::min(exit_at_, (in_flight_ ? now_ : sent_at_) + kReportInterval);
     if (state_.running && !run_.terminated)
         at = std::min({at, run_.ordered_terminate_at, lease_terminate_at()});
@@ -118,8 +119,8 @@ Instant Wrapper::lease_kill_at() const {
     return run_.lease_ends - std::max(run_.lease_longest / 10, kKillMarginMin);
 }
 
-// SIGTERM cannot be taken back, so it comes late. The program then survives a sidecar that stalls for a third
-// of the lease.
+// SIGTERM cannot be undone, so it is sent late in the lease. This lets the program survive a sidecar that
+// stalls for a third of the lease.
 Instant Wrapper::lease_terminate_at() const {
     return lease_kill_at() - std::min(run_.lease_longest * 3 / 20, state_.stop_timeout);
 }

@@ -8,7 +8,8 @@
 namespace outrider::leadership {
 namespace {
 
-// Bounds the reporters that a member probes as successors. In a large group they all probe the same ones.
+// The maximum number of reporters that a member probes as possible successors. In a large group, all members
+// probe the same ones.
 constexpr std::size_t kSuccessorsMax = 4;
 
 // Returns for how long `condition` has held without a break, or a negative time if it does not hold. `since`
@@ -144,20 +145,22 @@ std::optional<Reachability::Problem> Reachability::find_problem(const Elections&
         if (last_outcome_is(leader, Outcome::kRefused))
             return Problem{Problem::Kind::kRefused, leader, unready};
 
-        // Only a leader that outlived the whole lease of failures can acknowledge the report.
+        // An acknowledgment shows that the leader is unreachable rather than dead: to send one, it must have
+        // outlived a whole lease of failed probes.
         const auto status = others.find(leader);
         const bool acknowledged =
             status != others.end() && status->second.reach.reporters.contains(settings_.self);
         if (settings_.hears_renewals || acknowledged)
             return Problem{Problem::Kind::kUnreachable, leader, unready};
-        // No acknowledgment will come. The leader may be dead, so this member stays ready.
+        // Without statuses, the leader cannot acknowledge the report. It may simply be dead, so this member
+        // stays ready.
         if (!settings_.has_statuses)
             return Problem{.kind = Problem::Kind::kUnreachable, .leader = leader, .unready = false};
     }
     return {};
 }
 
-// Returns a member that leads although this one does not know it as the leader. Empty if there is none.
+// Returns a member that is leading without this member knowing it as the leader, or an empty string.
 std::string Reachability::unheard_leader(const Elections& elections, const MemberStatuses& others) const {
     if (settings_.partitioned || elections.leads) return {};
     for (const auto& [name, status] : others) {

@@ -61,7 +61,8 @@ void StatusExchange::on_message(std::string_view from, const StatusMessage& mess
     if (found == peers_.end() || message.group != group_) return;
 
     Peer& peer = found->second;
-    // A restarted member numbers its statuses anew, and needs this member's status at once.
+    // A restarted member numbers its statuses from the beginning again, and needs this member's status
+    // immediately.
     if (message.boot != peer.boot) peer = {.boot = message.boot, .heard_at = std::nullopt, .send_at = now};
     if (message.version < peer.version) return;
 

@@ -8,8 +8,8 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// A replica that may campaign is at most max_staleness behind. So a planned handover waits that long, but at
-// least for this time.
+// A planned handover waits up to max_staleness for a successor, because an eligible replica can be that far
+// behind. This is the lower bound on that wait.
 constexpr Duration kSuccessorWaitMin = 1s;
 
 constexpr Duration kCheckIntervalMin = 10ms;
@@ -77,7 +77,8 @@ Succession::Decision Succession::step(const Input& input, Instant now) {
 
 void Succession::begin_term(const Input& input, Instant now, Decision& out) {
     term_ = input.leader;
-    // What the service reported before a restore from a backup does not count in this term.
+    // Start from the service's current position. It may have reported a higher one before it was restored
+    // from a backup.
     reported_.highest = position_.value_or(reported_.latest);
     out.term_begins_at = reported_.highest;
 
@@ -92,14 +93,15 @@ void Succession::begin_term(const Input& input, Instant now, Decision& out) {
 
 void Succession::lead(const Input& input, Instant now, Decision& out) {
     const Position last = reported_.highest;
-    // Without positions in health checks a follower cannot prove that it keeps up, so no position is
-    // required. The required position does not advance during a handover. Otherwise no member could campaign
-    // after a drain that waited in vain for a successor.
+    // If health checks carry no position, a follower cannot prove that it is keeping up, so no position is
+    // required. The required position does not advance during a handover. Otherwise, if a drain timed out
+    // waiting for a successor, no member could campaign afterward.
     if (!input.hand_over || heard_.leader != term_)
         on_leader_position(reported_.in_checks ? last : Position{}, now);
     heard_.last = std::max(heard_.last, last);
 
-    // The service may still apply older writes. This term's own writes say nothing about those.
+    // Track the gap only with positions from earlier terms. The service may still be applying older writes,
+    // and a write from this term does not show that it has them.
     if (last.token < term_) gap_.position = std::max(gap_.position, last);
     if (gap_.position < gap_.known && now < gap_until_) out.gap = gap_;
 
@@ -109,8 +111,8 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
         hand_over(input, now, out);
     } else {
         end_inquiry();
-        // The first write has given the service a position. An extra check spares the followers a wait of one
-        // health.interval.
+        // The first write has given the service a position. Run an extra health check now, so that the
+        // followers do not have to wait for one health.interval.
         if (reported_.in_checks || first_checked_at_ || checking_since_) return;
         first_checked_at_ = now;
         checking_since_ = now;
@@ -119,7 +121,8 @@ void Succession::lead(const Input& input, Instant now, Decision& out) {
 }
 
 void Succession::hand_over(const Input& input, Instant now, Decision& out) {
-    // An unhealthy service that has still finished a write is alive, so its replicas can catch up.
+    // If an unhealthy service has finished a write since the handover began, it is still alive and its
+    // replicas can catch up. Otherwise the handover is urgent.
     const bool stands_still = input.hand_over == HandOver::kUnhealthy && hand_over_from_ == reported_.highest;
     const bool urgent = input.hand_over == HandOver::kUrgent || stands_still;
     const Duration wait =
@@ -205,15 +208,16 @@ void Succession::campaign(const Input& input, Instant now, Decision& out) {
     out.stands = position_ && input.forced;
     if (out.stands || !connected) return;
 
-    // After a pause of writes, no member can have more acknowledged writes than the last position.
+    // If the leader paused its writes, its last position covers every acknowledged write. A member that has
+    // reached that position can campaign immediately.
     const auto paused = [&](const auto& other) {
         const std::optional<Standing>& standing = other.second.standing;
         return standing && standing->paused && standing->heard.leader == heard_.leader;
     };
     if (position_ >= heard_.last &&
         (paused_ || std::any_of(input.others.begin(), input.others.end(), paused))) {
-        // The wait for other positions counts as over. It must not restart when the former leader sees a
-        // proposal and withdraws its status.
+        // Backdate the vacancy to mark the wait for other positions as over. Otherwise the wait would restart
+        // when the former leader sees a proposal and withdraws its status.
         vacant_since_ = now - settings_.lease;
         out.stands = true;
         return;
@@ -240,8 +244,8 @@ bool Succession::knows_positions() const {
     return reported_.latest != Position{} || heard_.last != Position{};
 }
 
-// The other members' statuses count too. A replica that is cut off from the leader's machine may have neither
-// a write nor a response to its polls.
+// Also checks the other members' statuses, because a replica that is cut off from the leader's machine may
+// have seen neither a write nor a response to its polls.
 bool Succession::group_has_positions(const Input& input) const {
     return knows_positions() || std::any_of(input.others.begin(), input.others.end(), [](const auto& other) {
                const std::optional<Standing>& standing = other.second.standing;
@@ -311,7 +315,8 @@ void Succession::merge_leader_position(const LeaderPosition& news) {
     heard_.required = std::max(heard_.required, std::min(news.required, heard_.last));
 }
 
-// Writes that a new leader does not have are lost, so members no longer need them.
+// Lowers the required positions to the new leader's. Any writes that it does not have are lost, so members no
+// longer need them.
 void Succession::replace_leader(Token leader, Position last) {
     heard_ = {.leader = leader, .last = last, .required = std::min(heard_.required, last)};
     for (Sample& sample : samples_)

@@ -10,10 +10,12 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// A member that has just become healthy gets this long to say so, before the leader refuses.
+// How long the leader waits before it refuses a transfer, so that a member that has just become healthy can
+// report it.
 constexpr Duration kStatusGrace = 500ms;
 
-// With a Lease, the leader's question and a member's response are two writes to the API server.
+// The same grace period for a Kubernetes Lease, where the leader's request and a member's response each take
+// a write to the API server.
 constexpr Duration kVolunteerGrace = 2s;
 
 // The leader delays its release at most this long for a member that does not acknowledge the successor.
@@ -35,7 +37,8 @@ constexpr Duration kHeadStart = 500ms;
 
 constexpr std::size_t kSeenIdsMax = 256;
 
-// Returns how long a running member may take to respond to a status, or to win a vacant lead.
+// Returns how long a running member may take to respond to a status, or to win an election when the group has
+// no leader.
 Duration reply_time(Duration lease) {
     return std::max<Duration>(lease / 4, 1s);
 }
@@ -234,8 +237,8 @@ void Transfers::respond(const Input& input, Instant now, Decision& out) {
     if (reply_ && reply_->stage == Stage::kOffered) decide_offer(input, now, out);
 
     if (announced_) return;
-    // Instant::max() marks a reply that is not published yet. `delivered` then still refers to the previous
-    // status, and counts only from the next step.
+    // Instant::max() means that the reply has not been published yet. In that case `delivered` still refers
+    // to the previous status, so it is ignored until the next step.
     if (announce_until_ == Instant::max()) {
         announce_until_ = now + kAnnounceMax;
     } else {
@@ -264,8 +267,8 @@ void Transfers::decide_offer(const Input& input, Instant now, Decision& out) {
         return;
     }
     const std::string silent = unconfirmed(input);
-    // After the deadline even a confirmed offer is refused, because a leader that was frozen reads old
-    // confirmations.
+    // After the deadline, refuse even a confirmed offer, because a leader that was frozen would be reading
+    // stale confirmations.
     const bool late = deadline_passed(replied_at_ + 2 * reply_time(lease_), now);
 
     if (const std::string why = objection(input); !why.empty()) {
@@ -286,7 +289,8 @@ std::string Transfers::objection(const Input& input) const {
     const std::string& to = reply_->request.to;
     if (to.empty()) return another_may_lead(input) ? "" : "no other member is eligible to lead";
     if (!input.others.contains(to)) return "the leader is not in contact with " + to;
-    // The target's earlier status may have been old, but the status with its confirmation is not.
+    // Check the target's store again. Its earlier status may have been stale, but the status that carries its
+    // confirmation is current.
     const bool for_store = requester_ == self_ && wanted() == Wanted::kMemberWithStore;
     if (for_store && input.others.at(to).store != StoreState::kWorking)
         return to + " has no working key store either";
@@ -382,14 +386,15 @@ void Transfers::learn_successor(const Input& input, Instant now, Decision& out) 
 // Returns true if this member must not campaign yet: it waits for a transfer's target, or is failed.
 bool Transfers::delays_campaign(const Input& input, Instant now) {
     if (awaited_ && awaited_->to != self_ && may_lead(awaited_->to, input)) {
-        // A leader that stepped down as unreachable waits twice as long. If the target is missing writes, a
-        // third member then wins first.
+        // A leader that stepped down because it was unreachable waits twice as long. If the target is missing
+        // writes, this lets a third member win first.
         const Duration wait = (awaited_->leader == stepped_down_ ? 2 : 1) * reply_time(lease_);
         if (!awaited_since_ || !deadline_passed(*awaited_since_ + wait, now)) return true;
     }
 
     if (!failed_ || (input.has_statuses && !another_may_lead(input))) return false;
-    // Without statuses only a vacancy shows that no other member may lead. Requests wait meanwhile.
+    // Without statuses, the only sign that no other member can lead is that the group stays leaderless.
+    // Requests are held during this wait.
     const Duration wait = input.has_statuses ? vacancy_limit(lease_) : kLastResortWait;
     return !(vacant_since_ && deadline_passed(*vacant_since_ + wait, now));
 }

@@ -93,7 +93,8 @@ void ApiCall::check_leader() {
 }
 
 bool ApiCall::reserve(std::size_t bytes) {
-    // Anyone can make the calls that need no token, and none of them needs a large body.
+    // Calls that need no token are open to anyone, so their bodies are kept small. They never need a large
+    // one.
     if (api::is_open(call_) && bytes > kOpenCallBytesMax) return false;
 
     const std::uint64_t before = reserved_bytes_;
@@ -112,8 +113,8 @@ bool ApiCall::restricted() const {
 bool ApiCall::allowed(const api::Request& request) const {
     if (!restricted()) return true;
 
-    // Another caller's command in an operator's session would make the operator's next write look
-    // like a retry.
+    // Check access to the session too. If another caller could send a command in an operator's session, the
+    // operator's next write would look like a retry.
     const auto* const close = std::get_if<api::SessionClose>(&request);
     const store::SessionId session = close != nullptr
                                          ? api::session_from_name(close->name, node().identity().cluster_id)
@@ -147,7 +148,8 @@ store::Status ApiCall::admit(store::Command& command) {
 // Counts the lease against the first of the caller's services that has capacity left. Returns false if there
 // is none.
 bool ApiCall::admit_lease(store::LeaseGrantRequest& grant) {
-    // The id must be known now, because the caller may leave before the response.
+    // Choose the id here so that the lease can be counted now, because the caller may disconnect before the
+    // response.
     if (grant.id.value == 0) grant.id.value = static_cast<std::int64_t>(uv::random_seed() >> 1) | 1;
     const auto add_to = [&](const std::string& service) {
         return server_.shares().add_lease(server_.loop().now(), service, grant.id, node().store(),

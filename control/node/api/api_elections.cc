@@ -91,7 +91,8 @@ class ElectionCall : public BufferedCall, private WatchSet::Listener {
 
   private:
     void on_response_drained() final { watches_.resume(); }
-    // A call that sends nothing would never notice that its client has gone.
+    // Abort when the client closes its side. A waiting call writes nothing, so it would not otherwise notice
+    // that the client has gone.
     void on_client_ended() final {
         if (request_ && active()) abort();
     }
@@ -228,12 +229,12 @@ class ObserveCall final : public ElectionCall {
     void on_refused(const api::Problem& problem) override { end_stream(api::refuse(problem)); }
     void observe();
 
-    store::Revision observed_;  // leader revision last sent
+    store::Revision observed_;  // last leader revision sent
 };
 
 void ObserveCall::observe() {
     const auto& leader = std::get<store::RangeRequest>(*request_);
-    // The watch is missing at first, and after a compaction has canceled it.
+    // There is no watch on the first call, or after a compaction has canceled it.
     if (watches_.all().empty()) {
         store::WatchRequest watch;
         watch.range = leader.range;

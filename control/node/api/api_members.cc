@@ -1,7 +1,6 @@
-// Serves the calls that change the members or move the leadership, with etcd's error texts.
-//
-// Unlike in etcd, a member added as a voter starts as a learner and is promoted once it has caught up. Until
-// then it costs no availability (thesis 4.2.1).
+// Serves the calls that change the members or move the leadership, with etcd's error messages. Unlike in
+// etcd, a member added as a voter starts as a learner and is promoted once it has caught up, so it does not
+// reduce availability in the meantime (Raft thesis 4.2.1).
 #include <algorithm>
 #include <utility>
 

@@ -15,19 +15,21 @@ namespace {
 
 using namespace std::chrono_literals;
 
-// Kubernetes trusts progress notifications from this version of etcd on (control/store/stream_progress.h).
+// This is the first etcd version whose progress notifications Kubernetes trusts
+// (control/store/stream_progress.h).
 constexpr std::string_view kEtcdVersion = "3.5.13";
 
-// The steps of long calls run for kStepsRound at a time. Then the loop serves others for kStepsInterval.
+// Long calls run in steps for kStepsRound at a time. The loop then does other work for kStepsInterval.
 constexpr Duration kStepsRound = 5ms;
 constexpr Duration kStepsInterval = 1ms;
 
-// Only the port for pages may use these descriptors.
+// File descriptors reserved for the port that serves only pages, such as /health and /metrics.
 constexpr std::uint64_t kDescriptorsReserved = 64;
-// The API's clients leave this many descriptors for the disk, the peers and the pages.
+// File descriptors that API clients cannot use, so that they remain available for the disk, the peers and the
+// pages.
 constexpr std::uint64_t kDescriptorsSpared = 512;
 
-// Beside the watches, a node serves this many calls for each of its max_connections.
+// In addition to its watches, a node allows max_connections times this many concurrent calls.
 constexpr std::size_t kCallsPerConnection = 100;
 
 // A node with a secret accepts TLS with that secret even if it has no certificate.
@@ -44,8 +46,8 @@ http::ServerLimits port_limits(bool pages_only, const tls::Options& api_tls, std
 
     http::ServerLimits limits;
     limits.tls = api_tls;
-    // etcd's clients use one connection, often with a stream for each watch. At the limit on streams all
-    // their calls would hang, so a client must reach the limit on watches first.
+    // etcd's clients use one connection, often with a stream for each watch. If a client reached the stream
+    // limit, all its calls would hang, so that limit is set above the watch limit.
     limits.streams_max += static_cast<std::uint32_t>(watchers_max);
     // etcd's clients send the endpoint as the user wrote it, such as a whole URL.
     limits.any_grpc_authority = true;
@@ -164,7 +166,7 @@ std::size_t ApiServer::connections() const {
 void ApiServer::drain(std::function<void()> done) {
     draining_ = true;
     for (ApiCall* call : std::vector<ApiCall*>(streams_.begin(), streams_.end())) {
-        if (streams_.contains(call)) call->stop();  // one end may cause another
+        if (streams_.contains(call)) call->stop();  // stopping one may end another
     }
     for (auto& port : ports_)
         port->drain([this] { port_drained(); });
@@ -222,7 +224,7 @@ void ApiServer::run_steps() {
         const std::function<void()> step = std::move(steps_.front());
         steps_.pop_front();
         step();
-        // The call's next step must see whether its client is blocked.
+        // Flush now, so that the call's next step can see whether its client is blocked.
         loop_.flush();
     }
     if (!steps_.empty()) loop_.schedule(steps_timer_, kStepsInterval);

@@ -153,7 +153,8 @@ class WatchCall final : public StreamCall, private WatchSet::Listener {
         watches_.resume();
         handle_messages();
     }
-    // A watch without events would never notice that its client has gone.
+    // Abort when the client closes its side. A watch without events writes nothing, so it would not otherwise
+    // notice that the client has gone.
     void on_client_ended() override {
         if (started() && active()) abort();
     }

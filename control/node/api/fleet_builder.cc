@@ -13,8 +13,8 @@ namespace {
 constexpr std::size_t kFleetKeysPerStep = 1'000;  // per key prefix
 constexpr std::int64_t kFleetKeysMax = 50'000;    // per key prefix
 constexpr std::size_t kFleetBytesMax = std::size_t{64} << 20;
-// A key that needs more than 1/32 of the remaining bytes is skipped, so huge values cannot
-// displace the others.
+// A key that needs more than 1/32 of the remaining bytes is skipped, so that huge values cannot crowd out the
+// other keys.
 constexpr std::size_t kFleetKeyDivisor = 32;
 
 page::FleetContext fleet_context(ApiServer& server, const FleetBuilder::Query& query) {
@@ -128,7 +128,7 @@ void FleetBuilder::scan() {
 
 void FleetBuilder::finish() {
     const auto result = std::make_shared<const page::Document>(std::move(build_->result));
-    // Each response is a step of its own, because it copies up to some megabytes.
+    // Each response is sent in a separate step, because it may copy several megabytes.
     for (const Waiter& waiter : build_->waiters) {
         server_.run_later([waiter, result] {
             if (*waiter.active) waiter.done(*result);

@@ -108,8 +108,9 @@ Result<void> check_identity(const config::ControlSettings& settings, const Ident
     // Settings that still list the founders are accepted, whatever has changed in the log since.
     if (*founders == *identity.founders) return {};
 
-    // The file or the log may be outdated: a node that has moved learns its new address only from the leader.
-    // So one address that a member has, or had at first, shows that the file and the data belong together.
+    // The config file or the log may be outdated, because a node that has moved learns its new address only
+    // from the leader. One match with a member's current or original address is therefore enough to show that
+    // the file and the data belong to the same cluster.
     bool shares_an_address = false;
     std::string moved_message;
     for (const auto& [name, address] : settings.initial_members()) {

@@ -170,13 +170,14 @@ Result<Identity> ask_to_join(const config::ControlSettings& settings,
 
     std::map<std::string, LogThrottle> throttles;  // by the peer's name
     while (true) {
-        // No loop reloads the certificates yet, and joining may outlast a certificate.
+        // Read the certificates again on each attempt. They may expire while the node is joining, and the
+        // event loop that reloads them is not running yet.
         PeerTls peer_tls{settings.tls, nullptr, settings.peers};
         if (const auto identity = uv::read_identity(certificates.value_or(tls::Files{})))
             peer_tls.identity = *identity;
 
-        // Ask every member, because the one that grants the id may be the only one that never saw
-        // this node's data.
+        // Ask every member. The member that grants the id may be unaware that this node once had data, while
+        // the others have seen it.
         std::optional<Identity> assigned;
         bool data_was_lost = false;
         for (const auto& [name, peer] : settings.peers) {

@@ -75,7 +75,8 @@ std::string PeerProof::mac(bool of_dialler, std::uint64_t number, std::string_vi
 void PeerProof::seal(const proto::Frame& frame, std::string& out) {
     const std::size_t at = out.size();
     frame.AppendToString(&out);
-    // The dialler learns the key only from the acceptor's proof, so that frame has no MAC.
+    // The dialer learns the key only from the acceptor's proof, so the frame that carries the proof has no
+    // MAC.
     if (key_.empty() || !frame.proofs().empty()) return;
     ++sealed_;
     out += mac(dials_, sealed_, std::string_view(out).substr(at));

@@ -148,7 +148,7 @@ void Peers::dial_failed(raft::NodeId id, const std::string& why) {
     handler_->on_peer_unreachable(id);
 }
 
-// Logs a failed connection attempt. The lines are throttled, because dialling is retried forever.
+// Logs a failed connection attempt. The messages are throttled, because dialing is retried forever.
 void Peers::note_problem(Peer& peer, const std::string& why) {
     if (peer.last_problem == why) return;
     peer.last_problem = why;
@@ -200,8 +200,8 @@ void Peers::on_link_ended(Link& link, const std::string& why) {
     if (known == nullptr) return;
     if (known->dialling == &link) {
         known->dialling = nullptr;
-        // A failed TLS handshake before a plain attempt does not make the peer unreachable for the bootstrap.
-        // The peer is running, and may remember this node's log.
+        // If the TLS handshake failed and a plaintext attempt will follow, do not report the peer to the
+        // bootstrap as unreachable. The peer is running, and may remember this node's log.
         known->dial_without_tls = self_.tls.falls_back() && link.tls_failure() && known->link == nullptr;
         if (known->dial_without_tls) {
             dial(known->id);

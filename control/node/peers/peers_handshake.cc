@@ -180,9 +180,9 @@ void Peers::hold_new_member(Peer& peer) {
     });
 }
 
-// Returns whether to believe a peer that says this node has lost its log. A member is believed if this node
-// dialed its address, or if it has the remembered log. A joining node knows no members and cannot dial, so it
-// believes any peer.
+// Returns whether to trust a peer's claim that this node has lost its log. A member is trusted if this node
+// dialed its address, or if its own log id is the one on record. A joining node knows no members and cannot
+// dial, so it trusts any peer.
 bool Peers::may_stop_this_node(const Link& link) const {
     const bool is_joining =
         std::none_of(peers_.begin(), peers_.end(), [](const auto& p) { return p.second.is_member; });
@@ -196,7 +196,7 @@ bool Peers::may_stop_this_node(const Link& link) const {
 
 void Peers::on_reject(Link& link, const proto::Reject& reject) {
     constexpr std::size_t kReasonBytesMax = 1000;
-    // The text comes from another process, and must not forge log lines.
+    // Escape the reason. It comes from another process, which could otherwise forge log lines.
     const std::string reason = json_escaped(reject.reason().substr(0, kReasonBytesMax));
     const Peer* known = find(link.peer());  // null before any Hello
 

@@ -160,7 +160,7 @@ Result<void> Process::start() {
         [](Node::End end, const std::string& reason) {
             log_error("the node is shutting down: {}", reason);
             flush_log();
-            // Exit without cleanup: no message about non-durable state may be sent any more.
+            // Exit without cleanup, so that no further messages are sent about state that is not durable.
             std::_Exit(end == Node::End::kPermanent ? kExitPermanent : 1);
         },
         certificates_.identity());

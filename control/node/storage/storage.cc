@@ -225,7 +225,7 @@ struct Storage::Saver {
     OnBackup backup;  // set only for a backup
     std::atomic<bool> cancelled{false};
 
-    // These belong to the thread that writes.
+    // Only the file thread uses these fields.
     std::unique_ptr<wal::File> file;
     std::string name;
     std::uint64_t at = 0;

@@ -129,7 +129,8 @@ Result<void> Storage::check_log_is_complete() const {
     return {};
 }
 
-// The file `peers` is written long after the identity record. If only the file exists, the log was lost.
+// The `peers` file is written long after the identity record. If the file exists without that record, the log
+// was lost.
 Result<void> Storage::read_peers() {
     std::vector<std::string> names;
     if (const wal::IoError error = files_.list(directory_, names)) return failed("read", directory_, error);
