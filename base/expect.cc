@@ -30,7 +30,8 @@ std::uint64_t expect_failures() {
 
 void expect_failed(const char* sentence, const char* file, int line) {
     if (expect_aborts) require_failed(sentence, file, line);
-    // A bug that every request meets must not flood the log, so only powers of two are logged.
+    // Log only when the count is a power of two, so that a bug that affects every request does not flood the
+    // log.
     const std::uint64_t count = ++expect_failure_count;
     if (!std::has_single_bit(count)) return;
     log_error("invariant broken: {} ({}:{}); the request fails ({} so far). Please report this bug", sentence,

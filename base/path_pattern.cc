@@ -57,7 +57,7 @@ bool path_matches(std::string_view exact, std::string_view prefix, std::string_v
                   PathTolerance ignored) {
     std::string_view pattern = exact.empty() ? prefix : exact;
     if (pattern.empty()) return true;
-    // The prefix "//" must not become "/", which matches everything.
+    // Keep the last slash of "//". Otherwise the prefix would become "/", which matches everything.
     if (ignored.last_slash && !pattern.ends_with("//")) {
         pattern = without_last_slash(pattern);
         path = without_last_slash(path);
@@ -74,7 +74,7 @@ bool path_matches(std::string_view exact, std::string_view prefix, std::string_v
 }
 
 std::size_t prefix_size(std::string_view prefix, std::string_view path) {
-    // The prefix "/pay/" stands for all of "/pay".
+    // If the path is shorter than the prefix, as with "/pay" and "/pay/", the prefix covers the whole path.
     return matched_size(prefix, path, /*any_case=*/true).value_or(path.size());
 }
 

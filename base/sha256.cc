@@ -24,8 +24,8 @@ const EVP_MD* sha256() {
 
 }  // namespace
 
-// OpenSSL 3 deprecates these calls in favour of EVP, which allocates twice for each digest. That costs more
-// than the hashing of a short text, and a request with a key needs four digests.
+// OpenSSL 3 deprecates these calls in favor of EVP, which allocates twice for each digest. That costs more
+// than hashing a short string, and a request with an idempotency key needs four digests.
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
 

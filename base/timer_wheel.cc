@@ -17,8 +17,8 @@ void Timer::unlink() {
     if (prev_ != nullptr) {
         prev_->next_ = next_;
     } else {
-        // This timer heads a slot, but does not know the level. slot_tick_ gives one candidate slot
-        // in each level.
+        // This timer is first in its slot, but does not know its level. Check the one slot that slot_tick_
+        // maps to in each level.
         for (unsigned level = 0; level < TimerWheel::kLevels; ++level) {
             const unsigned slot = static_cast<unsigned>(slot_tick_ >> (level * TimerWheel::kSlotBits)) &
                                   (TimerWheel::kSlots - 1);
@@ -66,7 +66,7 @@ void TimerWheel::schedule(Timer& timer, Instant deadline) {
     timer.deadline_ = deadline;
     if (deadline == Instant::max()) return;
     if (timer.wheel_ != nullptr) {
-        // The timer can stay in a slot that the wheel reaches in time.
+        // Leave the timer in its slot if the wheel reaches that slot by the new deadline.
         if (timer.slot_tick_ <= std::max(tick_not_before(deadline), current_ + 1)) return;
         timer.unlink();
     }

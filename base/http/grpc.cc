@@ -28,7 +28,8 @@ constexpr std::string_view kWebType = "application/grpc-web";
 constexpr std::string_view kWebTextType = "application/grpc-web-text";
 constexpr char kWebTrailersFlag = '\x80';
 
-// A server may pad each of its writes, so padding may stand anywhere. The result ends at an invalid byte.
+// A server may pad each of its writes, so padding may appear anywhere. Decoding stops at the first invalid
+// byte.
 std::string decode_web_text(std::string_view text) {
     std::string bytes;
     std::size_t bits = 0;
@@ -72,7 +73,7 @@ bool is_base64(std::string_view text) {
     const std::size_t rest = text.size() % 4;
     if (rest == 1 || text.find_first_not_of(kAlphabet) != std::string_view::npos) return false;
 
-    // Bits that belong to no byte are zero (RFC 4648 section 3.5).
+    // The unused bits of the last character must be zero (RFC 4648 section 3.5).
     return rest == 0 || kAlphabet.find(text.back()) % (rest == 2 ? 16 : 4) == 0;
 }
 
@@ -195,7 +196,7 @@ std::optional<Duration> parse_timeout(std::string_view text) {
 }
 
 std::string timeout_text(Duration time) {
-    // Every Duration has less than 8 digits of hours.
+    // The loop always finds a unit, because any Duration fits in 8 digits of hours.
     const TimeUnit* unit = kTimeUnits;
     while (time / unit->length > kTimeoutCountMax)
         ++unit;

@@ -13,8 +13,9 @@ namespace outrider::http {
 
 namespace {
 
-// This mask lower-cases eight bytes. Among token bytes, setting 0x20 yields a letter or '-' only from that
-// letter or '-'. So comparing masked words compares field names without case.
+// This mask lowercases eight bytes at once. Among token bytes, setting 0x20 yields a letter or '-' only if
+// the byte was that letter or '-', so comparing masked words is a case-insensitive comparison of header
+// names.
 constexpr std::uint64_t kLowerBits = 0x2020202020202020u;
 
 std::uint64_t load(const char* p, std::size_t size) {
@@ -23,8 +24,8 @@ std::uint64_t load(const char* p, std::size_t size) {
     return w;
 }
 
-// Holds a name's first and last eight bytes, which overlap below sixteen. A name shorter than eight bytes
-// packs two such halves into `first`, and `last` is 0.
+// Holds the first and last eight bytes of a name, which overlap if it is shorter than 16 bytes. For a name
+// shorter than eight bytes, `first` holds both its start and its end, and `last` is 0.
 struct Words {
     std::uint64_t first = 0;
     std::uint64_t last = 0;
@@ -43,13 +44,14 @@ struct Known {
     FieldId id = FieldId::kOther;
 };
 
-// A block of this size fits a usual head, so a pooled HeadStorage rarely allocates again.
+// A block of this size fits typical headers, so a pooled HeadStorage rarely allocates again.
 constexpr std::size_t kHeadBlockMin = 768;
 
 constexpr std::size_t kKnownSizeMax = 17;
 constexpr std::size_t kKnownPerSize = 3;
 
-// The table is indexed by length. Two words cover up to 16 bytes; field_id() checks the middle byte of 17.
+// The table is indexed by name length. Two words cover up to 16 bytes, so field_id() checks the middle byte
+// of a 17-byte name separately.
 struct KnownTable {
     std::array<std::array<Known, kKnownPerSize>, kKnownSizeMax + 1> by_size;
     KnownTable() {
@@ -117,8 +119,8 @@ constexpr std::uint32_t last_byte_bit(std::string_view name) {
     return std::uint32_t{1} << (name.back() & 31);  // ignores case
 }
 
-// For each length, holds one bit for the last byte of each client address field. This table rejects nearly
-// every other name without a comparison.
+// For each name length, a bitmask of the last bytes of the client address headers. It rules out nearly every
+// other name without a string comparison.
 constexpr auto kClientAddressEndings = [] {
     std::array<std::uint32_t, 32> endings{};
     for (const std::string_view name : kClientAddressFields)
@@ -163,10 +165,12 @@ bool imitates_known_field(std::string_view name) {
     const auto folds = [](char c) { return c != '-' && cgi_folded(c) == '-'; };
     if (std::none_of(name.begin(), name.end(), folds)) return false;
 
-    // gunicorn takes these two for the CGI variables, and so would serve another path than the routed one.
+    // gunicorn treats these two headers as CGI variables, and would then serve a different path from the one
+    // that was routed.
     if (iequals(name, "SCRIPT_NAME") || iequals(name, "PATH_INFO")) return true;
 
-    // This copy needs no heap. The rest of a longer name does not matter: only prefixes can match it.
+    // Copy to the stack to avoid an allocation. Truncating a longer name is safe, because such a name can
+    // only match by prefix.
     std::array<char, 2 * kKnownSizeMax> folded{};
     name = name.substr(0, folded.size());
     std::transform(name.begin(), name.end(), folded.begin(), cgi_folded);

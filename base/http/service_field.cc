@@ -4,7 +4,8 @@
 
 namespace outrider::http {
 
-// A header that Connection lists is already dropped, but is still meant for this hop.
+// Dropped headers are read too: a header that Connection lists is already marked as dropped, but is still
+// meant for this hop.
 NamedService take_named_service(const RequestHead& head, std::string_view own_service) {
     using Match = NamedService::Match;
     NamedService named;

@@ -54,8 +54,8 @@ void ClientConnection::request_finished() {
     restart_timeouts();
 }
 
-// The read timeout runs once the request is sent or the response has begun, and only while we read. Progress
-// in either direction restarts it.
+// The read timeout runs once the request has been sent or the response has begun, and only while reading is
+// enabled. Progress in either direction restarts it.
 void ClientConnection::restart_timeouts() {
     if (response_ == Response::kEndedEarly && state_ != State::kClosing) [[unlikely]] {
         loop().cancel(stall_timer_);
@@ -133,12 +133,12 @@ void ClientConnection::read_disable_response() {
     if (read_disabled_ || response_ == Response::kEndedEarly) return;
     read_disabled_ = true;
     stop_reading();
-    loop().cancel(stall_timer_);  // the upstream is not late
+    loop().cancel(stall_timer_);  // our pause, not a stall
     if (write_failure_ != WriteFailure::kNone) discard_request();
 }
 
-// A write has failed while the response is paused. The downstream client may read only after it has sent its
-// whole request. So the handler is told to go on writing, and those bytes are discarded.
+// Handles a write failure while the response is paused. The downstream client may not read until it has sent
+// its whole request, so the handler is told to keep writing, and those bytes are discarded.
 void ClientConnection::discard_request() {
     if (handler_ != nullptr) handler_->on_request_drained();
 }
@@ -174,7 +174,7 @@ void ClientConnection::on_connected() {
     }
 }
 
-// A reset also removes the connection from the queue, so the end is checked last.
+// Check for a closed connection last, because a reset also removes the connection from the accept queue.
 bool ClientConnection::awaits_accept() {
     return !secured() && (uv::peer_is_in_accept_queue(fd()) || peer_gone(/*fin_counts=*/true));
 }
@@ -233,7 +233,7 @@ void ClientConnection::on_read(std::string_view data) {
     }
 }
 
-// `rest` holds the bytes that were read behind the response.
+// `rest` holds any bytes that were read after the end of the response.
 void ClientConnection::on_final_response_end(std::string_view rest) {
     if (response_ == Response::kTunnel) {
         if (!rest.empty()) handler_->on_response_body({&rest, 1});
@@ -244,7 +244,7 @@ void ClientConnection::on_final_response_end(std::string_view rest) {
     const bool upload_can_continue = is_uploading && rest.empty() && write_failure_ == WriteFailure::kNone;
     if (upload_can_continue && handler_->on_early_response_end(parser_.trailers())) {
         response_ = Response::kEndedEarly;
-        // Only a read reveals that the upstream has closed.
+        // Keep reading, because that is the only way to notice that the upstream has closed the connection.
         read_enable_response();
         return;
     }

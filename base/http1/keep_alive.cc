@@ -10,7 +10,8 @@
 namespace outrider::http {
 
 namespace {
-// The server's timer starts before the response arrives, and must not expire before the next request arrives.
+// A safety margin. The server starts its idle timer before the response reaches us, and our next request must
+// reach the server before that timer expires.
 constexpr Duration kTimeoutMargin = std::chrono::seconds(1);
 
 // A longer timeout is cut to this one, so that the arithmetic cannot overflow.
@@ -33,7 +34,8 @@ void KeepAliveLimits::on_response(const Head& head) {
             const std::optional<std::uint64_t> value = parse_decimal(trim_ows(parameter.substr(equals + 1)));
             if (!value) return;
             if (iequals(name, "timeout")) idle_max_ = idle_max_for(*value);
-            // Apache counts the requests that remain, and Node repeats its total. This limit fits both.
+            // Apache reports the number of remaining requests, whereas Node repeats its total in every
+            // response. Taking the minimum works for both.
             if (iequals(name, "max")) requests_left_ = std::min(requests_left_, *value == 0 ? 0 : *value - 1);
         });
     }

@@ -22,7 +22,8 @@ constexpr std::size_t kMethodMax = 32;
 constexpr std::string_view kVersionPattern = " HTTP/0.0\r\n";
 
 // Chunk framing gets a fixed allowance, plus a ratio per payload byte. A one-byte chunk costs 5 bytes of
-// framing. Real upstreams stream tiny chunks, but a client that does so is attacking.
+// framing. Responses get more, because real upstreams stream tiny chunks, whereas from a client they indicate
+// an attack.
 constexpr std::uint64_t kRequestFramingGrace = 64 * 1024;
 constexpr std::uint64_t kRequestFramingRatio = 4;
 constexpr std::uint64_t kResponseFramingGrace = 1024 * 1024;
@@ -30,8 +31,8 @@ constexpr std::uint64_t kResponseFramingRatio = 8;
 
 constexpr const char* kFlooded = "too much chunk framing for the size of the body";
 
-// Any token is a method (RFC 9110 section 9.1). But many applications take "post" for POST, so lower case
-// would evade route matching and idempotency checks.
+// RFC 9110 section 9.1 allows any token as a method, but lowercase letters are rejected here. Many
+// applications treat "post" as POST, so it would bypass route matching and idempotency checks.
 constexpr bool is_method_char(char c) {
     return (c >= 'A' && c <= 'Z') || ascii_digit(c) || c == '-' || c == '_';
 }
@@ -443,7 +444,7 @@ Step Http1Parser::head_unfinished(std::string_view seen, std::size_t consumed) {
         partial_->bytes.assign(seen);
     }
 
-    // The copy is exact, so a slowly arriving head wastes no memory.
+    // assign() allocates only what is needed, so headers that arrive slowly waste no memory.
     partial_->fields.assign(scratch_.fields.begin(), scratch_.fields.end());
     return {Step::Kind::kNeedMore, consumed};
 }

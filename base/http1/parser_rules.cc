@@ -305,8 +305,8 @@ bool Http1Parser::read_target(RequestHead& head) {
     const std::string_view all = head.path_and_query();
     head.path_size = static_cast<std::uint32_t>(std::min(all.find('?'), all.size()));
 
-    // Routes match a non-ASCII byte only in its percent-encoded form, so a path must not have a raw one. A
-    // query may, because curl does not encode queries.
+    // Reject raw non-ASCII bytes in the path, because routes match them only in percent-encoded form. They
+    // are allowed in the query, because curl does not encode queries.
     const auto is_ascii = [](char c) { return static_cast<unsigned char>(c) <= 0x7F; };
     if (!std::all_of(all.begin(), all.begin() + head.path_size, is_ascii))
         return reject(ParseError::kMalformed, "non-ASCII byte in the path");

@@ -110,8 +110,8 @@ void PipelinedConnection::cancel_request(Id id) {
 
     if (gone_) return;
 
-    // An unwritten request gets no response. If it stayed in the queue, it would receive the response to the
-    // next request.
+    // A request that was never written will not get a response. If it stayed in the queue, it would receive
+    // the response to the next request.
     if (queue_.size() > begun_count_ && queue_.back().id == id && queue_.back().end == 0) {
         queue_.pop_back();
         on_request_abandoned(id);
@@ -234,8 +234,8 @@ bool PipelinedConnection::on_head() {
         return false;
     }
 
-    // Only the announced timeout is obeyed. Requests beyond the announced `max` may be sent already, and are
-    // safe to resend.
+    // Only the timeout from the Keep-Alive header is obeyed, not its `max`. Requests beyond `max` may already
+    // have been sent, and they are safe to resend.
     announced_.on_response(head);
     responding_ = true;
     read_disabled_ = false;
@@ -260,7 +260,8 @@ bool PipelinedConnection::on_informational(ResponseHead& head) {
         return false;
     }
 
-    // No client gets an interim response, because only the final one shows whether the upstream keeps order.
+    // Interim responses are not forwarded, because only the final response shows whether the upstream
+    // responds in order.
     return true;
 }
 
@@ -319,7 +320,7 @@ bool PipelinedConnection::on_end() {
 // ---- ends -------------------------------------------------------------------------------------------------
 
 void PipelinedConnection::on_eof() {
-    if (responding_ && !eof_unauthenticated() && parser_.finish()) {  // an until-close body ended
+    if (responding_ && !eof_unauthenticated() && parser_.finish()) {  // ends a close-delimited body
         if (on_end()) finish(EndReason::kConnectionLost);
     } else {
         on_connection_lost("the upstream closed the connection");

@@ -13,7 +13,7 @@ using namespace std::chrono_literals;
 // Reading stops when this much input waits to be parsed.
 constexpr std::size_t kPendingMax = 32 * 1024;
 
-// Above this many held response bytes, no further pipelined request starts.
+// No further pipelined request starts while more than this many response bytes are buffered.
 constexpr std::size_t kHeldMax = 64 * 1024;
 
 constexpr Duration kTlsWarningInterval = 10s;
@@ -51,8 +51,8 @@ Result<void> ServerConnection::start(int fd) {
 // ---- input ------------------------------------------------------------------------------------------------
 
 void ServerConnection::on_read(std::string_view data) {
-    // Input extends the lingering, unless the connection was refused before its first byte. A refused
-    // connection may be above the listener's limit on connections, so it must end soon.
+    // Input extends the lingering close, unless the connection was refused before its first byte. A refused
+    // connection may exceed the listener's connection limit, so it must close soon.
     if (state_ == State::kLingering && version_ != Version::kUndecided)
         linger_.on_input(loop().now(), data.size());
     if (state_ != State::kOpen) return;  // input is discarded
@@ -135,7 +135,7 @@ bool ServerConnection::must_pause_parsing() const {
     return blocked() || !has_room_for_request();
 }
 
-// A client that pipelines and does not read must not cost much more than any other.
+// Limits pipelining, so that a client that never reads its responses costs little more than any other client.
 bool ServerConnection::has_room_for_request() const {
     return stream_count_ < std::min(limits_->pipelined_first + prompt_responses_, limits_->pipelined_max);
 }
@@ -278,7 +278,8 @@ bool ServerConnection::may_start(const Http1ServerStream& stream) {
         if (!other->keep_alive_ && other != &stream) return false;
     }
 
-    // HTTP/1.1 cannot refuse one stream, so the request waits for an earlier response.
+    // HTTP/1.1 cannot refuse a single request, so when memory is short, the request waits for an earlier
+    // response.
     if (loop().budget().admits_parallel_request()) return true;
     loop().budget().record_shortage(loop().now());
     return false;
@@ -291,7 +292,7 @@ void ServerConnection::disable_body_timeouts(const Http1ServerStream& stream) {
     schedule_deadline_check();
 }
 
-// From now on the body timeouts apply to the body that the client held back.
+// The client was waiting for 100 Continue before sending its body, so the body timeouts start now.
 void ServerConnection::continue_sent(const Http1ServerStream& stream) {
     if (&stream != back_ || !awaits_continue_) return;
     awaits_continue_ = false;
@@ -355,7 +356,8 @@ void ServerConnection::stop_receiving_body() {
     if (input_ == Input::kBody) input_ = Input::kBetweenRequests;
 }
 
-// Stops parsing, and lets a handler respond with `status`. An invalid head gets a new stream for that.
+// Stops parsing, and lets a handler respond with `status`. If the request headers were invalid, a new stream
+// is created for that response.
 void ServerConnection::reject(int status, const char* reason) {
     stop_taking_requests();
     if (input_ == Input::kHead) input_ = Input::kBetweenRequests;
@@ -459,7 +461,7 @@ void ServerConnection::advance_queue() {
 void ServerConnection::abort_stream(Http1ServerStream& stream, bool reset) {
     // Earlier requests still get their responses. This one and all later ones are lost with the connection.
     if (&stream != front_) {
-        // Nothing of this response is sent, because a part could look complete (RFC 9112 section 8).
+        // Discard the buffered response, because a partial response could look complete (RFC 9112 section 8).
         std::string().swap(stream.held_);
         stream.response_finished_ = true;
         stream.keep_alive_ = false;
@@ -595,7 +597,7 @@ void ServerConnection::drain() {
     if (draining_) return;
     draining_ = true;
 
-    // The deadline may now be nearer than the timer knows.
+    // Draining may have moved the deadline earlier than the one that the timer is set for.
     if (!closing()) schedule_deadline_check();
 }
 

@@ -33,8 +33,8 @@ Instant ServerConnection::next_disconnect_check() const {
     return disconnect_checked_at_ + (fin_received_ ? limits_->fin_grace : kDisconnectCheckInterval);
 }
 
-// A client that has closed both directions replies to our next bytes with a reset. So after a FIN, only bytes
-// that were written without a reset show that the client still reads.
+// A client that has closed both directions responds to our next bytes with a reset. After a FIN, the only
+// evidence that the client is still reading is therefore a write that did not cause a reset.
 bool ServerConnection::client_seems_gone() const {
     if (peer_gone(/*fin_counts=*/false)) return true;
     if (!fin_received_ || input_ == Input::kTunnel || limits_->half_close || blocked()) return false;

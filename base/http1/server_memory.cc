@@ -3,10 +3,10 @@
 
 namespace outrider::http {
 
-// Returns for how long the connection has waited for input, or has held pipelined input. Returns nullopt if
-// its only request waits for the service.
+// Returns how long the connection has waited for input or held pipelined input. Returns nullopt if its only
+// request is waiting for the service.
 std::optional<Duration> ServerConnection::input_wait() {
-    // The next request has arrived, and must not pay for the idle time before it.
+    // The next request has already arrived, so the idle time before it must not count toward eviction.
     if (unread_memory() != 0 && next_request_arrived()) return Duration(0);
     if (front_ == nullptr) return loop().now() - phase_began_;
     const bool has_unread_request = !delivers_body() && unread_memory() != 0;
@@ -20,7 +20,8 @@ std::optional<Duration> ServerConnection::input_wait() {
 void ServerConnection::add_eviction_candidates(std::vector<EvictionCandidate>& candidates) {
     if (closing()) return;
 
-    // A client that has read its last response may have sent the next request before we measure again.
+    // The last measurement may be stale, so check unsent() too: the client may since have read its response
+    // and sent the next request.
     const bool output_waits = blocked() || (output_memory() != 0 && unsent() != 0);
     const std::optional<Duration> waited = output_waits ? output_wait() : input_wait();
     if (!waited) return;
@@ -42,13 +43,14 @@ std::optional<std::string> ServerConnection::evict(std::int32_t) {
         front_ != nullptr || input_ == Input::kHead || has_output || next_request_arrived();
     const std::string route(front_ != nullptr ? front_->holding().route : "");
 
-    // If the newest request can still be refused, the requests before it keep their responses.
-    // The input behind an upgrade may be no request.
+    // If the newest request can still be refused, the requests before it keep their responses. Input that
+    // follows an upgrade request is not necessarily another request.
     const bool has_unparsed_request = back_ != nullptr && !back_->request_.upgrade && has_next_request();
     const bool can_refuse =
         input_ == Input::kBody ? !back_->response_started_ : waits_to_start_ || has_unparsed_request;
 
-    // A refused client may go on sending, and a worker that has fallen behind cannot discard that in time.
+    // Respond with 503 only if no input is waiting. A refused client may keep sending, and a worker that has
+    // fallen behind cannot discard that input fast enough.
     if (can_refuse && !has_output && unread_memory() == 0) {
         reject(503, kEvictedReason);
         advance_queue();

@@ -10,7 +10,8 @@ namespace {
 constexpr Duration kFrameInterval = Duration(std::chrono::seconds(1)) / 33;
 constexpr std::int64_t kUsefulFrameCredit = 10;
 
-// A client may acknowledge a long run of DATA frames late. But a day of traffic must not pay for a flood.
+// The budget is large because a client may acknowledge a long run of DATA frames late. It is capped so that a
+// day of normal traffic cannot build up enough credit for a flood.
 constexpr std::int64_t kBudgetMax = 100'000;
 constexpr std::uint32_t kPaddingMax = 256;
 
@@ -75,7 +76,8 @@ std::optional<ErrorCode> FrameMonitor::use_id(std::uint32_t id) {
         return std::nullopt;
     }
 
-    // An older id may bring trailers. Its request may have been executed, and must not be refused.
+    // HEADERS on an older stream id may be trailers. That request may already have been executed, so only an
+    // id that was never used is refused.
     const std::uint32_t age = (highest_id_ - id) / 2;
     if (age < used_ids_.size() && !used_ids_[age]) {
         used_ids_[age] = true;

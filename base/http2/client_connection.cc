@@ -40,8 +40,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         reset(ErrorCode::kCancel);
     }
 
-    // Returns true if the request goes on waiting for overdue SETTINGS. The wait ends at the read timeout, or
-    // after PingMonitor::kAckWait if the server is suspect.
+    // Returns true if the request keeps waiting for overdue SETTINGS. The wait ends at the read timeout, or
+    // after PingMonitor::kAckWait if the server is suspected to be frozen.
     bool waits_for_settings(Instant now) {
         const Duration waited = now - state_.began;
         if (state_.read_timeout != Duration(0) && waited >= state_.read_timeout) return false;
@@ -71,7 +71,8 @@ class ClientConnection::Request final : public Stream, public http::ClientStream
         state_.finished = true;
         restart_read_timeout();
         if (unsent_bytes() == 0 || send_blocked()) return;
-        // Even a small body may wait for a window, and the handler must learn when the body has left.
+        // Even a small body may have to wait for the flow-control window. Report it as blocked, so that the
+        // handler is notified once the body has been sent.
         wire().state.blocked = true;
         handler_->on_request_blocked();
     }
@@ -251,7 +252,7 @@ void ClientConnection::Request::on_stream_head(FieldBlock& block, bool more) {
 }
 
 void ClientConnection::Request::on_timeout(Instant now) {
-    // A large body is still leaving, window by window.
+    // The upload is still making progress, one flow-control window at a time.
     if (unsent_bytes() != 0 && payload_sent() != state_.sent_before) {
         restart_read_timeout();
         return;
@@ -262,7 +263,7 @@ void ClientConnection::Request::on_timeout(Instant now) {
         return;
     }
 
-    // Further requests must not follow into a connection that may be dead.
+    // Stop sending new requests on a connection that may be dead.
     if (now - connection_->last_read_ >= state_.read_timeout / 2) connection_->stop_accepting();
     if (unsent_bytes() != 0 && !state_.response_begun) {
         report_stall(http::ClientError::kWriteTimeout, "the upstream did not read the request in time");
@@ -376,7 +377,8 @@ void ClientConnection::start_waiting_requests() {
     }
 }
 
-// The requests that will not wait fail at the turn's end. The connection stays for the others.
+// Fails the requests that cannot wait any longer, at the end of the turn. The connection stays open for the
+// others.
 void ClientConnection::on_settings_overdue(Instant now) {
     std::vector<Request*> leaving;
     for (Stream& stream : streams()) {
@@ -438,8 +440,8 @@ http::ClientFailure ClientConnection::failure_of(ErrorCode code, bool head_sent,
         failure.error = http::ClientError::kProtocol;
         failure.reason = "the upstream does not speak HTTP/2";
     } else if (failure.unprocessed && settings_received()) {
-        // A GOAWAY or a limit on streams is no sign of bad health. `reused` marks a failure as ordinary, so
-        // that flag is set even on a new connection.
+        // A GOAWAY or a stream limit does not mean that the upstream is unhealthy. `reused` marks a failure
+        // as routine, so it is set here even on a new connection.
         failure.reused = got_response_ || !head_sent || !takes_requests();
         failure.reason = "the upstream refused the request, and has not processed it";
     } else if (code == ErrorCode::kProtocol || violation()) {

@@ -13,7 +13,8 @@ namespace outrider::http {
 
 namespace {
 
-// A name with a TTL of 0 must not cost a lookup for each fetch.
+// The minimum time for which a DNS result is cached, so that a TTL of 0 does not cause a lookup for every
+// fetch.
 constexpr Duration kNameTtlMin = std::chrono::seconds(1);
 constexpr ParserLimits kFetchLimits{.head_bytes_max = 64 * 1024, .fields_max = 200};
 

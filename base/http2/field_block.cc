@@ -25,7 +25,8 @@ bool may_be_metadata(std::string_view name) {
     return name != "content-length" && name != "trailer" && name != "te" && !name.starts_with("outrider-");
 }
 
-// Clients percent-decode grpc-message, so whitespace at its ends can reach them in a valid field.
+// Percent-encodes leading and trailing whitespace, which is not valid in a header value. Clients decode
+// grpc-message, so they still receive the whitespace.
 std::string with_encoded_ends(std::string_view message) {
     std::string out;
     for (std::size_t i = 0; i < message.size(); ++i) {
@@ -134,7 +135,7 @@ std::optional<BadHead> FieldBlock::parse(bool more, http::Http1Parser& parser, h
     if (step.kind == http::Step::Kind::kError)
         return BadHead{http::status_for(parser.error()), parser.error_reason()};
 
-    // Line ends within a field were rejected earlier. This check does not rely on that.
+    // Defense in depth: line breaks within a header were already rejected earlier.
     if (step.kind != http::Step::Kind::kHead || step.consumed != text.size() ||
         head.field_count != facts_.lines) {
         return BadHead{400, "a header contains a line break"};
@@ -150,8 +151,8 @@ std::optional<BadHead> FieldBlock::to_request(bool more, const http::ParserLimit
     if (facts_.host_differs) return BadHead{400, "Host differs from :authority"};
     http::ParserLimits parser_limits = without_head_limits(limits);
 
-    // As their authority, gRPC clients may send the path of a Unix socket, or a list of addresses. That value
-    // never reaches an HTTP/1.1 upstream, because calls are forwarded only in HTTP/2.
+    // gRPC clients may send a Unix socket path or a list of addresses as their authority. That value never
+    // reaches an HTTP/1.1 upstream, because gRPC calls are forwarded only over HTTP/2.
     parser_limits.check_host = !(any_grpc_authority && facts_.grpc);
     http::Http1Parser parser(http::Http1Parser::Side::kRequest, parser_limits, scratch);
     if (const auto bad = parse(more, parser, scratch.request)) return bad;
@@ -174,7 +175,8 @@ std::optional<BadHead> FieldBlock::to_response(bool more, bool to_head, http::Pa
 }
 
 void FieldBlock::to_trailers(const FieldBlock& head, std::vector<http::Field>& out) const {
-    // The trailers of a gRPC response are application metadata, which no client merges into the head.
+    // The trailers of a gRPC response are application metadata, and clients do not merge them into the
+    // headers.
     const bool metadata = head.facts_.status.size != 0 && (text_.starts_with("grpc-status:") ||
                                                            text_.find("\ngrpc-status:") != std::string::npos);
     for_each_line(text_, [&](std::string_view name, std::string_view value) {

@@ -31,8 +31,8 @@ Result<void> Server::listen_inherited(int fd, uv::Descriptors from) {
 }
 
 bool Server::make_room(int fd) {
-    // Each port may use a third of the reserved descriptors, and the rest keeps accept() working. The evicted
-    // connection must have a reserved descriptor, because any listener could take a freed shared one.
+    // Each port may use a third of the reserved descriptors, and the rest keep accept() working. Evict a
+    // connection that holds a reserved descriptor, because any listener could take a freed shared one.
     const uv::OpenFiles& files = capacity_.files;
     if (files.all > files.shared && std::cmp_greater_equal(fd, files.shared)) {
         std::uint64_t reserved_in_use = 0;
@@ -67,7 +67,8 @@ bool Server::evict(std::uint64_t fd_min) {
     if (victim == nullptr) return false;
     victim->kill(http::AbortReason::kShutdown);
 
-    // After one kill(), an HTTP/2 connection may still wait for its client. A second call closes the socket.
+    // After the first kill(), an HTTP/2 connection may still be waiting for its client. The second call
+    // closes the socket.
     if (!victim->transport().closing()) victim->kill(http::AbortReason::kShutdown);
     return true;
 }

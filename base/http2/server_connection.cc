@@ -9,10 +9,11 @@ constexpr Duration kPingWait = std::chrono::seconds(1);  // between the two GOAW
 // Closing with unread input sends a reset, which may destroy our last bytes. So we wait for the client's FIN.
 constexpr Duration kLingerMin = std::chrono::milliseconds(250);
 constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
-// A connection with streams may be evicted once its socket or an unfinished head has stopped them this long.
+// A connection with streams may be evicted once they have been stalled this long by the socket or by an
+// incomplete header block.
 constexpr Duration kStuckAfter = std::chrono::seconds(1);
-// A connection may use the budget's reserve if its requests' fixed bytes and the heads of this read take at
-// most this much. Earlier heads and bodies do not count here.
+// A connection may use the memory budget's reserve if the fixed cost of its requests plus the headers of the
+// current read is at most this size. Earlier headers and bodies are not counted.
 constexpr std::size_t kLightConnectionBytes = 32 * http::kStreamBytes;
 }  // namespace
 
@@ -89,13 +90,14 @@ Ref<RefCounted> ServerConnection::hold_stream_slot() {
 }
 
 bool ServerConnection::admits_parallel_stream(std::size_t more_bytes) {
-    // One read can start a thousand requests. Meanwhile nothing is read or evicted, and responses pile up.
+    // Update the memory measurement first. A single read can start a thousand requests, and until it ends,
+    // nothing else is read or evicted while responses pile up.
     loop().measure_unread_input_if_due();
     const Budget& budget = loop().budget();
     if (budget.admits_parallel_request(more_bytes) && budget.free_bytes() >= 0) return true;
 
-    // One read of a flood can use all the memory below kNearlyFull before anything is evicted. So half of the
-    // remaining memory is reserved for connections with few requests.
+    // During a flood, a single read can use up all the memory below kNearlyFull before anything is evicted.
+    // Half of the remaining memory is therefore reserved for connections with few requests.
     const bool is_light = active_requests() * http::kStreamBytes + decoded_bytes() <= kLightConnectionBytes;
     const auto unreserved = static_cast<std::size_t>(budget.bytes_max() / 16);
     return is_light && !budget.above(Budget::Level::kFull, more_bytes + unreserved) &&
@@ -110,7 +112,8 @@ Stream* ServerConnection::accept_stream() {
 
     if (active_requests() >= streams_max()) return nullptr;
 
-    // With HPACK one read can hold many large heads, and they are charged only when they are dispatched.
+    // Include the decoded bytes. With HPACK, one read can contain many large header blocks, and they are not
+    // charged to the budget until they are dispatched.
     if (open_streams() != 0 && !admits_parallel_stream(decoded_bytes())) {
         loop().budget().record_shortage(loop().now());
         return nullptr;
@@ -179,10 +182,11 @@ void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandida
         std::max(output_waits ? output_wait() : Duration(0), now - frames_.head_began().value_or(now));
     const std::size_t buffered = head_charge_.bytes() + (output_waits ? output_memory() : 0);
 
-    // A front proxy carries customers beside slow readers, so the streams go first while they hold more.
+    // A front proxy's connection carries healthy clients as well as slow readers. Evict individual streams
+    // instead of the connection as long as they hold more memory than it does.
     if (has_request && (stuck < kStuckAfter || evictable_bytes > buffered)) return;
 
-    // A request that has arrived must not pay for the idle time before it.
+    // If the next request has already arrived, the idle time before it must not count toward eviction.
     const bool is_idle = open_streams() == 0 && (unread_memory() == 0 || !next_request_arrived());
     candidates.push_back({.connection = this,
                           .fixed_bytes = fixed_charge_.bytes(),
@@ -230,7 +234,8 @@ void ServerConnection::on_flushed() {
 }
 
 Instant ServerConnection::check_streams(Instant now) {
-    // A handler that is notified of a limit may add any stream to the watch list again.
+    // Iterate over a separate list, because a handler that is notified of a limit may add any stream to the
+    // watch list again.
     List<ServerStream::Watched> due;
     while (ServerStream::Watched* const each = watched_.front())
         due.push_back(*each);
@@ -294,7 +299,7 @@ void ServerConnection::check_deadlines_soon() {
     if (!ended()) send_later();
 }
 
-// The session has ended. The socket stays open while an honest client still reads our last bytes.
+// The session has ended. The socket stays open while a well-behaved client is still reading our last bytes.
 void ServerConnection::on_linger_timeout(Instant now) {
     if (closing()) return;
     if (violation() || unsent() == 0) {

@@ -33,7 +33,8 @@ const uv::TcpStream& ServerStream::transport() const {
     return *connection_;
 }
 
-// A client that has its response may open the next stream at once, and must not be refused.
+// A finished stream holds no slot, because a client that has its response may open the next stream
+// immediately and must not be refused.
 Ref<RefCounted> ServerStream::hold_stream_slot() {
     return response_finished_ ? Ref<RefCounted>() : connection_->hold_stream_slot();
 }
@@ -74,7 +75,8 @@ void ServerStream::on_stream_head(FieldBlock& head, bool more) {
     // Headers count against the memory budget, because HPACK lets a client send large headers in a few bytes.
     if (!bad) state_.field_bytes = owner.scratch().request.bytes_size;
 
-    // A stream with a body is not idle. In a burst, such streams must not delay the narrowing of windows.
+    // A stream with a body is charged as buffered rather than fixed bytes, so that a burst of such streams
+    // does not delay the narrowing of windows (Budget::narrows_windows()).
     fixed_charge_.set(budget, more ? 0 : http::kStreamBytes);
     count_memory(/*output_bytes=*/0);
     request_ = bad ? http::RequestHead() : owner.scratch().request;
@@ -106,8 +108,8 @@ void ServerStream::on_stream_body(std::span<const std::string_view> slices, std:
         return;
     }
 
-    // A paused upload waits for the service, and so is never evicted. But its client may ignore the narrow
-    // window.
+    // A paused upload is waiting for the service, so it is not normally evicted. Evict it here if memory is
+    // short and its client has sent more than the narrow window allows.
     if (window_held() && withheld_bytes() > InitialWindow::kNarrow &&
         connection_->loop().budget().above(Budget::Level::kNearlyFull)) {
         connection_->loop().budget().record_shortage(connection_->loop().now());
@@ -126,7 +128,8 @@ void ServerStream::on_stream_end(std::span<const http::Field> trailers) {
         state_.field_bytes += f.name.size() + f.value.size();
     if (!trailers.empty()) {
         count_memory(unsent_bytes());
-        // With HPACK, a few bytes can give each open stream large trailers.
+        // Check the budget, because HPACK lets a client send large trailers on every open stream in only a
+        // few bytes.
         if (connection_->loop().budget().above(Budget::Level::kFull)) {
             abort_with(http::AbortReason::kBodyTimeout);
         }
@@ -194,13 +197,15 @@ http::HeadWriter ServerStream::begin_head(int status, std::string_view, http::Fr
     state_.bodiless = body == http::Framing::kNone || request_.method == http::Method::kHead ||
                       status == 204 || status == 304;
 
-    // No handler resumes a complete request, which would go on counting as paused.
+    // Resume reading here. Handlers do not resume a complete request, so it would otherwise count as paused
+    // indefinitely.
     if (request_complete_) read_enable_request();
     return begin_status(status, fields_bound);
 }
 
 void ServerStream::end_head(http::HeadWriter& head, http::Framing body, std::uint64_t length) {
-    // curl 7 stops reading frames at the announced length, so its upload would never get another window.
+    // Omit Content-Length while the upload continues. curl 7 stops reading frames at the announced length, so
+    // its upload would never receive another window update.
     const bool hides_length = state_.keeps_receiving && !state_.bodiless;
     if (body == http::Framing::kLength && status_ != 204 && status_ != 304 && !hides_length) {
         head.text("content-length: ");
@@ -237,7 +242,8 @@ bool ServerStream::keep_receiving() {
     return state_.keeps_receiving;
 }
 
-// Many clients stop their upload at END_STREAM, and curl 7 then hangs. So that flag waits while they send.
+// Delays END_STREAM while the client is still sending. Many clients stop their upload when they see that
+// flag, and curl 7 then hangs.
 void ServerStream::end_early(std::span<const http::Field> trailers) {
     if (!state_.receiving || !trailers.empty()) {
         send_end(trailers);
@@ -260,7 +266,8 @@ void ServerStream::end_response() {
     response_finished_ = true;
     state_.end_held_since.reset();
 
-    // The rest of the request is discarded. A client that reads only after writing must be able to write.
+    // Discard the rest of the request, but keep the window open, because some clients read the response only
+    // after they have finished writing.
     state_.receiving = false;
     release_window();
     connection_->watch(watched_);
@@ -295,7 +302,8 @@ Instant ServerStream::check(Instant now) {
     watched_.leave_list();
     if (stream_closed()) return Instant::max();
 
-    // The memory of an evicted stream already serves others, so its 503 cannot wait for a closed window.
+    // An evicted stream's memory has already been given to others, so reset the stream rather than let its
+    // 503 wait for a closed window.
     if (state_.evicted && !end_sent()) {
         reset(ErrorCode::kCancel);
         return Instant::max();
@@ -343,8 +351,9 @@ std::optional<http::EvictionCandidate> ServerStream::eviction_candidate(Instant 
         return candidate;
     }
 
-    // A response that its client cannot take would become a candidate once it is read. But a busy worker
-    // copies such responses more slowly than an upstream sends them, so they must end unread.
+    // Count a response that the client cannot accept even before it has been read from the upstream. A busy
+    // worker copies such responses more slowly than the upstream sends them, so they must be evicted while
+    // still unread.
     const std::size_t deliverable_bytes = connection_->blocked() ? 0 : connection_->send_window(*this);
     candidate.has_unread_input = held.unread_response_bytes > deliverable_bytes;
     if (candidate.has_unread_input) candidate.buffered_bytes += held.unread_response_bytes;
@@ -395,7 +404,7 @@ bool ServerStream::may_stall(Instant now) const {
 }
 
 Instant ServerStream::check_reader(Instant now) {
-    // Even the end of a body waits for the window.
+    // Even the end of the body has to wait for the flow-control window.
     const bool waits = !stream_closed() && (unsent_bytes() != 0 || response_finished_);
 
     // If the window is open, only the socket holds the stream back. ServerConnection::check_socket() then
@@ -412,9 +421,10 @@ Instant ServerStream::check_reader(Instant now) {
     return Instant::max();
 }
 
-// The response has ended before its request. RFC 9113 section 8.1 allows a reset at once, but curl, Java and
-// Node then drop the response. So the reset waits, except in three cases. A gRPC call has ended with its
-// status. A client that awaits 100 Continue has no upload to finish. A full budget needs the memory now.
+// The response has ended before its request. RFC 9113 section 8.1 allows an immediate reset, but curl, Java
+// and Node then drop the response. The reset is therefore delayed, except for a gRPC call (its status has
+// ended the call), for a client that is waiting for 100 Continue (it has no upload to finish), and when the
+// memory is needed now.
 Instant ServerStream::check_linger(Instant now) {
     if (!state_.linger) state_.linger.emplace(now);
     const Instant end =

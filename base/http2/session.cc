@@ -150,8 +150,9 @@ void Session::mark_closed(Stream& stream, ErrorCode code) {
     state.code = code;
     if (state.window.growth() != 0) last_window_needed_ = state.window.needed();
 
-    // A client still wants the partial response. A server must not start a request that was canceled.
-    // After an early response, the frame that closes the stream brings the last bytes of the request.
+    // On the server side, mute a stream that did not complete, so that a canceled request is not started. A
+    // client still wants the partial response. A completed stream is not muted, because after an early
+    // response, the closing frame carries the last bytes of the request.
     const bool completed = code == ErrorCode::kNoError && state.end_sent && state.end_received;
     if (side_ == Side::kServer && !completed) state.muted = true;
     stream.leave_list();
@@ -188,7 +189,8 @@ void Session::grow_window(Stream& stream, std::uint32_t wanted) {
     Stream::Wire& wire = stream.wire();
     // A step that does not double the window is not worth a frame.
     for (; wanted / 2 >= wire.state.window.size(); wanted /= 2) {
-        // The smallest step stays possible, so that a large message can leave a narrow window.
+        // The smallest step is exempt from narrowing, so that a large message can still get out of a narrow
+        // window.
         const std::size_t growth = wanted - wire.state.window.size();
         if (loop().budget().above(Budget::Level::kEviction, growth)) continue;
         if (wanted > 2 * kStreamWindow && loop().budget().narrows_windows(growth)) continue;
@@ -197,7 +199,8 @@ void Session::grow_window(Stream& stream, std::uint32_t wanted) {
         nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, wire.state.id,
                                               static_cast<std::int32_t>(wanted));
 
-        // The smallest step fits the connection's first window. A wider one would feed a burst.
+        // The smallest step fits in the connection's initial window. Leave that window alone, because
+        // widening it would let a burst of streams send more.
         if (wanted <= 2 * kStreamWindow) return;
         nghttp2_session_set_local_window_size(session_.get(), NGHTTP2_FLAG_NONE, 0,
                                               grown_connection_window(loop().budget()));
@@ -314,8 +317,8 @@ void Session::on_read(std::string_view data) {
 
     on_parsed();
 
-    // nghttp2 reveals some errors only when it sends RST_STREAM or GOAWAY. So the output goes first, which
-    // closes a faulty stream before its request can start.
+    // nghttp2 reveals some errors only when it sends RST_STREAM or GOAWAY. Send the output first, so that a
+    // faulty stream is closed before its request can start.
     if (suspect_frames_ != 0 && side_ == Side::kServer) send();
     dispatch_pending();
     if (ended_) return;
@@ -327,13 +330,13 @@ void Session::flush() {
     if (dispatching_) return;
     dispatch_pending();
 
-    // The peer learns of narrow windows before it may send more.
+    // Announce narrow windows before giving the peer credit to send more.
     adjust_initial_window();
     if (data_since_flush_ != 0)
         nghttp2_session_consume_connection(session_.get(), std::exchange(data_since_flush_, 0));
     send();
 
-    // Frames that this submits are sent in another round of this turn's end.
+    // Any frames that this call submits are sent in another pass at the end of this turn.
     dispatch_pending();
     if (ended_) return;
     dispatching_ = true;
@@ -356,7 +359,8 @@ void Session::send() {
             return;
         }
         if (size == 0) {
-            // At any other time, a frame could interrupt a header block.
+            // Write the refusals only once nghttp2 has nothing left to send. At any other time they could
+            // interrupt a header block.
             for (const std::uint32_t id : std::exchange(refused_ids_, {}))
                 write_copy(refusal_frame(id));
             break;

@@ -317,7 +317,8 @@ struct Session::Callbacks {
         return 0;
     }
 
-    // nghttp2 closes the stream of a request that it cannot send. Any other stream would wait for ever.
+    // Resets a stream whose headers could not be sent, which would otherwise wait forever. For a request's
+    // headers, nghttp2 closes the stream itself.
     static int on_frame_not_sent(nghttp2_session* raw, const nghttp2_frame* frame, int, void* user) {
         if (frame->hd.type != NGHTTP2_HEADERS || frame->headers.cat == NGHTTP2_HCAT_REQUEST) return 0;
         if (Stream* const stream = find(raw, frame->hd.stream_id))
@@ -355,7 +356,8 @@ nghttp2_session* Session::new_session() {
     nghttp2_option_set_max_outbound_ack(options, kUnreadResponsesMax);
     nghttp2_option_set_max_send_header_block_length(options, kSentHeadMax);
 
-    // nghttp2's own limit of 33 resets a second ends honest connections with many canceled calls.
+    // Disable nghttp2's limit of 33 resets per second, which closes legitimate connections that cancel many
+    // calls.
     nghttp2_option_set_stream_reset_rate_limit(options, UINT32_MAX, UINT32_MAX);
     nghttp2_session* made = nullptr;
     const auto make = side_ == Side::kServer ? nghttp2_session_server_new2 : nghttp2_session_client_new2;

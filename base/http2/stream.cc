@@ -86,7 +86,8 @@ http::HeadWriter Stream::begin_fields(std::size_t bound) {
 }
 
 bool Stream::fields_exceed(const http::HeadWriter& fields, std::size_t bytes_max) const {
-    // Even the shortest line counts for less than eight times its text, so a small head needs no exact count.
+    // Skip the exact count for small headers. Even the shortest line counts for less than eight times its
+    // length.
     if (8 * fields.size() < bytes_max) return false;
     std::size_t bytes = 0;
     for_each_line({wire_.head_out.data(), fields.size()}, [&](std::string_view name, std::string_view value) {
@@ -125,7 +126,8 @@ std::size_t Stream::send_body(std::span<const std::string_view> slices) {
 }
 
 std::size_t Stream::shrink_output() {
-    // An append doubles the capacity. Undoing that at once would copy a large backlog twice for each read.
+    // Shrink only when much of the buffer is unused. An append doubles the capacity, and undoing that
+    // immediately would copy a large backlog twice on each read.
     if (wire_.body_out.size() > 2 * wire_.unsent() + kSlack ||
         wire_.body_out.capacity() > 4 * wire_.unsent() + kSlack) {
         wire_.body_out.substr(wire_.state.body_begin).swap(wire_.body_out);

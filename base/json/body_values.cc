@@ -37,7 +37,7 @@ BodyValue value_at(JsonMember node, std::string_view pointer) {
     return {BodyValue::Kind::kFound, std::string(string)};
 }
 
-// curl sends a form's Content-Type by default, even with JSON. So the body's first character counts too.
+// curl sends a form Content-Type by default, even with JSON, so the body's first character is checked too.
 bool is_form(const EncodedBody& body) {
     const std::string_view type = trim_ows(body.content_type.substr(0, body.content_type.find(';')));
     const std::string_view text = trim_json(body.bytes);

@@ -82,7 +82,7 @@ std::string with_plain_values(std::string_view text, NonFinite non_finite) {
     constexpr std::size_t kExponentDigitsMax = 2;
     std::string out;
     out.reserve(text.size());
-    std::size_t digits = 0;  // of the run so far
+    std::size_t digits = 0;  // length of current digit run
     bool exponent = false;
     while (!text.empty()) {
         const char c = text[0];

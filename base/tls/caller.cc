@@ -22,7 +22,7 @@ bool is_spiffe_id(std::string_view text) {
     if (!text.starts_with(kSpiffe) || text.size() > kSpiffeIdMax) return false;
     text.remove_prefix(kSpiffe.size());
     for (;;) {
-        // With "..", an id could begin like one namespace and mean another.
+        // Reject "..", which would let an id start with one namespace but refer to another.
         const std::string_view segment = text.substr(0, text.find('/'));
         if (!is_made_of(segment, "") || segment == "." || segment == "..") return false;
         if (segment.size() == text.size()) return true;

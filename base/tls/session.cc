@@ -153,7 +153,8 @@ struct Session::Callbacks {
         return 1;
     }
 
-    // A known identity proves nothing, because anyone can copy it. OpenSSL checks the key afterward.
+    // Finding the identity does not authenticate the client, because anyone can copy an identity. OpenSSL
+    // verifies the key afterward.
     static int find_key(SSL* ssl, const unsigned char* identity, std::size_t size, SSL_SESSION** out) {
         Session& session = session_of(ssl);
         *out = nullptr;
@@ -278,7 +279,7 @@ Session::Session(Options options, End end, WallTime now) : options_(std::move(op
     const bool uses_keys = !options_.keys.empty() && (end == End::kServer ? options_.mode != Mode::kMutual
                                                                           : options_.mode == Mode::kSecret);
     require(uses_keys || options_.mode != Mode::kSecret, "Mode::kSecret needs a pre-shared key");
-    // Keys also work while a server's certificate files are unusable.
+    // Pre-shared keys work even while a server's certificate files are unusable.
     if (uses_keys && (context == nullptr || options_.mode == Mode::kSecret))
         context = &Context::without_certificates();
     if (context == nullptr) {
@@ -344,7 +345,7 @@ void Session::begin(std::string_view in, std::string& out) {
     in_ = in;
     out_ = &out;
 
-    // The thread has one queue of errors, and an old entry would count against this session.
+    // OpenSSL has one error queue per thread, so a stale entry would be attributed to this session.
     if (ERR_peek_error() != 0) ERR_clear_error();
 }
 
@@ -387,7 +388,8 @@ std::size_t Session::read(std::string_view in, std::span<char> plain, std::strin
     begin(in, out);
     std::size_t size = 0;
 
-    // OpenSSL does not read ahead, and each record fits. So it buffers no record once the input is consumed.
+    // OpenSSL does not read ahead, and each record fits in `plain`, so no record stays buffered once the
+    // input is consumed.
     while (!in_.empty() && !failure_ && !peer_closed_) {
         const int result = SSL_read(ssl_, plain.data() + size, static_cast<int>(plain.size() - size));
         if (result > 0) {

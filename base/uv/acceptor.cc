@@ -52,8 +52,8 @@ void count_shed(Instant now) {
         total - shed_reported.exchange(total));
 }
 
-// Raises the soft limit to the hard limit while it lives. The limit is process-wide, so other threads close
-// any reserved descriptor that they get meanwhile.
+// Raises the soft limit on open files to the hard limit for the lifetime of this object. The limit is
+// process-wide, so other threads close any reserved descriptor that they receive in the meantime.
 class ReservedFdScope {
   public:
     ReservedFdScope() {
@@ -187,7 +187,8 @@ Result<int> reserve_port(const SocketAddress& address) {
         ::close(fd);
         return os_error("cannot reserve " + address.text(), -error);
     }
-    // With SO_REUSEADDR, any other server could bind beside a socket that does not listen.
+    // Clear SO_REUSEADDR. Otherwise any other server could bind to the same address, because this socket is
+    // not listening.
     ::setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &off, sizeof off);
     return fd;
 }

@@ -47,7 +47,8 @@ void FineTimers::on_readable() {
     if (::read(fd_, &expirations, sizeof expirations) < 0) return;
     const Instant now = loop_.now();
 
-    // A test's clock may stand while the kernel's runs. The wheel then takes over, or the loop would spin.
+    // In tests, the loop's clock may be stopped while the kernel's clock runs. The timer wheel then takes
+    // over, because the loop would otherwise spin.
     const bool clock_runs = now >= armed_for_;
     armed_for_ = Instant::max();
 

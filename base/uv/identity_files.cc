@@ -15,8 +15,8 @@ namespace {
 
 constexpr std::size_t kPemBytesMax = 1 << 20;
 
-// A user may have pasted a private key where its path belongs. So a message quotes a path only if the path
-// has the ending of a PEM file.
+// Error messages quote a path only if it has a PEM file extension, because a user may have pasted a private
+// key in place of its path.
 std::string path_note(const std::string& path) {
     if (path.find('\n') != std::string::npos) return {};
     for (const char* ending : {".pem", ".crt", ".cer", ".cert", ".key"})
@@ -107,7 +107,7 @@ void IdentityFiles::follow(const std::optional<tls::Files>& paths) {
         reload();
         return;
     }
-    // The identity stays for requests that began under earlier settings.
+    // Keep the identity, because requests that began under the earlier settings may still use it.
     loop_.cancel(*this);
     problem_.clear();
 }

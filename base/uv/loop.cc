@@ -98,9 +98,9 @@ Loop::~Loop() {
     require(uv_loop_close(&loop_) == 0, "every handle is closed before its loop");
 }
 
-// Clients may send faster than this loop reads, and cgroup v2 charges the process for the input that waits.
-// A turn reads every ready socket, so input piles up only during a long turn. It is measured when it could
-// have filled the rest of the budget.
+// Clients may send faster than this loop reads, and cgroup v2 charges the process for unread input. A turn
+// reads every ready socket, so input piles up only during a long turn. A measurement is due once enough time
+// has passed for that input to fill the rest of the budget.
 bool Loop::measurement_is_due() {
     if (!evict_) return false;
     constexpr std::int64_t kInputBytesPerNanosecond = 4;  // 32 Gbit/s
@@ -113,18 +113,21 @@ void Loop::measure_unread_input_if_due() {
     if (measurement_is_due()) measure_unread_input();
 }
 
-// No task may run between two reads of one socket, because it could give that socket a new request.
+// Tasks must not run between two reads of the same socket, because a task could start a new request on that
+// socket.
 void Loop::after_socket_event(bool may_run_tasks) {
     if (measurement_is_due()) {
-        // Connections that another loop has accepted for this one wait among the tasks, and get input too.
+        // Run the tasks first. They include connections that another loop has accepted for this one, and
+        // those receive input too.
         if (may_run_tasks) run_tasks();
         measure_unread_input();
     }
     evict_if_needed();
 }
 
-// A measurement is a system call for each socket, and may take only a fifth of the loop's time. Its cost is
-// CPU time, because input goes on arriving while the thread waits for a processor.
+// A measurement costs one system call per socket, so measurements are limited to a fifth of the loop's time.
+// The cost is taken as CPU time rather than elapsed time, because input keeps arriving while the thread waits
+// for a processor.
 void Loop::measure_unread_input() {
     const std::int64_t cpu_before = clock_nanos(CLOCK_THREAD_CPUTIME_ID);
     for (Reader& reader : readers_)
@@ -280,7 +283,8 @@ void Loop::send_outbox() {
 }
 
 void Loop::finish_event() {
-    // Deletion comes first, so that a client with a response finds its request gone from all gauges.
+    // Delete before flushing, so that a request is gone from all gauges by the time its client has the
+    // response.
     do {
         delete_deferred();
         flush_batch();

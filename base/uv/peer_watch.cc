@@ -48,8 +48,8 @@ class TcpStream::PeerWatch final : public Timer {
         if (stream_.closing() || ::getsockopt(stream_.fd(), IPPROTO_TCP, TCP_INFO, &counters, &size) != 0)
             return;
 
-        // While the owner does not read, a complete response may wait in the socket. The loss of the peer
-        // must not discard that response.
+        // Ignore a vanished peer while the owner is not reading, because a complete response may be waiting
+        // in the socket and must not be discarded.
         set_keepalive(stream_.reading());
         const bool vanished =
             silence_.record({.segments_received = counters.segments_in,

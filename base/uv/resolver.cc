@@ -380,7 +380,7 @@ class Resolver::Impl {
         }
         if (found == impl->polls_.end()) {
             auto poll = std::make_unique<Poll>(Poll{.handle = {}, .impl = impl, .socket = socket});
-            // Without a handle the query runs into its timeout, which is reported.
+            // Without a handle, the query times out, and that timeout is reported.
             if (uv_poll_init(impl->loop_, &poll->handle, socket) != 0) return;
             poll->handle.data = poll.get();
             found = impl->polls_.emplace(socket, poll.release()).first;

@@ -26,7 +26,7 @@ void TlsLoopState::wake() {
         loop_.timers().schedule(*this, *due);
         return;
     }
-    // A task runs after the next poll. A timer would let the loop sleep for a millisecond.
+    // Post a task, which runs right after the next poll. A timer would let the loop sleep for a millisecond.
     posted_ = true;
     loop_.post([this] { run(); });
 }
@@ -125,8 +125,8 @@ std::string_view TcpStream::Secure::decrypt(std::string_view data) {
     const std::size_t size =
         session_->read(data, loop_state_.plain, loop_state_.ciphertext, stream_->loop_.now());
     send_ciphertext();
-    // From now on the socket reports EOF. So the owner sees the end like a FIN: after the data, and only
-    // while reading.
+    // Shutting down the read side makes the socket report EOF. The owner then sees the end of the session
+    // like a FIN: after the data, and only while it is reading.
     if (session_->peer_closed() || session_->failure()) ::shutdown(stream_->fd(), SHUT_RD);
     return {loop_state_.plain.data(), size};
 }
@@ -146,8 +146,8 @@ int TcpStream::Secure::on_end(int error) {
 
 // ---- the handshake ----------------------------------------------------------------------------------------
 
-// A client competes for a slot only once its first record is whole. Until then it costs no session, so a
-// flood of single bytes evicts no handshake.
+// A client competes for a handshake slot only once its first record is complete. Until then it has no TLS
+// session, so a flood of single bytes cannot evict other handshakes.
 void TcpStream::Secure::collect_hello(std::string_view data) {
     constexpr std::size_t kRecordHead = 5;  // RFC 8446 section 5.1
     waiting_input_ += data;
@@ -245,7 +245,8 @@ void TcpStream::Secure::send(std::span<uv_buf_t> pieces) {
     if (!holds_output()) return;
     for (const uv_buf_t& piece : pieces)
         early_output_.append(piece.base, piece.len);
-    // A client's producer must pause. A server has read no request yet, so it writes at most a refusal.
+    // On the client side, report the output as queued so that its producer pauses. A server has not read a
+    // request yet, so it writes at most a refusal.
     if (end_ == tls::End::kServer) return;
     stream_->queued_ += bytes;
     stream_->loop_.notify_later(*stream_);
@@ -267,8 +268,8 @@ void TcpStream::Secure::send_early_output() {
     }
 }
 
-// Each record has a fixed cost, so small pieces share one. A piece that fills a record, or is the last, is
-// not copied.
+// Each record has a fixed cost, so small pieces are combined into one. The last piece, and any piece that
+// fills a record, are encrypted without a copy.
 void TcpStream::Secure::encrypt(std::span<uv_buf_t> pieces) {
     constexpr std::size_t kFull = tls::Session::kRecordMax;
     std::string& record = loop_state_.record;
@@ -313,7 +314,8 @@ void TcpStream::Secure::on_close(bool reset) {
     stream_->loop_.cancel(*this);
     const bool handshake_unfinished =
         handshaking() || (state_ == State::kAwaitingFirstByte && !tls::accepts_plain_text(options_.mode));
-    // A server closes an unfinished handshake only on timeout. A client's owner knows its own reason.
+    // A server closes an unfinished handshake only on a timeout. On the client side, the owner already knows
+    // why it closed the connection.
     constexpr tls::Failure kLate{tls::FailureKind::kTimeout, "the handshake timed out"};
     if (handshake_unfinished)
         abort_handshake(end_ == tls::End::kServer && stream_->write_error_ == 0 ? kLate : tls::Failure{});

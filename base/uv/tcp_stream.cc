@@ -22,22 +22,23 @@
 namespace outrider::uv {
 namespace {
 
-// A measurement is a system call, so this much output may go without one.
+// Measuring costs a system call, so up to this much output may be written without a measurement.
 constexpr std::uint64_t kUnmeasuredOutputMax = 8 * 1024;
 
 // The kernel's buffers are measured again soon while they change, and rarely while they do not.
 constexpr Duration kMeasureSoon = std::chrono::milliseconds(50);
 constexpr Duration kMeasureRarely = std::chrono::seconds(1);
 
-// The kernel grows a receive buffer to megabytes, which fill whenever the stream pauses. Only a distant peer
-// needs so much. The kernel doubles each value of SO_RCVBUF, and its default is 128 KiB.
+// The kernel grows a receive buffer to several megabytes, which fill up whenever the stream pauses. Only a
+// distant peer needs that much, so nearby peers get a fixed size. The kernel doubles the value of SO_RCVBUF,
+// and its default is 128 KiB.
 constexpr Duration kNearRoundTrip = std::chrono::milliseconds(2);
 constexpr int kNearClientBuffer = 128 * 1024;
 
 // A large response costs up to twice the CPU with this buffer.
 constexpr int kSmallBuffer = 16 * 1024;
 
-// Returns zeros if the kernel does not tell.
+// Returns zeros if the kernel does not report the values.
 std::array<std::uint32_t, SK_MEMINFO_VARS> socket_memory(int fd) {
     std::array<std::uint32_t, SK_MEMINFO_VARS> memory{};
     socklen_t size = sizeof memory;
@@ -58,7 +59,7 @@ struct TcpStream::QueuedWrite {
 // Holds the second address of "localhost". The output waits in this object until one address connects,
 // because libuv discards the writes of a socket that fails to connect.
 struct TcpStream::Fallback {
-    std::optional<SocketAddress> address;  // empty once it is dialled
+    std::optional<SocketAddress> address;  // empty once dialed
     std::string output;
 };
 
@@ -82,13 +83,14 @@ Result<void> TcpStream::adopt(int fd) {
     return {};
 }
 
-// A buffer that shrinks while it is in use makes the kernel drop packets. So the size is never changed later.
+// The size is set once and never changed, because shrinking a buffer that is in use makes the kernel drop
+// packets.
 void TcpStream::fix_receive_buffer_if_near() {
     tcp_info info{};
     socklen_t size = sizeof info;
     ::getsockopt(fd(), IPPROTO_TCP, TCP_INFO, &info, &size);
 
-    // The time is 0 for a Unix socket, and may be 0 after a SYN cookie or a repeated SYN.
+    // The round-trip time is 0 for a Unix socket, and may be 0 after a SYN cookie or a retransmitted SYN.
     if (info.tcpi_rtt == 0 || std::chrono::microseconds(info.tcpi_rtt) >= kNearRoundTrip) return;
     const int bytes = is_client_ ? kNearUpstreamBuffer : kNearClientBuffer;
     ::setsockopt(fd(), SOL_SOCKET, SO_RCVBUF, &bytes, sizeof bytes);
@@ -102,8 +104,9 @@ Result<void> TcpStream::take_over(TcpStream& from) {
     if (!copy) return copy.error();
     if (auto adopted = adopt(*copy); !adopted) return adopted;
 
-    // The new owner speaks HTTP/2, whose windows bound the input. A fixed buffer would stall all streams of a
-    // front proxy, and haproxy 2.6 then opens streams out of order. Before Linux 5.14 this call fails.
+    // Unlock the receive buffer's size. The new owner speaks HTTP/2, whose windows already bound the input. A
+    // fixed buffer would stall all streams of a front proxy, and HAProxy 2.6 then opens streams out of order.
+    // This call fails before Linux 5.14.
     const int no_locks = 0;
     ::setsockopt(*copy, SOL_SOCKET, SO_BUF_LOCK, &no_locks, sizeof no_locks);
     bytes_written_ = from.bytes_written_;
@@ -181,7 +184,7 @@ void TcpStream::on_dialled(int status) {
     socket_connected();
 }
 
-// A handle of libuv keeps its socket, so the second socket needs a new handle.
+// A libuv handle cannot change its socket, so the second socket needs a new handle.
 void TcpStream::dial_fallback() {
     uv_close(reinterpret_cast<uv_handle_t*>(&tcp_), [](uv_handle_t* handle) {
         auto* stream = static_cast<TcpStream*>(handle->data);
@@ -192,7 +195,7 @@ void TcpStream::dial_fallback() {
             return;
         }
         const SocketAddress to = *std::exchange(stream->fallback_->address, std::nullopt);
-        // On a machine without IPv6, the refusal of 127.0.0.1 stands.
+        // On a machine without IPv6, report the original refusal from 127.0.0.1.
         if (stream->dial(to) != 0) stream->on_error(UV_ECONNREFUSED);
     });
 }
@@ -462,8 +465,8 @@ void TcpStream::send_now(std::span<uv_buf_t> pieces, std::size_t bytes) {
     if (bytes_written_ - measured_at_ > kUnmeasuredOutputMax) measure_kernel_memory();
 }
 
-// Copies `pieces`, which have `bytes` in all, into libuv's write queue. The first `skip` bytes
-// are sent already.
+// Copies `pieces`, which total `bytes`, into libuv's write queue, except for the first `skip` bytes, which
+// were already sent.
 void TcpStream::queue_unsent(std::span<uv_buf_t> pieces, std::size_t skip, std::size_t bytes) {
     const std::size_t rest = bytes - skip;
     auto* write = static_cast<QueuedWrite*>(std::malloc(offsetof(QueuedWrite, data) + rest));
@@ -617,7 +620,7 @@ std::size_t TcpStream::read_limit_for_sink() const {
 }
 
 bool TcpStream::end_arrived() {
-    // Any deadline keeps this turn's output out of the outbox.
+    // Setting any deadline makes this turn's output bypass the outbox.
     send_before(Instant::max());
     char byte = 0;
     const ssize_t got = ::recv(fd(), &byte, 1, MSG_PEEK | MSG_DONTWAIT);

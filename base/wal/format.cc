@@ -43,8 +43,8 @@ std::uint32_t header_check(const char* record, std::uint64_t seed) {
         XXH3_64bits_withSeed(record + kTypeAndLengthAt, kRecordHeaderBytes - kTypeAndLengthAt, seed));
 }
 
-// Tells a damaged version field from an unknown version. Returns true if flipping one bit gives a known
-// version for which the header's check is right.
+// Distinguishes a corrupted version field from an unknown version. Returns true if flipping one bit gives a
+// known version for which the header's checksum matches.
 bool has_flipped_version(const char* header, std::uint32_t version_max) {
     std::string restored(header, kSegmentCheckAt);
     for (std::uint32_t known = kFormatVersion; known <= version_max; ++known) {
@@ -100,7 +100,8 @@ Result<SegmentHeader> decode_segment_header(std::string_view segment, std::uint3
 std::optional<SegmentHeader> guess_segment_header(std::string_view segment, Index first_index) {
     if (segment.size() < kSegmentHeaderBytes) return std::nullopt;
     const char* in = segment.data();
-    // Either the stored check or the bytes that it covers may be intact.
+    // Try both the stored checksum and a recomputed one, because either the checksum or the bytes that it
+    // covers may be intact.
     for (const std::uint64_t check : {load_little<std::uint64_t>(in + kSegmentCheckAt),
                                       std::uint64_t{XXH3_64bits(in, kSegmentCheckAt)}}) {
         const SegmentHeader header{.first_index = first_index, .check = check};
@@ -213,7 +214,8 @@ bool looks_torn(std::string_view segment, std::uint64_t offset, RecordFault faul
     if (fault == RecordFault::kHeaderCut || fault == RecordFault::kPayloadCut) return true;
     const std::uint32_t length =
         load_little<std::uint32_t>(segment.data() + offset + kTypeAndLengthAt) & kLengthMask;
-    // A payload's last word is often blank by itself, so a sector with only that word proves nothing.
+    // Exclude the payload's last word. It is often zero anyway, so a sector that contains only that word is
+    // not evidence of a torn write.
     const std::uint64_t end =
         offset +
         (fault == RecordFault::kPayloadCheck ? record_bytes(length) - kRecordAlignment : kRecordHeaderBytes);

@@ -41,8 +41,8 @@ std::uint32_t SegmentReader::skip_damage() {
         ordinal_ += records_at_most(segment_.substr(offset_));
         segment_ = segment_.substr(0, offset_);
     }
-    // A damaged segment is never truncated, and gets a successor. Later reads will then count a torn tail as
-    // damage, so this read must do the same.
+    // A damaged segment is never truncated, and a new segment is started after it. Later reads will then
+    // count a torn tail as damage, so this read must do the same.
     last_ = false;
     return ordinal_ - before;
 }

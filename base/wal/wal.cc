@@ -180,7 +180,8 @@ Result<void> Wal::write_header(File& file, SegmentHeader& header, std::uint64_t&
     return {};
 }
 
-// A segment is named only once its header is durable, so that no crash leaves a partial header.
+// A segment gets its final name only once its header is durable, so that a crash cannot leave a segment with
+// a partial header.
 Result<void> Wal::create_segment(Index first_index) {
     const std::string name = path(first_index);
     const std::string temporary = name + std::string(kTemporarySuffix);

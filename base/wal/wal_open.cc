@@ -83,7 +83,8 @@ Result<void> Wal::recover(const OnEntry& on_entry, const OnEnd& on_end) {
         tail = read_segment(i, buffer.text, on_entry);
         if (!tail) return tail.error();
     }
-    // A header that was guessed has no id, and no reliable version.
+    // Skip this check for a header that was reconstructed after damage. It has no log id, and its version is
+    // unreliable.
     if (header_.log_id != 0 && header_.version != options_.version) {
         return Error{
             fmt::format("write-ahead log: {} has format version {}, but this version of Outrider reads "
@@ -106,7 +107,7 @@ Result<void> Wal::recover(const OnEntry& on_entry, const OnEnd& on_end) {
 
     if (auto ended = recover_end(*tail, buffer); !ended) return ended;
     if (segments_.back().damaged) return create_segment(next_index_);
-    // The last owner may have ended between giving a segment its name and syncing the directory.
+    // The previous process may have exited after renaming a segment but before syncing the directory.
     if (const IoError failure = files_.sync_directory(directory_)) return error("sync", directory_, failure);
     return {};
 }
