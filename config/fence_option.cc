@@ -12,8 +12,8 @@
 namespace outrider::config {
 namespace {
 
-// A list or another router's pattern would match no request. A handler skips its mark without a claim, so
-// only a crash would show that mistake.
+// Rejects a comma-separated list or another router's pattern syntax, which would match no request. A handler
+// skips its mark if the request has no claim, so the mistake would otherwise go unnoticed until a crash.
 Result<void> check_fenced_path(std::string_view path) {
     if (const Result<std::string> valid = parse_path(path); !valid) return valid.error();
     if (path.find(',') != std::string_view::npos)

@@ -40,7 +40,8 @@ struct Side {
             clusters[one.name] = {&one, endpoints_of(one, settings.node)};
     }
 
-    // Returns an empty cluster for an unknown name, which can occur in a text that no sidecar has validated.
+    // Returns an empty cluster for an unknown name, which can occur in a config that no sidecar has
+    // validated.
     const Cluster& cluster(const std::string& name) const {
         static const ClusterSettings no_settings;
         static const Cluster none{&no_settings};
@@ -62,7 +63,7 @@ struct Side {
 
 // ---- callers ----
 
-// Says whether each client that may call `narrow` may also call `wide`.
+// Returns true if every client that may call `narrow` may also call `wide`.
 bool admits_all(const Route& wide, const Route& narrow) {
     if (wide.callers.empty() || narrow.callers.empty()) return wide.callers.empty();
     // Each pattern of `narrow` is treated as a caller's name. Only a pattern that is at least as wide matches
@@ -113,10 +114,9 @@ bool same_selectors(const std::vector<Selector>& a, const std::vector<Selector>&
     return std::equal(a.begin(), a.end(), b.begin(), b.end(), same_selector);
 }
 
-// Returns whether the comparison of idempotency keys treats `route` as absent. A route that responds or
-// redirects executes nothing, but the keys must still exist when a later change removes that route. The
-// exception is a 307 or 308 for all requests of `keyed`, because clients would then send each retry to
-// another place.
+// Returns whether to ignore `route` when comparing idempotency settings. A route that responds or redirects
+// executes nothing, but the keys must still exist when a later change removes that route. The exception is a
+// 307 or 308 for all requests of `keyed`, because clients would then send each retry somewhere else.
 bool is_skipped(const Route& route, std::string_view guardrail, const Route& keyed) {
     if (guardrail != kKeys) return false;
     if (!route.redirect) return route.respond.has_value();
@@ -136,7 +136,8 @@ bool ignores_more_accounts(const IdempotencySettings& one, const IdempotencySett
     });
 }
 
-// Returns why `new_route` could execute again what `old_route` has executed with `method`, or "".
+// Returns why `new_route` could execute a `method` request that `old_route` has already executed, or "" if it
+// cannot.
 std::string_view keys_lost(const Route& old_route, const Route* new_route, const std::string& method) {
     if (new_route == nullptr)
         return "no longer matches some requests with idempotency keys, so their retries do not get the "
@@ -198,7 +199,8 @@ std::vector<std::string> clusters_for(const Route& route, const std::string* key
     return out;
 }
 
-// Compares two settings once. `old_index` and `new_index` are positions in the old and the new routes.
+// Performs one comparison of old and new settings. `old_index` and `new_index` are positions in the old and
+// the new routes.
 class Comparison {
   public:
     Comparison(const Settings& before, const Settings& after) : old_(before), new_(after) {
@@ -311,10 +313,9 @@ class Comparison {
     }
 
     // Returns the reason that `judge` gives for `requests`, or "" if earlier routes, old or new, take all the
-    // affected requests. A `new_index` past the last route means that no new route matches.
-    //
-    // Several routes may cover `requests` together, which shadows() cannot see. So the requests are split by
-    // method and path into parts that only a single route can cover.
+    // affected requests. A `new_index` past the last route means that no new route matches. shadows() cannot
+    // detect that several routes cover `requests` together, so the requests are split by method and path into
+    // parts that only a single route can cover.
     std::string_view judge_requests(std::string_view guardrail, MatchSettings requests, std::size_t old_index,
                                     std::size_t new_index, Judge judge) {
         const std::string& listener = old_.routes[old_index].listener;
@@ -435,9 +436,9 @@ class Comparison {
                            });
     }
 
-    // Returns whether an old and a new cluster are the same shard. A shard is known by its endpoints, so it
-    // may change its name, and gain or lose replicas. It must keep one endpoint, and gain none
-    // from another shard.
+    // Returns whether an old and a new cluster are the same shard. A shard is identified by its endpoints, so
+    // it may change its name, and gain or lose replicas. It must keep at least one endpoint, and must not
+    // gain any from another shard.
     bool same_shard(const Route& old_route, const std::string& before, const std::string& after) {
         const Endpoints& endpoints_before = old_.cluster(before).endpoints;
         const Endpoints& endpoints_after = new_.cluster(after).endpoints;
@@ -517,8 +518,8 @@ class Comparison {
     // such a route, the entry is the number of old routes.
     std::vector<std::size_t> same_match_;
 
-    // Holds the match of each new route, with its path in lower case. A copy for each pair of routes would
-    // cost much more than the comparison that `work_` counts.
+    // The match of each new route, with its path in lowercase. It is precomputed, because making a copy for
+    // each pair of routes would cost much more than the comparison that `work_` counts.
     std::vector<MatchSettings> lower_case_matches_;
 
     // These hold the indexes of all new routes, and of the new routes with ranges.
@@ -530,7 +531,7 @@ class Comparison {
     std::vector<Weakening> found_;
 };
 
-// Gives each address and name one spelling. All addresses of this machine become 127.0.0.1.
+// Normalizes an address or host name for comparison. All addresses of this machine become 127.0.0.1.
 std::string canonical_host(const std::string& written, const NodeSettings& node) {
     if (is_unix_socket(written)) return written;
     std::string host = to_lower(written);

@@ -34,7 +34,7 @@ void read_peers(TableReader& control, ControlSettings& out) {
     });
 }
 
-// Says whether listening on both addresses would conflict.
+// Returns whether listening on both addresses would conflict.
 bool collide(const HostPort& a, const HostPort& b) {
     return a.port == b.port && a.port != 0 &&
            (a.host == b.host || is_wildcard(a.host) || is_wildcard(b.host));
@@ -83,7 +83,7 @@ void read_node_tls(TableReader& control, const std::optional<tls::Files>& files,
     if (!out.services.empty() && out.operators.empty())
         control.error("services", "needs control.operators: without that list every caller is an operator");
 
-    // Peers show certificates to each other in every mode.
+    // `ca` is required in every TLS mode, because peers always present certificates to each other.
     if (out.tls != tls::Mode::kOff && (!files || files->ca.empty()))
         control.error("tls", "needs a [tls] section with certificate, key and ca");
     if (!out.operators.empty() && (out.tls == tls::Mode::kOff || out.tls == tls::Mode::kPublic))
@@ -99,7 +99,7 @@ void read_secret(TableReader& control, ControlSettings& out) {
     if (control.has("secret") || out.allow_anonymous || out.tls == tls::Mode::kMutual) return;
 
     const bool api_open = !is_loopback(out.api_listen.host);
-    // With "public", peers still show certificates to each other.
+    // With "public", peers still present certificates to each other.
     if (!api_open && (is_loopback(out.peer_listen.host) || out.tls == tls::Mode::kPublic)) return;
     control.error(
         api_open ? "api_listen" : "peer_listen",

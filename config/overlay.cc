@@ -64,8 +64,8 @@ RoutesByEndpoint routes_by_endpoint(const Settings& settings) {
     return out;
 }
 
-// Maps each guarded route of the sidecar's file to the first route of the version that matches all its
-// requests. Without such a route, the pointer is one past the version's last route.
+// Maps each guarded route of the local config file to the first route of the config version that matches all
+// its requests. Without such a route, the pointer is one past the version's last route.
 using CoveringRoutes = std::map<const RouteSettings*, const RouteSettings*>;
 
 CoveringRoutes covering_routes(const Settings& own, const Settings& version) {
@@ -80,18 +80,19 @@ CoveringRoutes covering_routes(const Settings& own, const Settings& version) {
     return out;
 }
 
-// Returns whether a route of the version may reach a guarded endpoint. `own_routes` are the routes by which
-// the sidecar's file reaches that endpoint. The file may let some requests bypass the guard, such as health
-// checks. A version may let only the same requests bypass the guard.
+// Returns whether a route of the config version may reach a guarded endpoint. `own_routes` are the routes by
+// which the local config file reaches that endpoint. The file may let some requests bypass the guard, such as
+// health checks. A version may let only those same requests bypass it.
 bool is_allowed_by_own_file(const RouteSettings& route, const CoveringRoutes& covering,
                             const std::set<const RouteSettings*>& own_routes) {
-    // True while the version handles the requests of each guarded route so far before they reach `route`.
+    // Stays true as long as, for every guarded route seen so far, the version has a route before `route` that
+    // takes its requests.
     bool shielded = true;
     for (const RouteSettings* const own_route : own_routes) {
         if (!route.leader_guard.empty() && own_route->leader_guard == route.leader_guard) return true;
         if (own_route->listener != route.listener) continue;
         if (!own_route->leader_guard.empty()) {
-            // Both pointers lead into the version's routes, so the lower one is the earlier route.
+            // Both pointers point into the version's routes, so the lower one is the earlier route.
             shielded = shielded && covering.at(own_route) < &route;
             continue;
         }
@@ -125,8 +126,8 @@ void check_guards(const Settings& own, const Settings& version, Diagnostics& dia
     }
 }
 
-// Returns the routes and clusters of the version in use. This sidecar may be unable to serve that version, so
-// mistakes are ignored.
+// Returns the routes and clusters of the version in use. Errors are ignored, because this sidecar may be
+// unable to serve that version.
 Settings settings_in_use(const Value& own, const Value& in_use, const EnvLookup& env) {
     const auto allowed = routing_variables(own);
     const EnvLookup limited = [&](const std::string& name) {
@@ -141,8 +142,8 @@ Settings settings_in_use(const Value& own, const Value& in_use, const EnvLookup&
     return read_sections(root, routing, "");
 }
 
-// Pairs settings with their document. Messages take the names of routes from the document, where no variable
-// is expanded.
+// Pairs settings with their document. Messages take route names from the document, because its variables are
+// not expanded.
 struct Routing {
     const Settings& settings;
     const Value& document;
@@ -199,8 +200,8 @@ void check_guardrails(const Routing& own, const Routing& version, const Proposal
             reporter.add(found, reported.back());
         }
 
-        // A guardrail that the version in use has already lost is not reported again. The file's other
-        // guardrails still count, because one version could remove a route, and the next could
+        // A guardrail that the version in use has already lost is not reported again. The local config file's
+        // other guardrails are still checked, because one version could remove a route and the next could
         // restore it unprotected.
         std::set<std::pair<std::string_view, std::size_t>> lost;
         for (const Weakening& found :
@@ -232,7 +233,8 @@ LoadResult parse_layers(const ParsedFile& own, const Layer& version, const Propo
     // Older releases of `outrider ctl` stored the whole file as a version.
     std::erase_if(version_document.members, [](const Member& section) { return !is_routing(section.key); });
     check_variables(own_document, version_document, diagnostics);
-    // Even a diagnostic without the value would tell something about a forbidden variable.
+    // Stop before reading any values. Even a diagnostic that omits the value would leak information about a
+    // forbidden variable.
     if (diagnostics.has_errors()) return {std::nullopt, diagnostics.take()};
 
     ReadContext context{diagnostics, env};

@@ -1,4 +1,5 @@
-// Each visitor here starts with empty settings and adds one table under every key, so it sees every default.
+// Each visitor here starts with empty settings and adds one table under every key, so that it sees every
+// default.
 #include "config/schema.h"
 
 #include <vector>
@@ -68,7 +69,7 @@ class SchemaWriter final : public FieldPrinter {
                 break;
             case FieldType::kString:
                 schema.add("type", R"("string")");
-                // A word may also come from the environment.
+                // The value may also be an environment variable instead of one of the allowed words.
                 if (!value.words.empty())
                     schema.add("anyOf",
                                R"([{"enum": )" + json_strings(value.words) + R"(}, {"pattern": "\\$\\{"}])");

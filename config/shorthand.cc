@@ -110,8 +110,8 @@ Result<HostPort> listen_address_for(const Shorthand& options, const std::string&
     return address;
 }
 
-// Returns whether the value of --keys looks like a variable, a kind of store or a host. A directory of that
-// name would seem to work, but each replica would have its own keys.
+// Returns whether the value of --keys looks like a variable, a kind of store or a host. Treating it as a
+// directory would appear to work, but each replica would have its own keys.
 bool is_unlikely_directory(std::string_view text) {
     constexpr std::string_view kKinds[] = {"memory", "log",      "local", "file",  "pg",     "psql",
                                            "db",     "database", "cache", "mysql", "sqlite", "etcd",
@@ -220,7 +220,7 @@ Result<std::string> file_for(const Shorthand& options, const std::string& direct
     text += "\n[[cluster]]\nname      = \"app\"\n";
     text += "endpoints = [" + string_literal(to_string(to->address)) + "]\n";
     if (to->https) text += "tls       = \"public\"\n";
-    // Readiness can look at a local port directly, but needs a health check to notice a remote one.
+    // Readiness can probe a local port directly, but a remote one needs a health check.
     if (is_remote) text += "health    = { kind = \"tcp\", timeout = \"2s\" }\n";
     if (!options.hold.empty()) {
         const Result<Duration> hold = parse_duration(options.hold == "0" ? "0s" : options.hold);

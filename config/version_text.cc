@@ -122,7 +122,8 @@ Settings routing_settings(Value document, std::string_view service) {
     return settings;
 }
 
-// Returns the sections that a sidecar's file may have: those that the reader asks an empty file for.
+// Returns the sections that a local config file may have. They are collected by reading an empty file and
+// recording which sections the reader asks for.
 std::vector<std::string> section_names() {
     Diagnostics ignored("");
     const EnvLookup no_environment;
@@ -344,7 +345,7 @@ VersionText version_from(const std::string& name, std::string_view file, std::st
 
     const Value* const node = member_named(document, "node");
     const Value* const named = node == nullptr ? nullptr : member_named(*node, "service");
-    // Only a sidecar knows the value of a variable.
+    // Skip the check if the name contains a variable, because only a sidecar knows its value.
     if (named != nullptr && !has_variable(named->string) && named->string != service) {
         diagnostics.error(named->at, "node.service",
                           "the file belongs to the service " + in_quotes(named->string) + ", not to " +

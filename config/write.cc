@@ -29,7 +29,7 @@ class TomlWriter final : public FieldPrinter {
     TomlWriter(Secrets mode, std::string path, bool inlined, LineFilter filter = nullptr)
         : FieldPrinter(mode), path_(std::move(path)), inlined_(inlined), filter_(std::move(filter)) {}
 
-    // The plain keys come first, because TOML gives a key after a sub-table's header to that sub-table.
+    // The plain keys come first, because TOML assigns any key after a sub-table's header to that sub-table.
     std::string text() const {
         if (inlined_) return inline_table(lines_);
         return joined(lines_, "\n") + (lines_.empty() ? "" : "\n") + sections_;

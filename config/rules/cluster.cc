@@ -44,8 +44,9 @@ void check_balance(TableReader& table, const ClusterSettings& settings) {
     }
 }
 
-// The first check of a frozen endpoint waits until check number `unhealthy_after` has had 500 ms, and then
-// all fail together. So a slow endpoint gets the whole time that it takes to notice a frozen one.
+// For a frozen endpoint, the first check times out 500 ms after check number `unhealthy_after` begins, and
+// all of them then fail together. A slow endpoint can therefore use the whole time that it takes to detect a
+// frozen one.
 Duration default_check_timeout(const HealthSettings& settings) {
     return std::min<Duration>(500ms + (settings.unhealthy_after - 1) * settings.interval, 5s);
 }

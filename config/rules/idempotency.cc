@@ -101,7 +101,7 @@ void apply_webhook_rules(TableReader& table, IdempotencySettings& settings) {
                       "providers send; specify where the event ID is, for example key = [\"json:/id\"]");
     }
 
-    // A sender cannot make its events smaller, so the default is the largest value.
+    // Default to the largest allowed value, because a webhook sender cannot make its events smaller.
     if (!table.has("max_request")) settings.max_request = Bytes{16 * kMiB};
 }
 
@@ -167,7 +167,8 @@ void apply_content_rules(TableReader& table, IdempotencySettings& settings) {
     if (!table.has("wait_timeout")) settings.wait_timeout = 5min;
 }
 
-// Servers and their libraries send these statuses while a handler is at work, or after it has failed.
+// Returns true for statuses that servers and their libraries send while a handler is still running or after
+// it has failed, when the request may already have taken effect.
 bool may_follow_an_effect(const std::string& status) {
     constexpr std::string_view kRisky[] = {"4xx",
                                            "408",
@@ -204,7 +205,7 @@ void warn_about_guarantees(TableReader& table, const IdempotencySettings& settin
     }
 }
 
-// Refuses the keys that belong to another kind of store, because they would silently have no effect.
+// Rejects the settings that belong to another kind of store, because they would silently have no effect.
 void refuse_keys_of_other_kinds(TableReader& table, StoreKind kind) {
     const auto refuse = [&](const char* kinds, std::initializer_list<const char*> keys) {
         for (const char* key : keys) {

@@ -1,4 +1,4 @@
-// Implements the rules of [[listener]], and of the keys about TLS to a server.
+// Implements the rules of [[listener]], and of the settings for TLS to a server.
 #include <string>
 
 #include "base/tls/caller.h"

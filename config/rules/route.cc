@@ -46,7 +46,8 @@ void apply_match_rules(TableReader& match, MatchSettings& settings) {
     read_match_headers(match, settings);
 }
 
-// Checks the key `clusters`. If the file wrongly has `cluster` too, that key's entry is first in the vector.
+// Checks the `clusters` setting. If the file mistakenly has `cluster` too, that entry comes first in the
+// vector.
 void apply_weight_rules(TableReader& route, std::vector<WeightedCluster>& clusters) {
     const std::span<TableReader> tables = route.children("clusters");
     const auto first = clusters.end() - static_cast<std::ptrdiff_t>(tables.size());

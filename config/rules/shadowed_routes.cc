@@ -58,7 +58,7 @@ bool methods_cover(const MatchSettings& earlier, const MatchSettings& later, std
                        [&](const std::string& method) { return contains(earlier.methods, method); });
 }
 
-// Says whether `later` requires every header that `earlier` requires, with the same value.
+// Returns whether `later` requires every header that `earlier` requires, with the same value.
 bool headers_cover(const MatchSettings& earlier, const MatchSettings& later, std::size_t& work) {
     work += earlier.headers.size() * later.headers.size();
     return std::all_of(earlier.headers.begin(), earlier.headers.end(), [&](const HeaderMatch& wanted) {

@@ -40,7 +40,8 @@ class Checks {
         check_references();
         check_addresses();
 
-        // A sidecar may do nothing but elect a leader, for a scheduler or a queue's consumer.
+        // A sidecar that only elects a leader, such as for a scheduler or a queue consumer, needs no
+        // listener.
         if (settings_.listeners.empty() && settings_.leadership.empty() &&
             !diagnostics_.located("listener")) {
             error("listener", "missing; a sidecar needs at least one [[listener]]");
@@ -129,7 +130,7 @@ class Checks {
         }
     }
 
-    // Gives each address one spelling, so that [::1] and [0:0::1] compare equal.
+    // Normalizes an address, so that [::1] and [0:0::1] compare equal.
     static std::string canonical(const std::string& host) {
         if (host == "localhost") return "127.0.0.1";
         in6_addr address{};
@@ -207,7 +208,7 @@ class Checks {
         }
     }
 
-    // Warns about each match.path and match.path_prefix that no request can have.
+    // Warns about each match.path and match.path_prefix that can never match a request.
     void warn_about_paths() {
         for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
             const RouteSettings& route = settings_.routes[i];
@@ -219,7 +220,7 @@ class Checks {
         }
     }
 
-    // Rewrites the placeholders of other routers in outrider's form. Those routers write `*`, `:id`,
+    // Converts the placeholder syntax of other routers to Outrider's. Those routers use `*`, `:id`,
     // `<int:id>` or `{id:int}`, or allow `{id}.json`.
     static std::string with_placeholders_as_ids(std::string_view path) {
         std::string out;
@@ -298,7 +299,8 @@ class Checks {
         }
     }
 
-    // Most services run the handler of GET for HEAD too (RFC 9110 section 9.3.2).
+    // Warns about a route that restricts GET but not HEAD, because most services run the GET handler for HEAD
+    // too (RFC 9110 section 9.3.2).
     void warn_about_unguarded_head() {
         for (std::size_t i = 0; i < settings_.routes.size(); ++i) {
             const RouteSettings& route = settings_.routes[i];

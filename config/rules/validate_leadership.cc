@@ -177,7 +177,8 @@ ColdGroups cold_groups_by_cluster(const Settings& settings) {
     return out;
 }
 
-// Returns the name of a cold standby's group that guards a cluster of `route`, but not `route` itself, or "".
+// Returns the name of a group with a cold standby that guards one of the clusters of `route` but is not the
+// route's own guard. Returns "" if there is none.
 std::string_view other_cold_group(const ColdGroups& cold_groups, const RouteSettings& route) {
     for (const WeightedCluster& choice : route.clusters) {
         const auto found = cold_groups.find(choice.name);
@@ -189,8 +190,8 @@ std::string_view other_cold_group(const ColdGroups& cold_groups, const RouteSett
     return {};
 }
 
-// A cold standby's program runs only beside the leader. So a route that reaches the program without the
-// group's guard would fail at every follower.
+// A cold standby's program runs only on the leader's replica, so a route that reaches the program without the
+// group's guard would fail on every follower.
 void check_cold_cluster(const Settings& settings, std::size_t index, const ColdGroups& cold_groups,
                         Diagnostics& diagnostics) {
     const std::string_view group = other_cold_group(cold_groups, settings.routes[index]);

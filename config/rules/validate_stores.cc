@@ -88,8 +88,8 @@ void check_paths(const Settings& settings, Diagnostics& diagnostics) {
     }
 }
 
-// Requires explicit namespaces where several services may use one store. In a common namespace, a key that
-// one service has seen would keep a request from reaching the other service.
+// Requires explicit namespaces where several services may use one store. In a shared namespace, an
+// idempotency key that one service has seen would keep a request from reaching the other service.
 void check_namespaces(const Settings& settings, const StoreSettings& store, Diagnostics& diagnostics) {
     std::vector<std::size_t> users;
     bool several_services = false;
@@ -136,8 +136,8 @@ class RouteWarnings {
         diagnostics_.warning(path_ + "." + key, reason);
     }
 
-    // Returns whether the file sets the key. A default gets no warning, because it means "as much as the
-    // route allows".
+    // Returns whether the file sets this setting explicitly. A default gets no warning, because it means "as
+    // much as the route allows".
     bool given(const std::string& key) const { return diagnostics_.located(path_ + "." + key); }
 
     void check_timeouts(const IdempotencySettings& keys) {

@@ -112,7 +112,8 @@ void describe(FieldVisitor& v, LeadershipSettings& s) {
                     "plane](config-control.md), and `kubernetes` uses a [Kubernetes "
                     "Lease](leadership.md#kubernetes-lease-backend) that is named after the group."});
 
-    // The next two keys are also known with kKubernetes, so that a rule can explain why it refuses them.
+    // The next two settings are also recognized with kKubernetes, so that a validation rule can explain why
+    // it rejects them.
     const bool knows_partitions = s.backend != LeadershipBackend::kMembers;
     v.field(
         "partitions", s.partitions, {2, 1024},

@@ -38,7 +38,8 @@ bool is_dns_name(std::string_view name) {
         if (!is_dns_label(last)) return false;
     }
 
-    // No top-level domain is a number (RFC 3696 section 2): "10.0.0.256" is a mistyped address.
+    // Reject a numeric top-level domain (RFC 3696 section 2), because a name such as "10.0.0.256" is a
+    // mistyped IP address.
     return !std::all_of(last.begin(), last.end(), ascii_digit);
 }
 

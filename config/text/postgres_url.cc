@@ -70,7 +70,8 @@ Error conninfo_error(std::string_view message) {
     return Error{"expected postgres://user:password@host:5432/database, or libpq's keyword=value pairs"};
 }
 
-// These parameters tune a framework's own client. None of them chooses the database or protects a connection.
+// These parameters only tune a framework's own database client. They do not select the database or affect the
+// connection's security.
 bool is_framework_parameter(std::string_view name) {
     constexpr std::string_view kNames[] = {
         // Prisma
@@ -103,7 +104,8 @@ Error parameter_error(std::string_view query, std::string_view name, unsigned nu
     if (libpq_accepts(std::string(name) + "="))
         return Error{"the parameter " + which + " has a malformed value; write '=' as %3D and '%' as %25"};
 
-    // If the user just removed a parameter about TLS, the connection could fall back to plain text.
+    // For a TLS parameter, suggest a replacement. If the user just removed it, the connection could fall back
+    // to plaintext.
     const char* const advice =
         name.starts_with("ssl") ? "replace it with sslmode=verify-full, require or disable" : "remove it";
     return Error{"libpq does not accept the parameter " + which + "; " + advice};

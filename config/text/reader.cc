@@ -23,7 +23,7 @@ std::string_view needless_quotes_hint(const Value& found) {
     return found.kind == Value::Kind::kString ? "; write it without quotes" : "";
 }
 
-// A key that belongs to more tables than this gives no useful hint.
+// The maximum number of tables that a hint lists. A longer list would not be useful.
 constexpr std::size_t kTablesNamedMax = 3;
 
 // Returns a hint such as "; 'retry' belongs in [[route]]", or "".

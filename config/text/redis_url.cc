@@ -71,7 +71,7 @@ Result<void> read_credentials(std::string_view text, RedisUrl& out) {
     return {};
 }
 
-// Reads the hosts, which commas separate.
+// Reads the comma-separated hosts.
 Result<void> read_hosts(std::string_view text, RedisUrl& out) {
     const std::uint16_t port = out.sentinel ? kSentinelPort : kRedisPort;
     const bool listed = out.sentinel || text.find(',') != std::string_view::npos;

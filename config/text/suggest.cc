@@ -15,7 +15,7 @@ constexpr std::size_t kInfiniteDistance = std::numeric_limits<std::size_t>::max(
 
 constexpr std::size_t kEditsMax = 3;
 
-// Removes the differences that a comparison ignores.
+// Normalizes a character for comparison, ignoring case and the difference between '-' and '_'.
 char folded(char c) {
     return c == '-' ? '_' : ascii_lower(c);
 }
@@ -31,7 +31,7 @@ bool begins_with(std::string_view candidate, std::string_view wanted) {
                                                            [](char a, char b) { return a == folded(b); });
 }
 
-// Maps a key of other proxies to outrider's key.
+// Maps a setting name from other proxies to Outrider's name for it.
 struct Synonym {
     std::string_view theirs;
     std::string_view ours;
@@ -71,7 +71,7 @@ constexpr Synonym kSynonyms[] = {{"retries", "attempts"},
                                  {"algorithm", "balance"},
                                  {"request_timeout", "timeout"}};
 
-// Returns the known key for which other proxies use the name `wanted`, or null.
+// Returns the known setting that other proxies call `wanted`, or null.
 const std::string* find_synonym(std::string_view wanted, const std::vector<std::string>& known) {
     for (const Synonym& word : kSynonyms) {
         if (word.theirs != wanted) continue;

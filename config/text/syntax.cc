@@ -46,8 +46,8 @@ Result<std::string> parse_limited_name(std::string_view text, std::size_t max) {
     return std::string(text);
 }
 
-// A file may name only these methods, so that a misspelt one is noticed. They are IANA's without CONNECT
-// (outrider is not a forward proxy), and those of UPnP, Varnish and Vault.
+// A config file may name only these methods, so that a misspelled one is caught. They are IANA's methods
+// except CONNECT (Outrider is not a forward proxy), plus those of UPnP, Varnish and Vault.
 const std::vector<std::string>& known_methods() {
     static const std::vector<std::string> kMethods{"GET",
                                                    "HEAD",
@@ -153,7 +153,8 @@ Result<std::string> parse_node_name(std::string_view text) {
 }
 
 Result<std::string> parse_header_value(std::string_view text) {
-    // A value often ends with a secret, as in "Bearer ${TOKEN}". Such a variable may bring a newline along.
+    // A value often ends with a secret, as in "Bearer ${TOKEN}", and such a variable may include a trailing
+    // newline.
     text = bare_secret(text);
     if (!http::is_field_text(text)) {
         return Error{"a header value cannot contain control characters or line breaks"};

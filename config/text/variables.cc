@@ -44,7 +44,8 @@ std::size_t matched_length(std::string_view text, std::size_t at, std::string_vi
     return in_word || length > kWordBytesMax || whole_word ? length : 0;
 }
 
-// Returns whether `value` occurs in `text` at a place that matched_length() does not take for a whole word.
+// Returns whether `value` occurs in `text` at a position that matched_length() does not treat as a whole
+// word.
 bool occurs_inside_word(std::string_view text, std::string_view value) {
     for (std::size_t at = text.find(value); at != std::string_view::npos;
          at = text.find(value, at + value.size())) {
