@@ -100,7 +100,7 @@ int serve(std::string config_path, std::optional<std::string> text) {
             std::fprintf(stderr, "%s\n", problem.c_str());
         std::fflush(nullptr);
         flush_log();
-        // A server that has started only partly cannot be shut down in order.
+        // Exit without running destructors, because a partly started server cannot be shut down cleanly.
         ::_exit(1);
     }
     return server.run();
@@ -138,7 +138,8 @@ int run_file_with_command(const std::string& config_path, const std::vector<std:
                             .config_name = config_path});
 }
 
-// The store warns of a file's relative path, but it gets that of --keys as an absolute one.
+// The store warns about a relative path in a config file, but the path from --keys is already absolute when
+// the store sees it, so the warning is printed here.
 void warn_of_new_relative_store(const config::Shorthand& options, const std::string& directory) {
     const std::optional<std::string> path =
         config::relative_keys_directory(options, directory, config::process_environment());
@@ -207,7 +208,8 @@ int run_shorthand(const config::Shorthand& options, bool print_only) {
     if (print_errors(loaded)) return 1;
 
     if (!print_only) {
-        // The key store opens only after the service has started, which may take a long time.
+        // Check the path now, because the key store opens only after the service has started, which may take
+        // a long time.
         if (const Result<void> usable = check_store_paths(loaded.settings->stores); !usable)
             return failed("--keys: " + usable.error().message);
         return run_application({.command = options.command,
@@ -330,7 +332,7 @@ int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wa
 
     const Instant deadline = uv::read_clock() + wait;
     while (uv::read_clock() < deadline) {
-        // The sidecar has ended if nothing responds, or if its successor does, on an inherited socket.
+        // The sidecar has exited if nothing responds, or if its successor responds on an inherited socket.
         const auto state = admin_call(*address, "GET", "/server_info", timeout);
         if (!state) return 0;
         const auto info = json::parse_document(state->body);
@@ -341,7 +343,8 @@ int drain(const AdminTarget& target, bool inbound, Duration timeout, Duration wa
 }
 
 int reload(const AdminTarget& target, Duration timeout, bool allow_keys) {
-    // A file with mistakes names no admin endpoint, and the sidecar would refuse it anyway.
+    // Check the file first. An invalid file does not yield an admin address, and the sidecar would reject it
+    // anyway.
     if (!target.config_path.empty() && print_errors(config::load_file(target.config_path)))
         return failed("the config file is invalid, so the sidecar was not asked to reload");
     const auto address = admin_address(target);

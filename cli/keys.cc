@@ -29,8 +29,8 @@ namespace {
 // Holds one entry of a store, as proxy/admin/key_search.h describes it.
 using KeyEntry = nlohmann::ordered_json;
 
-// Selects entries for `keys list`. An empty member selects all. The command compares them itself, because an
-// older sidecar would ignore such parameters, and the list may be used to free keys.
+// Selects entries for `keys list`. An empty field matches everything. The command does the filtering itself,
+// because an older sidecar would ignore such parameters, and the list may be used to release keys.
 struct KeySelection {
     std::string state;
     std::string service;
@@ -39,7 +39,7 @@ struct KeySelection {
     std::string status;  // such as "500" or "5xx"
 
     bool matches(const KeyEntry& entry) const {
-        constexpr std::size_t kStoredPathMax = 128;  // an entry's path is cut there
+        constexpr std::size_t kStoredPathMax = 128;  // stored paths are truncated here
         const std::string code = std::to_string(entry.value("status", 0));
         return (service.empty() || entry.value("service", "") == service) &&
                (method.empty() || iequals(entry.value("method", ""), method)) &&
@@ -59,7 +59,7 @@ struct KeysOptions {
     bool not_executed = false;
     bool force = false;
 
-    // These are the response for the retries of an executed request.
+    // The response that retries of an executed request will get.
     int status = 0;
     std::string body;
 };
@@ -308,7 +308,7 @@ const char* effect_of(const KeysOptions& options) {
                                : "executed; retries will not be executed";
 }
 
-// Looks all keys up before the first change, so that an ambiguous key changes nothing.
+// Looks up all keys before making any change, so that nothing is changed if one of them is ambiguous.
 int resolve_entries(const KeysClient& client, const KeysOptions& options) {
     if (!options.body.empty() && options.keys.size() > 1)
         return failed("--body is the response to one request; specify only one key");

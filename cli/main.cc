@@ -31,7 +31,7 @@ namespace {
 using outrider::Duration;
 namespace cli = outrider::cli;
 
-// The libraries take milliseconds to initialise, and SIGUSR1 must not end the process meanwhile. So the
+// The libraries take milliseconds to initialize, and SIGUSR1 must not end the process meanwhile. So the
 // loader blocks that signal first.
 [[gnu::used, gnu::section(".preinit_array")]] void (*const kAtStart)() = outrider::uv::block_rotation_signal;
 
@@ -98,13 +98,16 @@ std::string unknown_command(const CLI::App& app) {
 
 constexpr const char* kDashesHint = "put `--` before the command so that its options are passed to it";
 
-// Returns the command at the end of `arguments`. CLI11's own copy has words such as [a,b] split up.
+// Returns the command at the end of `arguments`. CLI11's own copy is not used, because it splits words such
+// as [a,b].
 std::vector<std::string> trailing_command(const CLI::App& app, std::span<const std::string> arguments) {
-    // In `pause sh -c true`, outrider would take -c for its own option.
+    // Options must come before the command. In `pause sh -c true`, Outrider would otherwise treat -c as its
+    // own option.
     const auto is_option = [](const CLI::Option* one) { return one->nonpositional(); };
     if (!std::ranges::is_partitioned(app.parse_order(), is_option)) throw CLI::ValidationError(kDashesHint);
 
-    // The command consists of as many last arguments as CLI11 has counted, without the first `--`.
+    // The command is the last N arguments, not counting the first `--`, where N is the number of positional
+    // words that CLI11 has seen.
     const auto dashes = std::ranges::find(arguments, "--");
     auto first = arguments.end();
     for (auto words = std::ranges::count_if(app.parse_order(), std::not_fn(is_option)); words > 0;) {
@@ -554,7 +557,7 @@ void CommandLine::add_commands() {
 }
 
 // Returns the first argument before `--` that is neither a known option nor the value of one, or "". CLI11
-// takes the value of an unknown option for a file or a command, so its own error often blames a later
+// mistakes the value of an unknown option for a file or a command, so its own error often blames a later
 // argument.
 std::string CommandLine::first_stray_argument() const {
     const CLI::App& command = chosen_command(app_);
@@ -581,7 +584,7 @@ void CommandLine::report_usage_error(const CLI::ParseError& error) {
 
     const CLI::App& command = chosen_command(app_);
     const std::string stray = first_stray_argument();
-    // `help` accepts any words, and reports those that it does not know itself.
+    // `help` accepts any words, and reports unknown ones itself.
     if (stray.starts_with('-') && !command.get_prefix_command()) {
         cli::failed(unknown_option_message(command, stray));
         std::fputs("Run with --help for more information.\n", stderr);
@@ -621,7 +624,8 @@ int CommandLine::run(int argc, char** argv) {
     app_.require_subcommand(1);
     add_commands();
 
-    // CLI11 must not see the command of `run`, because it would take the first word for the file.
+    // CLI11 must not see the command that follows `run ... --`, because it would mistake the first word for
+    // the config file.
     const bool is_run = argc > 1 && arguments_[1] == "run";
     const auto parsed_end = is_run ? std::ranges::find(arguments_, "--") : arguments_.end();
     try {

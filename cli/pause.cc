@@ -149,7 +149,7 @@ int run_paused(RemotePause& remote, const std::vector<std::string>& command, con
         // A terminal sends its signals to the command, too.
         if (const auto info = signals.wait(kRenewInterval); info && info->si_code != SI_KERNEL)
             ::kill(*pid, info->si_signo);
-        // A failed renewal is no error, because the pause's lease lasts for several renewals.
+        // A failed renewal is not an error, because the pause's lease lasts for several renewal intervals.
         if (code == 0 && remote.renew() && !remote.is(PauseState::kPaused))
             code = failed(fmt::format(
                 "{}, but `{}` is still running; waiting for it to exit",
@@ -196,7 +196,7 @@ int pause_and_run(const AdminTarget& target, const std::vector<std::string>& clu
                   const std::vector<std::string>& command) {
     const auto address = admin_address(target);
     if (!address) return failed(address.error().message);
-    // A mistyped command must not hold any request.
+    // Check the command first, so that a typo does not cause any requests to be held.
     if (const auto checked = check_executable(command[0]); !checked) return failed(checked.error().message);
 
     const BlockedSignals signals;

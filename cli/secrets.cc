@@ -26,9 +26,9 @@ namespace {
 // A sidecar appends two names of up to 63 characters to the gossip secret, and a key has at most 256.
 constexpr std::size_t kGossipSecretMax = 128;
 
-// With other values, each restarted pod would lose touch with the running ones. So the API server must refuse
-// the output of a run with the wrong directory. `immutable` protects a Secret of an earlier run. The type
-// protects a Secret that was made by hand, because a Secret's type cannot change.
+// If the values changed, each restarted pod would lose contact with the running ones, so the API server must
+// reject the output of a run with the wrong directory. `immutable` protects a Secret from an earlier run. The
+// custom type protects a Secret that was created by hand, because a Secret's type cannot change.
 constexpr const char* kSecretManifest = R"(---
 apiVersion: v1
 kind: Secret

@@ -87,7 +87,7 @@ Result<WorkloadSurvey> take_survey(const Arguments& arguments) {
     if (!pods) return pods.error();
     ask_sidecars(arguments, *pods);
 
-    // A pod may have begun to end while it was asked.
+    // Drop the pods that began terminating while they were being queried.
     const Result<std::vector<AskedPod>> later = live_pods(arguments, *workload);
     if (!later) return later.error();
     std::erase_if(*pods, [&](const AskedPod& pod) {

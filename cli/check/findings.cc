@@ -23,7 +23,7 @@ using Names = std::set<std::string>;
 // Maps each value of some property to the pods that have it.
 using PodsByValue = std::map<std::string, Names>;
 
-// A pod that has been unready for longer is stuck, and not starting.
+// A pod that has been unready for longer than this counts as stuck rather than starting.
 constexpr std::int64_t kStartSecondsMax = 300;
 
 std::string listed(const Names& names) {
@@ -67,7 +67,7 @@ bool is_rolling_out(const Json& workload) {
     return updated + held_back < std::max(wanted, number_of(at(status, "replicas"))) || last_pod_starts;
 }
 
-// Such a pod gets no requests yet, and nothing shows that it will fail.
+// Returns true for a pod that gets no requests yet and shows no sign of failing.
 bool is_starting(const WorkloadSurvey& survey, const AskedPod& pod) {
     if (is_ready(pod) || !is_rolling_out(survey.workload)) return false;
     for (const char* key : {"initContainerStatuses", "containerStatuses"}) {
@@ -107,7 +107,7 @@ bool is_application_port(const Json& overview, std::int64_t port) {
     return false;
 }
 
-// Returns null if the route has no keys, or if its store has not reported yet.
+// Returns null if the route does not use idempotency keys, or if its store has not reported yet.
 const Json& store_of(const Json& overview, const Json& route) {
     static const Json null;
     for (const Json& store : items_of(at(overview, "stores"))) {
@@ -116,8 +116,9 @@ const Json& store_of(const Json& overview, const Json& route) {
     return null;
 }
 
-// A restored dump has the identity of its origin, but another name or another server. Addresses cannot tell,
-// because a pooler has its own. A pod is left out if its database is down.
+// Groups the pods by the databases that they use. A restored dump has the same store identity as the
+// original, but a different name or server. Addresses cannot be compared, because a connection pooler has its
+// own. A pod is left out if its database is down.
 PodsByValue pods_by_databases(const std::vector<const AskedPod*>& pods) {
     PodsByValue out;
     for (const AskedPod* pod : pods) {
@@ -175,7 +176,8 @@ class Checks {
 
     const WorkloadSurvey& survey_;
 
-    // Pods may differ during a rollout.
+    // The level at which differences between pods are reported. Pods may legitimately differ during a
+    // rollout.
     const CheckResult::Level difference_;
 
     std::vector<const AskedPod*> asked_;
@@ -206,7 +208,8 @@ void Checks::check_pod(const AskedPod& pod) {
         if (check == AlertRow::Check::kIfLasting) {
             add_brief_finding("alert", what, "Fix the cause that this pod's alert describes.");
         } else if (check == AlertRow::Check::kFinding) {
-            // Some of these alerts end after a quiet minute, although their cause stays.
+            // Report these immediately instead of asking again, because some of them clear after a quiet
+            // minute although their cause remains.
             add("alert", kFinding, what, action);
         } else if (check == AlertRow::Check::kNote) {
             add("alert", kNote, what, action);
@@ -274,7 +277,8 @@ void Checks::check_stores() {
                           "Make sure that the key store is working. For PostgreSQL, apply `outrider schema "
                           "postgres` again.");
     } else if (const PodsByValue by_databases = pods_by_databases(asked_); by_databases.size() > 1) {
-        // After a restart or a failover, a pod reports the earlier start until its next poll.
+        // This finding may be temporary: after a database restart or failover, a pod reports the earlier
+        // start until its next poll.
         add_brief_finding("store",
                           "the pods use different copies of a database, so a retry may be executed twice: " +
                               listed(by_databases),
@@ -349,7 +353,8 @@ void Checks::check_leaders() {
     }
 }
 
-// A Service's other ports, such as one for metrics, lead neither to the sidecar nor to what it protects.
+// Ignores a Service's unrelated ports, such as one for metrics, which lead neither to the sidecar nor to the
+// service behind it.
 void Checks::check_services() {
     Names selecting;
     Names leading;

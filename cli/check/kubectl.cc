@@ -83,7 +83,7 @@ Result<Json> run_kubectl(std::vector<std::string> arguments) {
         return Error{"kubectl: " + printable_text(message.erase(message.find_last_not_of(' ') + 1))};
     }
 
-    // Copying a value is recursive, and a pod chooses this text.
+    // Limit the depth, because copying a JSON value is recursive and a pod controls this input.
     const auto is_shallow = [](int depth, Json::parse_event_t, Json&) { return depth < kKubectlDepthMax; };
     Json parsed = Json::parse(output.last(kKubectlOutputMax), is_shallow, /*allow_exceptions=*/false);
     if (!parsed.is_object()) return Error{"kubectl did not print a JSON object"};

@@ -64,7 +64,7 @@ Result<config::HostPort> admin_address(const AdminTarget& target) {
 }
 
 config::HostPort reachable_address(config::HostPort address) {
-    // On a machine without IPv6, a sidecar takes [::] for 0.0.0.0.
+    // On a machine without IPv6, a sidecar treats [::] as 0.0.0.0.
     if (address.host == "::") address.host = uv::fit_to_machine(*uv::SocketAddress::parse("::", 0)).ip();
     if (address.host == "0.0.0.0") address.host = "127.0.0.1";
     if (address.host == "::") address.host = "::1";

@@ -24,8 +24,8 @@ std::string_view without_scheme(std::string_view endpoint) {
     return endpoint;
 }
 
-// Some sidecars keep their gossip key in OUTRIDER_KEY. So the variable counts only if it names a file, and no
-// message quotes it otherwise.
+// Some sidecars keep their gossip key in OUTRIDER_KEY. The variable is therefore used only if it names a
+// file, so that an error message never quotes a gossip key.
 tls::Files with_key_from_environment(tls::Files files) {
     const std::optional<std::string> path = config::process_environment()("OUTRIDER_KEY");
     std::error_code ignored;
@@ -62,7 +62,7 @@ tls::Options certificate_options(const CtlOptions& options) {
             options.server_name};
 }
 
-// No option takes the secret itself, because other users can read a command line.
+// The secret is never passed as an option, because other users can read a command line.
 std::vector<std::string> read_secrets(const std::string& secret_file) {
     std::string secret = config::process_environment()("OUTRIDER_CONTROL_SECRET").value_or("");
     if (!secret_file.empty()) {

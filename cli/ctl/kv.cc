@@ -26,7 +26,8 @@ struct RangeArguments {
 
     bool is_single_key() const { return end.empty() && !prefix && !from_key; }
 
-    // In etcd's API, a NUL byte stands for the lowest key, and as a range's end for no end at all.
+    // In etcd's API, a NUL byte means the lowest key. As the end of a range, it means that the range is
+    // unbounded.
     template <typename Request>
     void fill(Request& request) const {
         request.set_key(key.empty() ? std::string(1, '\0') : key);
@@ -153,7 +154,7 @@ void add_get(CLI::App& kv, const CtlOptionsPtr& options) {
 std::optional<std::string> value_from(const std::string& argument) {
     if (argument != "-") return argument;
 
-    // No server accepts a value of this size.
+    // This limit is larger than any value that a server accepts.
     constexpr std::size_t kValueBytesMax = std::size_t{64} << 20;
     std::string value;
     char piece[64 * 1024];

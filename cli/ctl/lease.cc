@@ -55,7 +55,7 @@ void add_revoke(CLI::App& lease, const CtlOptionsPtr& options) {
     });
 }
 
-// Renews at a third of the time to live, until Ctrl-C or until the lease is gone. LeaseKeeper has the rules.
+// Renews the lease every third of its TTL, until Ctrl-C or until the lease is gone. LeaseKeeper decides when.
 class KeepAliveRun {
   public:
     KeepAliveRun(CtlRun& run, std::int64_t id, bool once)

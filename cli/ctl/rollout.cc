@@ -160,7 +160,7 @@ class RolloutRun final : private Timer {
 };
 
 // Tells `done` whether the sidecars' registrations and reports can be read; an undo also works without them.
-// The control plane has just responded. So if all attempts fail, forged registrations or reports have
+// The control plane has just responded, so if all attempts fail, forged registrations or reports have
 // probably made the response too large.
 void probe_sidecars(CtlRun& run, const rollout::Keys& keys, int attempts,
                     std::function<void(bool readable)> done) {
@@ -335,7 +335,7 @@ void add_ctl_rollout(CLI::App& ctl, const CtlOptionsPtr& options) {
         one->add_option("--without", plan.without, "Do not wait for these sidecars")
             ->delimiter(',')
             ->allow_extra_args(false);
-        // Messages and docs call a guardrail (config/guardrails.h) a "safety".
+        // Messages and docs call a guardrail (config/guardrails.h) a "safety check".
         one->add_option("--allow", plan.allow, "Allow the config version to fail this safety check")
             ->delimiter(',')
             ->allow_extra_args(false)

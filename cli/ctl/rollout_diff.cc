@@ -46,7 +46,7 @@ void print_comparison(const CtlRun& run, rollout::Plan& plan, std::uint64_t numb
     }
     print_diff_lines(run, "diff", changes, changes_max);
 
-    // Only the sidecars know whether a change with a variable changes a value.
+    // If a change involves a variable, only the sidecars know whether the value really changes.
     const bool certain = std::none_of(changes.begin(), changes.end(), [](const std::string& line) {
         return line.find("${") != std::string::npos;
     });

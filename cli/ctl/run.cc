@@ -20,7 +20,7 @@ client::ClientOptions client_options(const CtlOptions& options) {
     out.tls = credentials.tls;
     out.token_field = credentials.token_field;
     out.call_timeout = options.timeout_value();
-    // A silent member must leave time to try another one.
+    // Limit each attempt, so that an unresponsive member leaves time to try another one.
     out.attempt_timeout = std::min(out.attempt_timeout, out.call_timeout / 3);
     out.connect_timeout = std::min(out.connect_timeout, out.call_timeout / 3);
     return out;
@@ -32,7 +32,8 @@ constexpr const char* kLimits = " (Outrider's limits are 16 KiB per key and 1.5 
 
 constexpr Duration kCloseTimeout = std::chrono::seconds(1);
 
-// A wider cell shifts the rest of its row, so that one long name cannot inflate all other rows.
+// The maximum column width. A wider cell shifts the rest of its own row, so that one long name does not widen
+// all other rows.
 constexpr std::size_t kColumnMax = 80;
 constexpr std::size_t kColumnGap = 2;
 

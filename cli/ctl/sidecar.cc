@@ -189,7 +189,8 @@ void add_ctl_leadership(CLI::App& ctl, const CtlOptionsPtr& options) {
     transfer->add_flag("--force", command->force,
                        "Transfer to the --to member even if it is missing acknowledged writes");
     transfer->callback([command, &ctl] {
-        // A handover waits for requests in flight, and its sidecar bounds that wait.
+        // Use a long default timeout. A handover waits for requests in flight, and the sidecar bounds that
+        // wait itself.
         if (ctl.count("--timeout") == 0) command->options->timeout = "10m";
         *command->options->exit_code = transfer_lead(*command);
     });

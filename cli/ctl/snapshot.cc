@@ -160,8 +160,8 @@ Result<void> download_from_any(const SnapshotSave& save, const std::string& name
         }
     }
 
-    // A node that refuses for another reason, such as a missing secret, may belong to a healthy control
-    // plane.
+    // Suggest --data and --stale only if the control plane is unavailable. A node that refuses for another
+    // reason, such as a missing secret, may belong to a healthy control plane.
     if (!unavailable || refused || save.stale) return Error{problems};
     return Error{
         problems +
@@ -235,8 +235,8 @@ Result<config::ControlSettings> settings_of(const SnapshotRestore& restore) {
     return out;
 }
 
-// Writes a temporary file and renames it.
-// So the backup appears only when it is complete, verified and durable.
+// Writes a temporary file and renames it, so that the backup appears only when it is complete, verified and
+// durable.
 int snapshot_save(const SnapshotSave& save, bool json) {
     const auto target = target_of(save.file, save.force);
     if (!target) return ctl_failed("snapshot save: " + target.error().message);
@@ -274,12 +274,13 @@ int snapshot_status(const std::string& file, bool json) {
     return 0;
 }
 
-// No cluster makes a million revisions a second, so the time in microseconds is above all earlier revisions.
+// Suggests the current time in microseconds as the revision. It exceeds all earlier revisions, because
+// clusters create fewer than a million revisions per second.
 int propose_revision(const CLI::App& command, const std::string& file) {
     const auto status = node::read_backup(wal::posix_files(), file);
     if (!status) return ctl_failed("snapshot restore: " + status.error().message);
     const std::int64_t micros = uv::read_wall_clock().unix_micros;
-    // A backup is ahead of the clock after a restore with a larger number.
+    // The backup's revision can be ahead of the clock if an earlier restore used a larger number.
     const std::int64_t revision =
         micros > status->revision ? micros
                                   : std::min(status->revision, node::kRestoredRevisionMax) + micros / 1000;

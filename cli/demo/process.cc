@@ -88,7 +88,7 @@ void Process::kill() {
 void Process::freeze() {
     if (!pid_) return;
     ::kill(*pid_, SIGSTOP);
-    // WNOWAIT leaves a child that has just died to exit_code().
+    // With WNOWAIT, a child that has just died is left for exit_code() to reap.
     siginfo_t info{};
     ::waitid(P_PID, static_cast<id_t>(*pid_), &info, WSTOPPED | WEXITED | WNOWAIT);
 }

@@ -13,7 +13,7 @@ constexpr std::size_t kCrowdRequests = 500;
 // The ledger serves 16 requests of a connection at once.
 constexpr std::size_t kReadClients = 32;
 constexpr std::size_t kReadRequests = 1000;
-// After these, the sidecar compares pipelines with pooled connections (proxy::PipelineSpeed).
+// After this many reads, the sidecar compares pipelined with pooled connections (proxy::PipelineSpeed).
 constexpr std::size_t kFirstReads = 64;
 
 LoadPlan crowd(const Sidecar& sidecar, std::function<http::FetchRequest(std::size_t)> request) {

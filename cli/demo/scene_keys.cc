@@ -1,4 +1,4 @@
-// Shows that a payment with an idempotency key is booked once, also across a kill -9 of the sidecar.
+// Shows that a payment with an idempotency key is processed once, even across a kill -9 of the sidecar.
 #include "cli/demo/examples.h"
 #include "cli/demo/scenes.h"
 

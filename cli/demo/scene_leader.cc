@@ -14,7 +14,8 @@ namespace outrider::cli::tour {
 namespace {
 
 constexpr std::size_t kMembers = 3;
-// These payments take 3 s. A group whose first leader dies much sooner waits a second lease, as at its start.
+// These payments take 3 s. If the first leader died much sooner, the group would wait for a second lease
+// period, as it does at startup.
 constexpr std::size_t kPaymentsPerLeader = 150;
 constexpr const char* kJournal = "journal";
 
@@ -57,7 +58,7 @@ const Member& other_than(const Member& member, const std::vector<Member>& member
     return &member == &members.front() ? members.back() : members.front();
 }
 
-// Returns the fencing token of each booked payment with this reference.
+// Returns the fencing token of each processed payment with this reference.
 std::vector<std::uint64_t> tokens_in_journal(const Stage& stage, const std::string& reference) {
     std::vector<std::uint64_t> tokens;
     std::ifstream lines(stage.folder() / kJournal);
@@ -73,7 +74,7 @@ LoadPlan payments_through(const Member& member, const std::string& reference, st
             .total = total};
 }
 
-// Sends payments through a follower, and returns the token with which the leader booked them.
+// Sends payments through a follower, and returns the token with which the leader processed them.
 std::uint64_t book_payments(Stage& stage, const Member& follower, const std::string& reference) {
     const Tally tally = stage.finish(Load(payments_through(follower, reference, kPaymentsPerLeader)));
     const std::vector<std::uint64_t> tokens = tokens_in_journal(stage, reference);

@@ -10,7 +10,8 @@
 namespace outrider::cli::tour {
 namespace {
 
-// Returns a line for the visitor's shell. In a container, scripts/demo names the command that enters it.
+// Returns a command line for the user's shell. In a container, scripts/demo supplies the command that enters
+// the container.
 std::string outrider_command(const std::vector<std::string>& arguments) {
     const char* const enter_container = std::getenv("OUTRIDER_DEMO_EXEC");
     std::string line = enter_container == nullptr ? "" : std::string(enter_container) + " ";
@@ -52,7 +53,7 @@ void run_standing_fleet(Stage& stage, const DemoOptions& options) {
     Process& command = fleet.roll_out("first", kFleetExample, "--now");
     check(command.exit_code() == 0, "the first rollout failed:\n" + command.output());
     print_what_to_try(fleet);
-    // The visitor may kill any of the processes, so an exit is no failure.
+    // The user may kill any of the processes, so an exit does not count as a failure.
     while (true)
         nap();
 }

@@ -28,14 +28,14 @@ namespace outrider::cli {
 
 namespace {
 
-// A platform may send SIGKILL five seconds after its signal, and the application needs some of that time.
+// A platform may send SIGKILL five seconds after its stop signal, and the service needs some of that time.
 constexpr Duration kRequestGrace = std::chrono::seconds(3);
-// Processes that outlive the application's first process are killed after this time.
+// Processes that outlive the service's first process are killed after this time.
 constexpr Duration kOrphanGrace = std::chrono::seconds(10);
-// During the boot and the stop, ports and deadlines are checked this often.
+// During startup and shutdown, ports and deadlines are checked this often.
 constexpr std::chrono::milliseconds kApplicationStepInterval{20};
 
-// Says whether a socket listens at an address of this machine, or nothing if that stays unknown.
+// Returns whether a socket is listening at a local address, or nullopt if that cannot be determined.
 std::optional<bool> has_listener(const config::HostPort& address) {
     // A probe of localhost tries both IPv4 and IPv6.
     const std::string host = config::is_wildcard(address.host) ? "localhost" : address.host;
@@ -44,8 +44,9 @@ std::optional<bool> has_listener(const config::HostPort& address) {
     return proxy::is_listening(*target);
 }
 
-// Fails if the sidecar could not open its listeners after the boot. Otherwise it returns the addresses of
-// those that have no inherited socket. As a side effect, no inherited socket is passed on to the application.
+// Fails if the sidecar would be unable to open its listeners once the service has started. Otherwise returns
+// the addresses of the listeners that have no inherited socket. As a side effect, it keeps the inherited
+// sockets from being passed on to the service.
 Result<std::vector<config::HostPort>> check_own_ports(
     const std::vector<config::ListenerSettings>& listeners) {
     uv::InheritedSockets inherited;
@@ -63,15 +64,15 @@ Result<std::vector<config::HostPort>> check_own_ports(
     return own;
 }
 
-// Returns true if the application has a listener of its own for outgoing calls.
+// Returns true if the sidecar has a separate listener for the service's outgoing calls.
 bool serves_outgoing_calls(const proxy::Snapshot& snapshot) {
     return std::ranges::any_of(snapshot.settings.listeners, [&](const config::ListenerSettings& listener) {
         return !proxy::leads_to_application(snapshot.settings, snapshot.reachable, listener);
     });
 }
 
-// Takes a started application through the steps that application.h lists. The inherited timer runs step()
-// while the sidecar drains.
+// Takes a started service through the steps that application.h lists. The inherited timer runs step() while
+// the sidecar drains.
 class ApplicationRunner final : uv::Poll::Handler, Timer {
   public:
     ApplicationRunner(const ApplicationOptions& options, Program& program, int signals)
@@ -94,8 +95,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         log_info("started {}; waiting for it to listen on {}", name(), config::to_string(options_.address));
         while (!stopping() && !booted_) {
             wait_and_step();
-            // The application may open the platform's port by mistake. Clients would then bypass outrider,
-            // and their retries would be executed again.
+            // The service may open the platform's port by mistake. Clients would then bypass Outrider, and
+            // their retries would be executed again.
             for (const config::HostPort& own : own_ports) {
                 if (!has_listener(own).value_or(false)) continue;
                 give_up(
@@ -125,8 +126,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         server_ = nullptr;
     }
 
-    // Stops the application, and exits with 1. A server that has started only partly cannot be shut down in
-    // order, so no destructor runs.
+    // Stops the service, and exits with 1. Destructors are skipped, because a partly started server cannot be
+    // shut down cleanly.
     [[noreturn]] void give_up(const std::vector<std::string>& problems) {
         for (const std::string& problem : problems)
             log_error("{}", problem);
@@ -189,7 +190,7 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         stop_began_ = uv::read_boot_clock();
     }
 
-    // A drain that this class has not begun comes from the admin endpoint.
+    // If this class did not begin the drain, it was requested through the admin API.
     void on_drain() {
         if (stopping()) return;
         stop_was_requested_ = true;
@@ -197,7 +198,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         server_->loop().schedule(*this, kApplicationStepInterval);
     }
 
-    // Process 1 also reaps orphans that do not descend from the application, such as those of `docker exec`.
+    // As PID 1, this process also reaps orphans that do not descend from the service, such as those of
+    // `docker exec`.
     void reap(Instant now) {
         for (;;) {
             const pid_t pid = ::waitpid(-1, nullptr, WNOHANG | __WALL);
@@ -212,7 +214,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
 
     Duration drain_timeout() const { return server_->snapshot().settings.drain.timeout; }
 
-    // A client can retry any other request, but the key of a request that is cut stays unknown.
+    // Waits longer for requests with idempotency keys. A client can retry any other request, but interrupting
+    // one of these leaves its key with an unknown outcome.
     bool awaits_requests(Instant now) const {
         const bool awaits_keys = stop_was_requested_ && server_->has_keyed_requests();
         return now - stop_began_ < (awaits_keys ? drain_timeout() : std::min(kRequestGrace, drain_timeout()));
@@ -224,8 +227,8 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
         if (!signalled_) signal_application();
         signalled_ = true;
 
-        // If `sh -c` has started the application, SIGTERM ends the shell first. The application is then an
-        // orphan, which must not be killed while it finishes its requests.
+        // If `sh -c` started the service, SIGTERM ends the shell first. The service is then an orphan, which
+        // must not be killed while it finishes its requests.
         const bool orphans_may_serve = stop_was_requested_ && !drained;
         if (!program_.first_process_exited() || orphans_may_serve || orphans_have_deadline_) return;
         orphans_have_deadline_ = true;
@@ -235,9 +238,9 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     }
 
     void signal_application() {
-        // Heroku and systemd signal every process, and a second signal makes many applications drop their
-        // requests. In that case the application's parent process (supervisor.h) has received a signal too.
-        // But `pkill -f outrider` reaches that parent without the application. So the application counts as
+        // Heroku and systemd signal every process, and a second signal makes many services drop their
+        // requests. In that case the service's parent process (supervisor.h) has received a signal too. But
+        // `pkill -f outrider` reaches that parent without reaching the service, so the service counts as
         // signaled only if it has also closed its port.
         if (booted_ && program_.signalled_from_outside() && !has_listener(options_.address).value_or(true)) {
             log_info("{} has already received the signal and closed its port", name());
@@ -251,7 +254,7 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     }
 
     void advance_drain(Instant now) {
-        // The application may need its outgoing calls to finish its requests.
+        // The service may need its outgoing calls to finish its requests.
         const bool may_call =
             !gone_at_ && !program_.first_process_exited() && serves_outgoing_calls(server_->snapshot());
         server_->begin_drain(may_call ? proxy::Drain::Scope::kInbound : proxy::Drain::Scope::kAll);
@@ -275,22 +278,22 @@ class ApplicationRunner final : uv::Poll::Handler, Timer {
     proxy::Server* server_ = nullptr;  // null unless the sidecar runs
     bool booted_ = false;
 
-    // The application gets this signal. It is 0 until the stop begins.
+    // The signal to send to the service. It is 0 until the shutdown begins.
     int stop_signal_ = 0;
     Instant stop_began_{};
     bool signalled_ = false;
-    // False if the shutdown began only because the application exited.
+    // False if the shutdown began only because the service exited.
     bool stop_was_requested_ = false;
     bool orphans_have_deadline_ = false;
     const char* why_killed_ = "some of its processes did not exit in time";
-    // Holds the time at which the last of the application's processes had ended.
+    // When the last of the service's processes exited.
     std::optional<Instant> gone_at_;
 };
 
 }  // namespace
 
 int run_application(const ApplicationOptions& options) {
-    // A shell's background job inherits an ignored SIGINT, which must start a drain all the same.
+    // A shell's background job inherits an ignored SIGINT, but SIGINT must still start a drain.
     std::signal(SIGINT, SIG_DFL);
     const Result<int> signals = take_signals();
     if (!signals) return failed(signals.error().message);
@@ -304,8 +307,8 @@ int run_application(const ApplicationOptions& options) {
                       (options.config_text ? "--to" : "the endpoint"));
     }
 
-    // The application must not inherit the platform's PORT, which belongs to outrider. With a Unix socket,
-    // the application has no port of its own, so the variable is removed.
+    // The service must not inherit the platform's PORT, which belongs to Outrider. With a Unix socket, the
+    // service has no port of its own, so the variable is removed.
     std::optional<std::string> port;
     if (!config::is_unix_socket(options.address.host)) port = std::to_string(options.address.port);
     const auto program = Program::start({.command = options.command, .variables = {{"PORT", port}}},

@@ -212,8 +212,8 @@ class WrapperShell final : uv::Poll::Handler, Timer {
             return;
         }
         say_state(refusal_text(address, result));
-        // A refusal is fatal only before the first order. Later the sidecar may have restarted with a wrong
-        // file, which its operator can still correct.
+        // A refusal is fatal only before the first order. After that, the sidecar may have restarted with a
+        // wrong config file, which its operator can still correct.
         if (!got_order_ && result.head.status < 500) {
             exit_code_ = 1;
             core_.leave();

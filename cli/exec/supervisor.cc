@@ -21,7 +21,8 @@ namespace outrider::cli {
 
 namespace {
 
-// Each wait is short, because the timeout of sigtimedwait() does not count the time of a machine's sleep.
+// Keep each wait short, because the timeout of sigtimedwait() does not advance while the machine is
+// suspended.
 constexpr Duration kSupervisorWaitMax = std::chrono::milliseconds(50);
 
 // Makes the kernel kill the caller's process group when the supervisor ends, even if the wrapper dies too.
@@ -77,9 +78,10 @@ bool reap_program(Supervision& shared, pid_t& first) {
     }
 }
 
-// Signals the first process, or after its end each orphan. `signaled` remembers who has had the signal.
-// Workers get no signal, because they would lose their tasks, and their server stops them in order. Orphans
-// do, because a shell or npm ends without passing the signal on.
+// Signals the first process or, once it has exited, each orphan. `signalled` records which processes have
+// received the signal. Worker processes are not signaled, because they would lose their tasks, and their
+// server stops them gracefully. Orphans are signaled, because a shell or npm exits without passing the signal
+// on.
 void signal_program(int number, pid_t first, std::set<pid_t>& signalled) {
     const auto signal_once = [&](pid_t pid) {
         const bool is_new = signalled.insert(pid).second;
@@ -108,7 +110,7 @@ void on_supervisor_signal(Supervision& shared, int number, bool from_wrapper, pi
 void watch_program(Supervision& shared, pid_t wrapper, pid_t first, const sigset_t& signals) {
     bool exit_reported = false;
     std::set<pid_t> signalled;
-    // Only a signal announces a stop or a new orphan, so /proc is not read after a mere timeout.
+    // A stop request or a new orphan always comes with a signal, so /proc is not read after a plain timeout.
     bool woken_by_signal = true;
     while (reap_program(shared, first)) {
         const bool has_wrapper = ::getppid() == wrapper;
@@ -155,7 +157,8 @@ void supervise(Supervision& shared, pid_t wrapper, const Launch& launch) {
     sigfillset(&signals);
     ::sigprocmask(SIG_SETMASK, &signals, nullptr);
     leave_input_to_foreground();
-    // A signal to the wrapper's process group, or to every process named outrider, must miss this process.
+    // Change the session and the name, so that this process does not receive signals sent to the wrapper's
+    // process group or to every process named outrider.
     ::setsid();
     ::prctl(PR_SET_NAME, "exec-supervisor");
     ::prctl(PR_SET_PDEATHSIG, SIGCONT);

@@ -18,7 +18,8 @@ namespace outrider::cli {
 
 namespace {
 
-// Opens /dev/null for each closed standard stream, so that no descriptor of the wrapper gets its number.
+// Opens /dev/null for each closed standard stream, so that the wrapper's own descriptors cannot take its
+// number.
 void open_standard_streams() {
     for (const int fd : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO}) {
         if (::fcntl(fd, F_GETFD) < 0) ::open("/dev/null", O_RDWR);
@@ -49,7 +50,7 @@ Result<int> take_signals() {
 }
 
 int prepare_for_program(const std::string& name) {
-    // A standby must not discover a missing program only when it has to take over.
+    // Check now, so that a standby does not discover a missing program only when it has to take over.
     if (const auto checked = check_executable(name); !checked) {
         failed(checked.error().message);
         return checked.error().code == Error::Code::kNotFound ? kExitNotFound : kExitNotExecutable;

@@ -12,14 +12,15 @@ constexpr const char* kAutoscalerKinds[] = {"HorizontalPodAutoscaler", "ScaledOb
 constexpr int kDefaultCpuPercent = 80;
 constexpr std::int64_t kKedaReplicasMax = 100;
 
-// Says whether a scaleTargetRef or a workloadRef names `object`. The default kind is Deployment.
+// Returns whether a scaleTargetRef or a workloadRef names `object`. The default kind is Deployment.
 bool refers_to(const Json& reference, const Json& object) {
     const std::string kind = text_of(at(reference, "kind"));
     return at(reference, "name") == name_of(object) &&
            at(object, "kind") == (kind.empty() ? "Deployment" : kind);
 }
 
-// Returns the name of the one container that has all of the original pod's usage and requests, or "".
+// Returns the name of the container that accounts for all of the original pod's resource usage and requests,
+// or "" if there is no single such container.
 std::string sole_container(const Json& pod) {
     const auto is_other_sidecar = [](const Json& container) {
         return at(container, "restartPolicy") == "Always" && at(container, "name") != "outrider";
@@ -87,7 +88,7 @@ void fit_autoscaler(const Workload& workload, Manifest& autoscaler) {
     workload.note(title + " now measures container " + container + " only");
 }
 
-// Utilization needs requests, so a pod without any cannot have such an autoscaler.
+// A pod without resource requests is skipped, because an autoscaler needs them to compute utilization.
 void mention_unseen_autoscaler(const Workload& workload) {
     if (workload.is_job() || workload.kind() == "DaemonSet" || !workload.earlier_sidecar().is_null()) return;
     if (pod_amounts(workload.pod(), limit_ranges_beside(workload.input(), workload.object())).empty()) return;

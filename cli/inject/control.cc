@@ -86,7 +86,7 @@ void add_state_volume(Json& pod) {
 void add_gossip_service(Workload& workload, const InjectPlan& plan) {
     Json& spec = workload.add("v1", "Service", plan.gossip_service)["spec"];
     spec["clusterIP"] = "None";
-    // A sidecar whose application is down still knows the version.
+    // A sidecar whose service is down still knows the config version.
     spec["publishNotReadyAddresses"] = true;
     spec["selector"] = {{kGossipLabel, gossip_pool(workload, plan)}};
     named_entry(spec["ports"], "gossip")["port"] = plan.gossip_port;
@@ -139,7 +139,7 @@ std::string control_settings(const InjectPlan& plan) {
     std::vector<std::string> endpoints = quorum_nodes(plan);
     endpoints.push_back(fmt::format("{}-api.{}.svc:{}", kQuorumName, plan.control, kQuorumPort));
 
-    // Gossip takes 0.0.0.0 for [::] if the pod has an IPv6 address.
+    // Gossip treats 0.0.0.0 as [::] if the pod has an IPv6 address.
     return fmt::format(R"(state   = "{0}"
 
 [control]

@@ -73,7 +73,8 @@ void merge_routes(std::vector<Value>& routes, const std::vector<Value>& changes)
         return table_name(route) != "app" || config::member_named(route, "match") != nullptr;
     });
 
-    // inject's other routes are for scrapes, which a general route would send to the leader.
+    // The other routes that inject generates are for metrics scrapes. They go before any more general route,
+    // which would send the scrapes to the leader.
     for (Value& own : unchanged) {
         const auto is_more_general = [&own](const Value& route) {
             return forwards(route) && covers_paths(route, own) && !covers_paths(own, route);
@@ -222,7 +223,7 @@ void translate_line(std::string& reason, const Origins& origins) {
 }  // namespace
 
 Result<std::string> canonical_changes(std::string_view text, const std::string& name) {
-    // A pod's annotations have 256 KiB, and hold the changes twice.
+    // A pod's annotations are limited to 256 KiB, and they contain the changes twice.
     constexpr std::size_t kChangesMax = std::size_t{100} << 10;
     if (text.size() > kChangesMax)
         return Error{name + ": the file is larger than 100 KiB; use --config instead"};

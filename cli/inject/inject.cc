@@ -24,7 +24,8 @@ namespace {
 constexpr std::size_t kTextMax = std::size_t{4} * 1024 * 1024;
 constexpr std::size_t kObjectNameMax = 253;
 
-// Says whether `text` consists of the characters in `ends`, and inside also of those in `between`.
+// Returns true if `text` begins and ends with characters from `ends`, and all its other characters are from
+// `ends` or `between`.
 bool is_word_with(std::string_view text, std::string_view ends, std::string_view between) {
     return !text.empty() && contains(ends, text.front()) && contains(ends, text.back()) &&
            std::ranges::all_of(text, [&](char c) { return contains(ends, c) || contains(between, c); });
@@ -52,7 +53,7 @@ std::vector<Manifest> manifests_in(const std::vector<YamlDocument>& documents) {
     return all;
 }
 
-// New objects join a List, if that is the only document. Otherwise they become documents.
+// If the input is a single List, new objects are added to it. Otherwise each becomes a separate document.
 std::vector<Json> documents_of(const std::vector<YamlDocument>& given, std::vector<Manifest>& all) {
     std::vector<Json> documents;
     auto next = all.begin();
@@ -95,7 +96,8 @@ const char* why_skipped(const Workload& workload, const InjectOptions& options) 
     if (has_port_without_http(workload))
         return "it does not appear to use HTTP (for example, a database or broker); if a port does serve "
                "HTTP, name it `http`";
-    // A pod without a port would never be ready. A wrapper or a user-supplied config file needs no port.
+    // Skip a pod without a port, because its sidecar would never be ready. This does not apply with --exec or
+    // a user-supplied config file, which need no port.
     if (!options.exec && options.config.empty())
         return "it has no port for requests; if it does serve requests, add the port to the container's "
                "`ports` and to its Service";
@@ -145,7 +147,8 @@ class Injector {
         return {};
     }
 
-    // inject adds no secret. The input's Secrets must pass through, because Helm installs only the output.
+    // inject never adds a Secret, but those in the input must pass through, because Helm installs only the
+    // output.
     void mention_secrets() {
         for (const Manifest& manifest : all_) {
             const Json& object = manifest.wanted;
@@ -196,7 +199,8 @@ class Injector {
         ++injected_;
     }
 
-    // --service joins the keys of all workloads in a namespace, so each must share a Service with the first.
+    // With --service, all workloads in a namespace share their idempotency keys, so each must share a
+    // Kubernetes Service with the first.
     void refuse_second_application(const Workload& workload, const std::string& space) {
         std::vector<const Json*> own;
         for (const Manifest* service : workload.services())
@@ -227,7 +231,7 @@ Result<Injected> inject_text(const std::string& text, const InjectOptions& optio
     if (const Result<void> done = injector.run(options); !done) return done.error();
     const std::vector<Json> wanted = documents_of(*given, injector.manifests());
 
-    // JSON has no further documents, so one object and its new ones become a List.
+    // JSON cannot hold several documents, so a single object and its new objects are wrapped in a List.
     if (given->size() == 1 && wanted.size() > 1 && given->front().root.flow) {
         const YamlNode& root = given->front().root;
         const std::string list =

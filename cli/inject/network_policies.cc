@@ -14,7 +14,7 @@ namespace {
 
 constexpr const char* kPoliciesAnnotation = "outrider/network-policies";
 constexpr std::uint16_t kApiServerPorts[] = {443, 6443};
-// These belong to Redis without and with TLS, to PostgreSQL and to PgBouncer.
+// The usual ports of Redis, Redis with TLS, PostgreSQL and PgBouncer.
 constexpr std::uint16_t kKeyStorePorts[] = {6379, 6380, 5432, 6432};
 
 bool matches_pods(const Json& selector, const Workload& workload) {
@@ -28,7 +28,7 @@ Json own_labels(const Workload& workload) {
     const Json& selected = at(workload.object(), "spec", "selector", "matchLabels");
     if (!selected.empty()) return selected;
 
-    // The labels that inject adds must not count, or a second injection would give other selectors.
+    // Remove the labels that inject adds. Otherwise a second injection would produce different selectors.
     Json labels = workload.labels();
     if (labels.is_object()) {
         labels.erase(kServiceLabel);
@@ -38,7 +38,8 @@ Json own_labels(const Workload& workload) {
     return labels;
 }
 
-// Narrows a peer or a policy's spec to the workload's sidecars, because other pods may use the same number.
+// Narrows a peer or a policy's spec to the workload's sidecars, because other pods may use the same port
+// number.
 Json only_sidecars(const Workload& workload, Json peer = {}) {
     Json& labels = peer["podSelector"]["matchLabels"];
     if (own_labels(workload).is_object()) labels.update(own_labels(workload));
@@ -51,13 +52,14 @@ bool has_type(const Json& spec, const std::string& type) {
     return types.empty() ? type == "Ingress" || !at(spec, "egress").empty() : contains(types, Json(type));
 }
 
-// Says whether the policy restricts the workload's pods in the direction `type`: "Ingress" or "Egress".
+// Returns whether the policy restricts the workload's pods in the direction `type`: "Ingress" or "Egress".
 bool isolates(const Workload& workload, const Json& policy, const std::string& type) {
     return workload.is_beside(policy) && has_type(at(policy, "spec"), type) &&
            matches_pods(at(policy, "spec", "podSelector"), workload);
 }
 
-// Returns the end of the range by which a rule admits this TCP port, or 0.
+// Returns the end of the port range through which the rule admits this TCP port, or 0 if it does not admit
+// the port.
 std::uint16_t admitted_up_to(const Json& rule, std::uint16_t number, const std::string& name = "") {
     for (const Json& entry : items_of(at(rule, "ports"))) {
         const Json& port = at(entry, "port");
@@ -74,16 +76,16 @@ bool admits_application(const Json& rule, const InjectPlan& plan) {
                           port_name(plan.application_port(), plan.containers)) != 0;
 }
 
-// Returns the ports that a rule needs in addition, to admit the same clients as before.
+// Returns the ports that must be added to a rule so that it admits the same clients as before.
 Json missing_ports(const Workload& workload, const InjectPlan& plan, const Json& rule) {
     Json ports = Json::array();
-    // After an earlier injection the application's port has lost its name.
+    // After an earlier injection, the name of the service's port has moved to the sidecar.
     const bool by_moved_name = admitted_up_to(rule, plan.application_port(), plan.port_name) != 0;
     if (!plan.inbound || plan.application_port() == 0 || (!admits_application(rule, plan) && !by_moved_name))
         return ports;
     // A name is not enough, because some network plugins ignore the port names of init containers.
     if (admitted_up_to(rule, plan.port) == 0) ports.push_back({{"port", plan.port}});
-    // Clients of a headless Service still use the application's port, whose name moves to the sidecar.
+    // Clients of a headless Service still use the original port, whose name moves to the sidecar.
     const auto is_headless = [](const Manifest* one) {
         return at(*one->given, "spec", "clusterIP") == "None";
     };
@@ -105,7 +107,7 @@ Json sidecars_among_peers(const Workload& workload, const Json& policy, const Js
     return peers;
 }
 
-// Says whether a peer's ipBlock may cover the private addresses of pods. A block with exceptions usually
+// Returns whether a peer's ipBlock may cover the private addresses of pods. A block with exceptions usually
 // stands for the internet.
 bool may_contain_pods(const Json& peer) {
     const std::string block = text_of(at(peer, "ipBlock", "cidr"));
@@ -126,7 +128,7 @@ void append_once(Json& list, const Json& item) {
         list.push_back(item);
 }
 
-// Lets the pods that may call the application's port call the sidecar's port too.
+// Lets the pods that may call the service's port call the sidecar's port too.
 void fit_callers(const Workload& workload, const InjectPlan& plan, Manifest& policy) {
     for (const Json& rule : items_of(at(*policy.given, "spec", "egress"))) {
         const Json ports = missing_ports(workload, plan, rule);
@@ -160,7 +162,8 @@ void fit_ingress(const Workload& workload, const InjectPlan& plan, Manifest& pol
     }
 }
 
-// The input has neither the API server's address nor the store's, so a rule for a usual port must do.
+// The input contains neither the API server's address nor the key store's, so any rule for one of their usual
+// ports is accepted.
 void check_own_calls(const Workload& workload, const InjectPlan& plan, const Json& rules) {
     const auto admits = [&](std::span<const std::uint16_t> ports, bool may_be_pod) {
         return std::ranges::any_of(rules, [&](const Json& rule) {
@@ -184,8 +187,8 @@ void check_own_calls(const Workload& workload, const InjectPlan& plan, const Jso
                               "the store's port and for DNS");
 }
 
-// Unlike the service account, this policy must not outlast its manifest. It would keep the pods isolated
-// after the user has deleted the other policies.
+// Unlike the service account, this policy must be deleted along with its manifest. Otherwise it would keep
+// the pods isolated after the user has deleted the other policies.
 void add_own_policy(Workload& workload, const Json& spec) {
     Json& policy =
         workload.add("networking.k8s.io/v1", "NetworkPolicy", name_of(workload.object()) + "-outrider");

@@ -35,8 +35,8 @@ std::string lease_name(const Workload& workload) {
     return start.substr(0, start.find_last_not_of("-.") + 1) + suffix;
 }
 
-// Returns the Service to which the keys belong, or "". The name is fixed in the output, so a canary that is
-// copied from the output shares the keys.
+// Returns the Kubernetes Service that the idempotency keys belong to, or "". The name is written into the
+// output, so a canary that is copied from the output shares the keys.
 std::string service_name(const Workload& workload, const InjectPlan& plan) {
     std::set<std::string> names;
     for (const Manifest* service : workload.services()) {
@@ -108,8 +108,8 @@ InjectPlan earlier_options(const Workload& workload) {
     return plan;
 }
 
-// An option applies to a whole directory, so the workload's annotation comes first, and --no-keys takes no
-// store away from a workload that has one.
+// The workload's annotation takes precedence, because an option applies to a whole directory. For the same
+// reason, --no-keys does not remove the store from a workload that has one.
 void choose_keys(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     std::string choice = workload.annotation(kKeysAnnotation);
     if (choice.empty()) choice = text_of(at(workload.object(), "metadata", "annotations", kKeysAnnotation));
@@ -151,7 +151,8 @@ void choose_keys(const Workload& workload, const InjectOptions& options, InjectP
         plan.keys_key, plan.keys_secret));
 }
 
-// The annotation comes first, because a directory may also have workloads whose handlers do not mark.
+// The annotation takes precedence, because a directory may also contain workloads whose handlers do not call
+// outrider.mark().
 void choose_fence(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     const std::string annotation = workload.annotation(kFenceAnnotation);
     if (annotation.empty()) {
@@ -198,8 +199,8 @@ std::string changes_for(const Workload& workload, const InjectOptions& options, 
     return *earlier;
 }
 
-// Puts the command line's options over the earlier ones. Returns whether a user-supplied config file now
-// needs other settings than before, or is another file.
+// Applies the command-line options on top of those of an earlier injection. Returns whether a user-supplied
+// config file now needs different settings than before, or is a different file.
 bool take_options(const Workload& workload, const InjectOptions& options, InjectPlan& plan) {
     const InjectPlan earlier = plan;
     plan.image = options.image;
@@ -248,14 +249,14 @@ std::string file_title(const InjectPlan& plan) {
                              : fmt::format("the edited annotation {}", kFileAnnotation);
 }
 
-// Says where a file takes requests from other pods, and where it sends them.
+// Describes where a config file accepts requests from other pods, and where it sends them.
 struct InboundPath {
     // The port is 0 if the file has no listener for other pods.
     std::uint16_t port = 0;
     std::optional<config::HostPort> application{};
 };
 
-// Prefers a listener with a route to the application, and then one on `port`.
+// Prefers a listener with a route to the service, and then one on `port`.
 InboundPath inbound_path(const config::Settings& settings, std::uint16_t port) {
     InboundPath best;
     const std::vector<config::ReachableCluster> reachable = config::reachable_clusters(settings);
@@ -296,7 +297,8 @@ void refuse_collisions(const Workload& workload, const InjectPlan& plan) {
         check(*plan.settings->admin.status_listen, "[admin] status_listen", "choose another port");
 }
 
-// Takes the ports from the user's file. An error says why the file is not known.
+// Takes the ports from the user-supplied config file. An error explains why the file's contents are not
+// known.
 Result<void> follow_own_file(const Workload& workload, InjectPlan& plan) {
     if (plan.file.empty()) return Error{"is not in the input"};
     Result<config::Settings> loaded = load_sidecar_file(workload, plan);
@@ -344,8 +346,8 @@ std::string unfenced_path(const InjectPlan& plan) {
     return "";
 }
 
-// Says whether the user-supplied config file, which has loaded, has the settings that the plan's options
-// need.
+// Returns true if the user-supplied config file, which must already be loaded, has the settings that the
+// plan's options need.
 bool fulfils_options(const InjectPlan& plan) {
     const config::Settings& settings = *plan.settings;
     if (!plan.keys_secret.empty()) {
@@ -353,7 +355,7 @@ bool fulfils_options(const InjectPlan& plan) {
             return route.idempotency &&
                    (!plan.fence.all || route.idempotency->on_unknown == config::OnUnknown::kFence);
         };
-        // The dollar sign before the brace may be an escape sequence.
+        // The search omits the dollar sign before the brace, because it may be written as an escape sequence.
         if (plan.file.find(std::string("{") + kKeysVariable) == std::string::npos ||
             std::ranges::none_of(settings.routes, has_keys))
             return false;
@@ -439,7 +441,7 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
                             "service; give the path its own route"};
     }
 
-    // A sidecar is not ready while it has a store's URL that no route uses.
+    // Drop the key store if no route uses it, because a sidecar with an unused store URL is not ready.
     const auto has_keys = [](const config::RouteSettings& route) { return route.idempotency.has_value(); };
     const bool uses_url = plan.changes.find(kKeysVariable) != std::string::npos ||
                           (plan.inbound && std::ranges::any_of(plan.settings->routes, has_keys));
@@ -461,10 +463,9 @@ void plan_with_written_file(const Workload& workload, InjectPlan& plan) {
             "port"};
 }
 
-// Returns shell commands that name the application's port in the cluster.
-//
-// A patch makes kubectl the owner of the name, and a server-side apply, as in Helm 4, refuses to change a
-// field with another owner. So the last command restores the earlier list of owners.
+// Returns shell commands that name the service's port in the cluster. A patch makes kubectl the owner of the
+// name, and a server-side apply, as in Helm 4, refuses to change a field with another owner. The last command
+// therefore restores the earlier list of owners.
 std::string commands_that_name_port(const Workload& workload, const InjectPlan& plan,
                                     const std::string& name) {
     const Json port = {{"containerPort", plan.application_port()}, {"name", name}};
@@ -487,8 +488,8 @@ std::string commands_that_name_port(const Workload& workload, const InjectPlan& 
         object, patch.is_array() ? " --type=json" : "", patch.dump());
 }
 
-// The sidecar takes the name of the application's port. A Service with that name reaches pods with and
-// without a sidecar, so it serves during the rollout and after a rollback.
+// The sidecar takes over the name of the service's port. A Kubernetes Service that targets that name reaches
+// pods both with and without a sidecar, so it keeps working during the rollout and after a rollback.
 std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, bool is_new) {
     std::string earlier = text_of(at(earlier_port(workload), "name"));
     if (!plan.inbound || plan.application_port() == 0) return earlier.empty() ? "outrider" : earlier;
@@ -508,7 +509,7 @@ std::string sidecar_port_name(const Workload& workload, const InjectPlan& plan, 
     if (!earlier.empty()) return earlier;
 
     std::string name = port_name(plan.application_port(), plan.containers);
-    // Unless a Service must change its target, the running pods need no name in common with the sidecars.
+    // The running pods need to share a port name with the sidecars only if a Service must change its target.
     const bool needs_no_common_name = !targets_number && (targets_sidecar || (name.empty() && !is_new));
     if (name == kStatusPortName || needs_no_common_name) return "outrider";
     if (const std::uint16_t first = port_number(name, plan.containers);

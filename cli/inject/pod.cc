@@ -18,7 +18,7 @@ namespace {
 
 constexpr const char* kRbacVersion = "rbac.authorization.k8s.io/v1";
 
-// Returns the pod's spec of the embedded template.
+// Returns the pod spec from the embedded template.
 const Json& shipped_pod() {
     static const Json pod = at(read_yaml(kSidecarText)->front().value, "spec", "template", "spec");
     return pod;
@@ -53,7 +53,7 @@ Json sidecar_ports(const Workload& workload, const InjectPlan& plan) {
     return ports;
 }
 
-// Returns how many parts the controllers append to the workload's name, in the name of a pod.
+// Returns how many suffixes the controllers append to the workload's name to form a pod's name.
 int pod_suffixes(const Workload& workload) {
     const bool cron = workload.kind() == "CronJob";
     const Json& job = cron ? at(workload.object(), "spec", "jobTemplate") : workload.object();
@@ -97,8 +97,8 @@ void set_sidecar_variables(const Workload& workload, const InjectPlan& plan, Jso
     set("OUTRIDER_PORT", std::to_string(plan.port));
     set("OUTRIDER_PROBE_PORT", std::to_string(plan.probe_port));
 
-    // The sidecar checks the application's protocol with a GET. The application may drop a request that does
-    // not have its probe's headers. The check is then off, because the probe already proves the protocol.
+    // The sidecar checks the service's protocol with a GET. If the probe has custom headers, the service may
+    // drop a request without them, so the check is turned off. The probe already proves the protocol.
     if (const Json& probe = http_probe_of(plan.application_port(), plan.containers); !probe.is_null())
         set("OUTRIDER_CHECK_PATH",
             probe.contains("path") && at(probe, "httpHeaders").empty() ? text_of(probe["path"]) : "off");
@@ -110,7 +110,8 @@ void set_sidecar_variables(const Workload& workload, const InjectPlan& plan, Jso
     if (plan.standby && plan.own_file) set("OUTRIDER_GUARD", plan.lease);
 }
 
-// The variable gives the store's address at the start. The file follows the Secret, and gives the password.
+// The environment variable provides the store's address at startup. The mounted file provides the password,
+// and follows updates to the Secret.
 void pass_keys_secret(const Workload& workload, const InjectPlan& plan, Json& pod) {
     const char* const volume = "outrider-keys";
     Json& sidecar = named_entry(pod["initContainers"], "outrider");
@@ -150,7 +151,7 @@ void add_volumes(const InjectPlan& plan, Json& pod_template) {
     }
 }
 
-// The shipped PodMonitor makes this value the job of the sidecar's metrics.
+// The shipped PodMonitor uses this value as the `job` label of the sidecar's metrics.
 std::string service_label(const Workload& workload, const InjectPlan& plan) {
     constexpr std::size_t kLabelMax = 63;
     const std::string name =
@@ -205,7 +206,8 @@ void release_port_name(const std::string& name, Json& container) {
         use_number(hook);
 }
 
-// A service account outside the input may mount no token, so the sidecar always brings its own.
+// The sidecar always mounts its own token, because a service account that is not in the input may not mount
+// one.
 void mount_token(Json& pod) {
     const char* const path = "/var/run/secrets/kubernetes.io/serviceaccount";
     Json& mounts = named_entry(pod["initContainers"], "outrider")["volumeMounts"];
@@ -220,7 +222,8 @@ void mount_token(Json& pod) {
                      {{"downwardAPI", file_of_field("namespace", "metadata.namespace")}}});
 }
 
-// Returns the pod's service account. All other pods of the namespace share `default`, so it gets no rights.
+// Returns the pod's service account. It replaces `default`, which other pods in the namespace share and which
+// therefore must not be granted permissions.
 std::string choose_account(Workload& workload, const std::string& own) {
     Json& pod = workload.wanted_template()["spec"];
     std::string account = text_of(at(pod, "serviceAccountName"));
@@ -261,7 +264,7 @@ void grant_lease(Workload& workload, const InjectPlan& plan) {
     Json& binding = workload.add_lasting(kRbacVersion, "RoleBinding", name);
     binding["roleRef"] = {{"apiGroup", "rbac.authorization.k8s.io"}, {"kind", "Role"}, {"name", name}};
     if (!named(at(binding, "subjects"), account).is_null()) return;
-    // A subject without a namespace is in the binding's.
+    // A subject without a namespace belongs to the binding's namespace.
     Json subject = {{"kind", "ServiceAccount"}, {"name", account}};
     if (const Json& space = at(binding, "metadata", "namespace"); !space.is_null())
         subject["namespace"] = space;

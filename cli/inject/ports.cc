@@ -14,9 +14,9 @@
 namespace outrider::cli {
 namespace {
 
-// The application is expected on this port if the manifests name none.
+// The service is expected on this port if the manifests do not name one.
 constexpr std::uint16_t kFallbackPort = 3000;
-// Higher ports belong to outgoing connections.
+// Higher ports are ephemeral ports, which outgoing connections use.
 constexpr std::uint16_t kSidecarPortMax = 32767;
 // These are the usual ports of MySQL, PostgreSQL, AMQP, Redis, Sentinel, PgBouncer, Kafka, NATS, MQTT,
 // SQL Server, Cassandra, memcached, MongoDB, ZooKeeper, SSH, SMTP, DNS and LDAP.
@@ -52,7 +52,7 @@ std::vector<DeclaredPort> declared_ports(const Json& containers) {
     return all;
 }
 
-// Says whether one of the parts between the dashes of `name` is among `words`.
+// Returns whether one of the parts between the dashes of `name` is among `words`.
 bool has_word(const std::string& name, std::initializer_list<const char*> words) {
     return std::any_of(words.begin(), words.end(), [&](const char* word) {
         return ("-" + name + "-").find(fmt::format("-{}-", word)) != std::string::npos;
@@ -104,7 +104,7 @@ bool leads_to_sidecar(const Json* service_port) {
     return target_of(*service_port) == "outrider";
 }
 
-// Returns the names and application protocols that the manifests give the application's port.
+// Returns the names and application protocols that the manifests give the service's port.
 std::vector<std::string> descriptions_of_port(const Workload& workload, const InjectPlan& plan) {
     std::vector<std::string> all{port_name(plan.application_port(), plan.containers),
                                  text_of(at(earlier_port(workload), "name"))};
@@ -161,7 +161,8 @@ struct PortEvidence {
 // Judges a port that has no probe by its appProtocol, its names and its number.
 bool looks_like_tls(const PortEvidence& port) {
     if (!port.protocol.empty()) return says_tls(port.protocol);
-    // A load balancer that ends TLS sends the Service's ports `http` and `https` to one plain port.
+    // A load balancer that terminates TLS sends the Service's `http` and `https` ports to the same plaintext
+    // port.
     if (contains(port.names, "http")) return false;
     return contains(kUsualTlsPorts, port.number) || std::ranges::any_of(port.names, says_tls);
 }
@@ -195,12 +196,12 @@ std::vector<PortEvidence> evidence_of_ports(const Workload& workload, const Json
     return all;
 }
 
-// Returns the ports on which the application may take requests, the likeliest first.
+// Returns the ports on which the service may accept requests, the most likely first.
 std::vector<PortEvidence> candidate_ports(const Workload& workload, const Json& containers) {
     std::vector<PortEvidence> all = evidence_of_ports(workload, containers);
 
-    // Requests come through the Services, so only their targets count. The exception is a Service that
-    // already leads to the sidecar, and so no longer shows the application's port.
+    // Requests come through the Kubernetes Services, so only their target ports are candidates. The exception
+    // is a Service that already leads to the sidecar, and so no longer shows the original port.
     const auto is_sidecars = [&](const Json* port) {
         return leads_to_sidecar(port) ||
                (target_of(*port).is_string() && target_of(*port) == at(earlier_port(workload), "name"));
@@ -208,7 +209,8 @@ std::vector<PortEvidence> candidate_ports(const Workload& workload, const Json& 
     const bool follows_services = std::ranges::any_of(all, &PortEvidence::served) &&
                                   std::ranges::none_of(service_ports(workload), is_sidecars);
 
-    // The other ports of a database or broker mostly serve its peers, so they count only by their name.
+    // The other ports of a database or broker mostly serve its peers, so they are candidates only if they are
+    // declared as HTTP or served on port 80.
     std::set<std::optional<std::size_t>> databases;
     for (const PortEvidence& port : all) {
         if (port.is_database()) databases.insert({port.container, std::nullopt});
@@ -228,7 +230,7 @@ std::vector<PortEvidence> candidate_ports(const Workload& workload, const Json& 
     return all;
 }
 
-// Unlike 127.0.0.1, this name also reaches an application that listens on IPv6 alone.
+// Unlike 127.0.0.1, "localhost" also reaches a service that listens only on IPv6.
 config::HostPort on_loopback(std::uint16_t port) {
     return {"localhost", port};
 }
@@ -236,7 +238,7 @@ config::HostPort on_loopback(std::uint16_t port) {
 std::optional<config::HostPort> earlier_upstream(const Workload& workload, const InjectPlan& plan) {
     const Json& variable = named(at(workload.earlier_sidecar(), "env"), "UPSTREAM");
     if (const auto address = config::parse_endpoint(text_of(at(variable, "value")))) return *address;
-    // Without the annotation, the files of earlier versions use their default.
+    // Without the annotation, the config files from earlier versions use this default address.
     if (plan.own_file && !variable.is_null()) return config::HostPort{"127.0.0.1", kFallbackPort};
     return std::nullopt;
 }
@@ -349,7 +351,8 @@ std::optional<config::HostPort> find_upstream(const Workload& workload, const In
         return *address;
     }
     const std::vector<PortEvidence> candidates = candidate_ports(workload, plan.containers);
-    // The first injection changes the Services and names from which it chose, so its choice stays.
+    // Keep the port from the first injection, because that injection changed the Services and port names that
+    // the choice is based on.
     if (const auto earlier = earlier_upstream(workload, plan)) {
         const bool declared = contains(declared_ports(plan.containers), earlier->port, &DeclaredPort::number);
         const bool from_file = plan.own_file && *earlier != on_loopback(earlier->port);

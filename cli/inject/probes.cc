@@ -9,7 +9,7 @@
 namespace outrider::cli {
 
 ProbeSpec read_probe(const Json& probe) {
-    // A health check takes no higher values.
+    // The highest values that a health check accepts.
     constexpr std::int64_t kSecondsMax = 3600;
     constexpr std::int64_t kThresholdMax = 100;
 

@@ -64,7 +64,7 @@ std::set<std::string> broken_limits(const Json& pod, const Json& ranges) {
     return broken;
 }
 
-// `scope` is an expression of a quota's scopeSelector. A scope that inject does not know matches each pod.
+// `scope` is an expression of a quota's scopeSelector. A scope that inject does not know matches every pod.
 bool is_in_scope(const Json& scope, const Json& pod, const ResourceAmounts& amounts) {
     const Json& name = at(scope, "scopeName");
     const bool best_effort = !amounts.contains("requests.cpu") && !amounts.contains("requests.memory");
@@ -82,7 +82,8 @@ bool quota_covers(const Json& quota, const Json& pod, const ResourceAmounts& amo
     return std::ranges::all_of(scopes, [&](const Json& scope) { return is_in_scope(scope, pod, amounts); });
 }
 
-// Translates a key of a quota's `hard` to a name of ResourceAmounts. Objects count by their plural alone.
+// Translates a key of a quota's `hard` to a name in ResourceAmounts. Object counts use just the plural
+// resource name.
 std::string amount_name(const std::string& key) {
     constexpr std::string_view kCount = "count/";
     if (key.starts_with(kCount)) return key.substr(0, key.find('.')).substr(kCount.size());
@@ -119,7 +120,7 @@ struct QuotaUsage {
     ResourceAmounts first_surge_pod;
     // All pods that the workloads add if they are updated together.
     ResourceAmounts whole_surge;
-    // The names, such as limits.cpu, that a container does not have. A quota with such a name refuses the
+    // The names, such as limits.cpu, that some container does not set. A quota on one of them rejects the
     // pod.
     std::set<std::string> unset;
 };
@@ -174,7 +175,8 @@ std::string amount_text(const std::string& name, double amount) {
     return fmt::format("{:.0f}", amount / kOneUnit);
 }
 
-// Returns what the injected objects need of `name`, if only the original ones fit into `room`. Otherwise "".
+// Returns how much of `name` the injected objects need, if they exceed `room` although the original objects
+// fit. Otherwise returns "".
 std::string unmet_need(const QuotaUsage& before, const QuotaUsage& after, const std::string& name,
                        double room) {
     if (before.unset.contains(name)) return "";

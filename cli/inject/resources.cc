@@ -28,7 +28,7 @@ void fill_in(ResourceAmounts& amounts, const char* prefix, const Json& quantitie
         amounts.emplace(prefix + resource, thousandths(quantity));
 }
 
-// Says whether each of the user's containers requests exactly its limits of CPU and memory.
+// Returns whether each of the user's containers requests exactly its limits of CPU and memory.
 bool is_guaranteed(const Workload& workload) {
     const Json ranges = limit_ranges_beside(workload.input(), workload.object());
     for (const Json* container : all_containers(workload.pod())) {
@@ -50,14 +50,14 @@ std::string annotated_quantity(const Workload& workload, const char* resource, c
     std::string value = workload.annotation(key.c_str());
     if (value.empty()) return value;
 
-    // Docker's 128m for megabytes means 0.128 bytes in Kubernetes.
+    // The minimum catches a Docker-style 128m for megabytes, which means 0.128 bytes in Kubernetes.
     const char* const least = std::string_view(resource) == "memory" ? "16Mi" : "1m";
     if (!is_quantity(value) || thousandths(value) < thousandths(least))
         throw InjectRefusal{"the pod annotation " + key + " must be a quantity of at least " + least};
     return value;
 }
 
-// If only the request or only the limit has an annotation, the other value follows where it must.
+// If only the request or only the limit has an annotation, the other value is adjusted where necessary.
 void apply_resource_annotations(const Workload& workload, const char* resource, Json& resources) {
     const std::string request = annotated_quantity(workload, resource, "request");
     const std::string limit = annotated_quantity(workload, resource, "limit");

@@ -68,7 +68,8 @@ const Value& table_named(const Value& array, const std::string& name) {
     return missing;
 }
 
-// A second cluster may have the application's address, for example to set other timeouts.
+// Compares addresses, because a second cluster may also point to the service, for example to set other
+// timeouts.
 bool leads_to_application(const Value& file, const Value& route, const config::HostPort& application) {
     Words clusters{get(route, "cluster").string};
     for (const Value& weighted : get(route, "clusters").elements)
@@ -102,7 +103,8 @@ bool takes_keyed_methods(const Value& route, const Value& keys) {
     return methods.empty() || std::ranges::find_first_of(methods, keyed) != methods.end();
 }
 
-// The user's changes to `app` hold for the paths of that route. Elsewhere its `fence` might get no marks.
+// The user's changes to `app` apply only to the paths of that route. On other paths, the handlers might not
+// write the marks that `fence` needs.
 Value keys_to_inherit(const Value& route, const Value& app, const Value& written_app) {
     const Value& changed = get(app, kKeys);
     if (has(changed, "store") && covers_paths(app, route)) return changed;
@@ -115,8 +117,8 @@ std::string mode_of(const Value& keys) {
     return has(keys, "mode") ? get(keys, "mode").string : "request";
 }
 
-// A table that names its store is complete. A route with its own mode could not use a setting such as
-// `fence`.
+// A table that names its store is complete, and inherits nothing. A route with its own mode cannot use
+// inherited settings such as `fence`.
 void inherit_keys(Value& route, const Value& keys, const Value& app) {
     const bool needs_keys = has(route, kKeys) || (takes_writes(route) && takes_keyed_methods(route, keys));
     if (!needs_keys || !has(keys, "store") || has(get(route, kKeys), "store")) return;
@@ -186,7 +188,7 @@ std::string common_paths(const Value& route, const std::string& pattern) {
     return path_matches(path, prefix, narrowed) ? narrowed : "";
 }
 
-// Says whether one of the `earlier` routes takes all requests for `path` away from `route`.
+// Returns whether one of the `earlier` routes takes all requests for `path` away from `route`.
 bool is_taken(const std::vector<Value>& earlier, const Value& route, const std::string& path) {
     return std::ranges::any_of(earlier, [&](const Value& other) {
         return get(other, "listener").string == get(route, "listener").string &&
@@ -203,12 +205,12 @@ bool has_only_fenced_paths(const Value& route, const Words& patterns) {
 
 void turn_fence_on(Value& route) {
     set_string(set_default(route, kKeys, {}), "on_unknown", "fence");
-    // That setting allows a resend, but each claim may be sent only once.
+    // Remove upstream_deduplicates. It allows a request to be resent, but each claim may be sent only once.
     std::erase_if(route.members, [](const Member& one) { return one.key == kDeduplicates; });
 }
 
 Value fenced_copy(Value route, const std::string& path, std::size_t number) {
-    // In the copy, that setting would replace the whole path.
+    // The copy matches the full path, so its rewrite.prefix would replace the whole path.
     if (has(get(route, "rewrite"), "prefix")) {
         throw InjectRefusal{"--fence " + path +
                             ": its route in --config-file has rewrite.prefix; give the path its own route"};

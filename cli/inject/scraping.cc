@@ -27,7 +27,7 @@ void add_annotated_target(const Json& annotations, std::vector<ScrapeTarget>& ta
             {.port = plain_scalar(text_of(at(annotations, "prometheus.io/port"))), .path = path});
 }
 
-// Says whether a monitor selects the pod or Service with these labels, in the workload's namespace.
+// Returns whether a monitor selects the pod or Service with these labels, in the workload's namespace.
 bool monitor_selects(const Workload& workload, const Json& monitor, const Json& labels) {
     if (!label_selector_matches(at(monitor, "spec", "selector"), labels)) return false;
 
@@ -84,8 +84,8 @@ std::vector<ScrapeTarget> scrape_targets(const Workload& workload) {
     return targets;
 }
 
-// Says whether `match.path` with this text matches no other path. A pattern, or a spelling of `/`, would let
-// a follower serve the application's own pages.
+// Returns true if a `match.path` with this value matches only that one path. A pattern, or any variant of
+// `/`, would let a follower serve the service's own pages.
 bool is_exact_path(const std::string& path) {
     const auto is_plain = [](char c) {
         return ascii_letter(c) || ascii_digit(c) || contains(std::string_view("/-_.~"), c);

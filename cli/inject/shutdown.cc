@@ -60,8 +60,8 @@ Duration drain_delay_for(const Workload& workload, const InjectPlan& plan) {
     return std::max<Duration>(std::chrono::seconds(pause_of(container)), delay_min);
 }
 
-// All containers pause, because the application may need the others. The pause is added to the grace period,
-// so that each keeps its time after SIGTERM.
+// All containers pause, because the service may need the others. The pause is added to the grace period, so
+// that each container still has the same time after SIGTERM.
 void fit_shutdown(const Workload& workload, const InjectPlan& plan, Json& pod) {
     const config::DrainSettings drain = plan.settings ? plan.settings->drain : config::DrainSettings{};
     const std::int64_t pause = whole_seconds(drain.delay + kShutdownMargin);

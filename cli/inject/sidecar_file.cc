@@ -69,7 +69,7 @@ const char* why_only_tcp(const InjectPlan& plan, const Json& probe, std::uint16_
     return at(action, "scheme") == "HTTPS" ? "uses HTTPS without verifying the certificate" : "";
 }
 
-// Returns the keys of [cluster.health], which follow the application's readiness probe.
+// Returns the settings of [cluster.health], which mirror the service's readiness probe.
 std::string health_check(const Workload& workload, const InjectPlan& plan) {
     const Json& probe = at(plan.container(), "readinessProbe");
     const std::string tcp = "kind            = \"tcp\"\n";
@@ -139,7 +139,7 @@ std::string shared_store_table() {
                        kKeysFolder);
 }
 
-// These routes have no leader_guard, and stand before the route that has one.
+// These routes have no leader_guard, and come before the route that has one.
 std::string scrape_routes(const InjectPlan& plan) {
     std::string text;
     std::size_t number = 0;
@@ -153,13 +153,11 @@ std::string scrape_routes(const InjectPlan& plan) {
     return text;
 }
 
-// Prepares the file for envsubst and Flux, which may replace each ${NAME} in the manifests.
-//
-// The sidecar's own variables must survive, so their dollar sign becomes an escape sequence of TOML.
-//
-// A ${NAME} that was copied from the user's probe arrives here as the literal $${NAME}. It must be replaced
-// exactly if the probe's text is. So it becomes the default of a variable that is never set, where the
-// sidecar reads both ${NAME} and its replacement as plain text.
+// Prepares the file for envsubst and Flux, which may replace each ${NAME} in the manifests. The sidecar's own
+// variables must survive, so their dollar sign becomes a TOML escape sequence. A ${NAME} that was copied from
+// the user's probe arrives here as the literal $${NAME}, and must be replaced whenever the one in the probe
+// is. It therefore becomes the default of a variable that is never set, where the sidecar reads both ${NAME}
+// and its replacement as plain text.
 std::string protect_variables(std::string_view text) {
     std::string out;
     while (!text.empty()) {
@@ -208,7 +206,8 @@ config::LoadResult parse_sidecar_file(const Workload& workload, const InjectPlan
     if (!plan.control.empty()) known.merge(control_placeholders());
 
     std::vector<config::Diagnostic> fewest;
-    // A Secret may hold the URL of either store. Each stand-in is also long enough for a group's secret.
+    // A Secret may hold a Redis or a PostgreSQL URL, so try both. Each placeholder is also long enough to be
+    // a group's secret.
     for (const char* secret :
          {"redis://a-value-that-only-the-cluster-knows", "postgres://a-value-that-only-the-cluster-knows"}) {
         const auto lookup = [&](const std::string& name) -> std::optional<std::string> {

@@ -10,7 +10,8 @@ bool same_value(const Json& a, const Json& b) {
     if (!a.is_object() || !b.is_object()) return a == b;
     if (a.size() != b.size()) return false;
 
-    // A look-up is linear, and most keys have the same position in both maps.
+    // Try the same position first. A lookup takes linear time, and most keys have the same position in both
+    // maps.
     auto same_position = b.begin();
     for (auto one = a.begin(); one != a.end(); ++one) {
         const auto other = one.key() == same_position.key() ? same_position : b.find(one.key());

@@ -60,7 +60,8 @@ void warn_about_keys(const Workload& workload, const InjectPlan& plan) {
     }
 }
 
-// Only an earlier output in the input shows what the running pods have.
+// This check needs an earlier inject output in the input, because nothing else shows the config of the
+// running pods.
 void warn_about_lost_keys(const Workload& workload, const InjectPlan& plan) {
     InjectPlan earlier = plan;
     earlier.file = workload.annotation(kFileAnnotation);
@@ -75,7 +76,8 @@ void warn_about_lost_keys(const Workload& workload, const InjectPlan& plan) {
     }
 }
 
-// A table that names its store inherits nothing, because another scope or namespace would hide its old keys.
+// A table that names its store inherits nothing, because a different scope or namespace would hide its
+// existing keys.
 void warn_about_uninherited_keys(const Workload& workload, const InjectPlan& plan) {
     const std::vector<config::RouteSettings>& routes = plan.settings->routes;
     const auto app = std::ranges::find(routes, "app", &config::RouteSettings::name);
@@ -100,7 +102,8 @@ void warn_about_uninherited_keys(const Workload& workload, const InjectPlan& pla
     }
 }
 
-// A route inherits nothing if it only reads, or leads to another port of the pod.
+// Warns about the routes that result from the user's changes. A route does not inherit the settings of `app`
+// if it only reads, or if it leads to another port of the pod.
 void warn_about_changes(const Workload& workload, const InjectPlan& plan) {
     warn_about_uninherited_keys(workload, plan);
     const bool wants_keys = !plan.keys_secret.empty() || !plan.opt_outs.keys.empty();
@@ -154,7 +157,7 @@ void warn_about_lease(const Workload& workload, const InjectPlan& plan) {
                     to_string(lease), std::chrono::floor<std::chrono::seconds>(survived).count()));
 }
 
-// Says whether an update stops the last pod before the next one runs.
+// Returns whether an update stops the last pod before the next one runs.
 bool update_leaves_no_standby(const Workload& workload) {
     const Json& strategy = at(workload.object(), "spec", "strategy");
     const Json& surge = at(strategy, "rollingUpdate", "maxSurge");
@@ -177,7 +180,8 @@ void warn_about_cold_standby(const Workload& workload, const InjectPlan& plan) {
     workload.warn(
         "a standby does not run the program, so a broken image goes unnoticed until that pod becomes the "
         "leader; by then, a rollout may have replaced all working pods");
-    // The strategy stays: Recreate is what keeps two programs apart in the first rollout.
+    // Only warn, and leave the strategy unchanged. In the first rollout, Recreate is what keeps two programs
+    // from running at the same time.
     if (update_leaves_no_standby(workload)) {
         workload.warn(workload.kind() == "StatefulSet"
                           ? "with one replica, requests fail during each update; use two replicas"

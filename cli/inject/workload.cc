@@ -175,7 +175,7 @@ void Workload::note(const std::string& text) const {
 }
 
 void Workload::warn(const std::string& text) const {
-    // A plan may write the sidecar's file twice.
+    // Skip duplicate warnings, because a plan may write the sidecar's config file twice.
     const std::string line = "warning: " + title_of(object()) + ": " + text;
     if (!contains(notes_, line)) notes_.push_back(line);
 }

@@ -125,7 +125,8 @@ Json containers_with_probes(const Workload& workload) {
     const auto saved = read_yaml(workload.annotation(kProbesAnnotation));
     if (!saved) throw InjectRefusal{fmt::format("{}: {}", kProbesAnnotation, saved.error())};
 
-    // A user who changes the command may overwrite the wrapper. The mount then still shows the container.
+    // A user who changes the command may overwrite the wrapper. The volume mount then still identifies the
+    // container.
     const auto wrapped = std::find_if(containers.begin(), containers.end(), [](const Json& container) {
         return is_wrapped(container) || !named(at(container, "volumeMounts"), kWrapperVolume).is_null();
     });
@@ -186,7 +187,8 @@ void wrap_application(Workload& workload, const InjectPlan& plan) {
     mount_once(container, {{"name", "outrider-run"}, {"mountPath", socket.substr(0, socket.rfind('/'))}});
     for (const char* key : kProbeKeys)
         remove_field(workload, container, key);
-    // The wrapper stops the program when its requests have finished. A hook would delay or forestall that.
+    // Remove the preStop hook. The wrapper stops the program once its requests have finished, and a hook
+    // would delay or preempt that.
     if (!at(container, "lifecycle", "preStop").is_null()) {
         remove_field(workload, container["lifecycle"], "preStop");
         if (container["lifecycle"].empty()) container.erase("lifecycle");

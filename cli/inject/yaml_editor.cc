@@ -9,7 +9,8 @@
 namespace outrider::cli {
 namespace {
 
-// A change below an anchor also changes the anchor's aliases. The next pass gives those their own text.
+// A change below an anchor also changes the anchor's aliases. The next pass replaces those aliases with their
+// own text.
 constexpr int kPassesMax = 4;
 // Bounds the search for an item that has moved. An item that has moved farther is changed in place.
 constexpr std::size_t kLookAheadMax = 16;
@@ -65,7 +66,7 @@ std::vector<EditStep> map_steps(const YamlNode& map, const Json& before, const J
         if (key != "<<" && !after.contains(key)) {
             steps.push_back({.child = i});
         } else if (key == "<<" || is_written(key, i + 1)) {
-            // A merge key keeps its text, and so does a key that a later equal key overrides.
+            // A merge key keeps its text, and so does a key that is overridden by a later duplicate.
             steps.push_back({.child = i, .after = &after});
         } else {
             steps.push_back({.child = i, .before = &before.at(key), .after = &after.at(key), .key = key});
@@ -121,14 +122,14 @@ class YamlEditor {
         const std::size_t start = start_of_line(offset);
         return start > 0 && text_.find_first_not_of(' ', start) == offset;
     }
-    // Returns the text that begins another line in the column of `offset`.
+    // Returns a line break plus the indentation up to the column of `offset`.
     std::string line_start(std::size_t offset) const {
         const std::size_t start = start_of_line(offset);
         const std::size_t mark = start == 0 ? byte_order_mark_size(text_) : 0;
         return line_end_ + std::string(offset - start - std::min(mark, offset), ' ');
     }
 
-    // Returns where a child begins with its key or its dash.
+    // Returns the offset at which a child begins, including its key or its dash.
     std::size_t head(const YamlNode& parent, std::size_t index) const {
         const YamlNode& child = parent.children[index];
         if (parent.kind == YamlNode::Kind::kMap) return child.key_begin;

@@ -181,7 +181,8 @@ class YamlReader {
             into.emplace(entry.key(), Json(*entry));
     }
 
-    // The event that ends a block stands at the next token, behind any comments.
+    // The event that ends a block is positioned at the next token, after any comments, so use the end of the
+    // last child instead.
     void close(YamlNode& collection) const {
         const bool own_end = collection.flow || collection.children.empty();
         collection.end = own_end ? offset(event_.end_mark) : collection.children.back().end;

@@ -22,17 +22,17 @@ bool needs_no_quotes(const std::string& text, std::string_view marks = "/.-_") {
            std::all_of(text.begin(), text.end(), is_safe) && plain_scalar(text).is_string();
 }
 
-// YAML forbids some characters that JSON allows, and takes others for line ends.
+// YAML forbids some characters that JSON allows, and treats others as line breaks.
 std::string scalar_yaml(const Json& value) {
     if (value.is_string() && needs_no_quotes(text_of(value))) return text_of(value);
     const std::string text = text_of(value);
     const bool beyond_16_bits =
         std::any_of(text.begin(), text.end(), [](unsigned char c) { return c >= kFourByteLead; });
-    // YAML has no surrogate pairs, so such a text keeps its characters.
+    // YAML has no surrogate pairs, so a string with characters above U+FFFF is not escaped to ASCII.
     return value.dump(-1, ' ', /*ensure_ascii=*/!beyond_16_bits, Json::error_handler_t::replace);
 }
 
-// Says whether the text reads back unchanged from the lines after a plain `|`.
+// Returns whether the text reads back unchanged from the lines after a plain `|`.
 bool fits_literal_style(const std::string& text) {
     const auto is_safe = [](char c) { return c == '\n' || (c >= ' ' && c <= '~'); };
     return text.ends_with('\n') && !text.ends_with("\n\n") && text[0] != ' ' && text[0] != '\n' &&
@@ -76,7 +76,8 @@ std::string flow_yaml(const Json& value) {
 }
 
 std::string block_scalar(const Json& value) {
-    // Older parsers refuse these marks in flow style.
+    // These punctuation marks are left unquoted only in block style, because older parsers reject them in
+    // flow style.
     const std::string text = text_of(value);
     return needs_no_quotes(text, "/.-_:@") && !text.ends_with(':') ? text : flow_yaml(value);
 }

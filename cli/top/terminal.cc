@@ -109,7 +109,8 @@ Terminal::~Terminal() {
 }
 
 bool Terminal::take() {
-    // Each flag is set before its change, so a signal in between restores too much and never too little.
+    // Each flag is set before its change is made, so a signal in between causes an unnecessary restore rather
+    // than a missed one.
     if (g_input_is_raw == 0 && !in_background() && ::tcgetattr(STDIN_FILENO, &g_settings_before) == 0) {
         termios keys = g_settings_before;
         keys.c_lflag &= ~static_cast<tcflag_t>(ICANON | ECHO);

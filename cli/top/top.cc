@@ -112,7 +112,8 @@ class LiveView {
         const std::size_t shown = std::min(all.size(), size_.rows - 1);
         first_line_ = std::min(first_line_, all.size() - shown);
 
-        // A line is erased before it is written: afterwards, erasing would take a full line's last character.
+        // Erase each line before writing it. Erasing afterward would remove the last character of a
+        // full-width line.
         std::string out = "\x1b[H";
         for (std::size_t i = first_line_; i < first_line_ + shown; ++i)
             out += fmt::format("\x1b[K{}{}\x1b[0m\r\n", colour_of(all[i].tone), all[i].text);

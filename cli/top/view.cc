@@ -160,7 +160,7 @@ void add_header(Screen& out, const Overview& overview) {
 }
 
 void add_headline(Screen& out, const Overview& overview) {
-    // A sidecar of 0.7 sends none.
+    // Version 0.7 sidecars do not send a headline.
     if (!overview.contains("headline")) return;
     const Overview& headline = overview.at("headline");
     ScreenLine line{text_at(headline, "text"), Tone::kWarning};
@@ -238,7 +238,7 @@ void add_routes(Screen& out, const Overview& overview, std::size_t columns) {
         row(text_at(route, "name"), route.at("minute"),
             route.contains("retry") ? std::to_string(number_at(route.at("retry"), "retries")) : "-");
     }
-    // Failing routes must be on the first screen, so they follow the heading and the total.
+    // Put failing routes right after the heading and the total, so that they are on the first screen.
     std::stable_partition(rows.begin() + 2, rows.end(),
                           [](const TableRow& r) { return r.tone == Tone::kBad; });
     add_table(out, "<>>>>>", rows, columns);

@@ -119,7 +119,7 @@ bool read_reference(const Json& json, std::string& out) {
 
 bool read_id(const Json& json, AccountId& out) {
     if (!json.is_number_integer()) return false;
-    // An id that is out of range names an account that does not exist.
+    // Map an id that is out of range to 0, an account that does not exist.
     const bool possible = json.is_number_unsigned() && json.get<std::uint64_t>() <= Ledger::kAccountsMax;
     out.value = possible ? static_cast<std::uint32_t>(json.get<std::uint64_t>()) : 0;
     return true;
@@ -210,7 +210,7 @@ ApiResponse LedgerApi::handle(const ApiRequest& request) {
     if (path == "/healthz") return get ? health() : method_not_allowed("GET, HEAD");
     if (take_lock_ && !lock && post) {
         ++outdated_writes_;
-        // A 503 with Retry-After frees an idempotency key, so the retry reaches the next leader.
+        // A 503 with Retry-After releases the idempotency key, so the retry reaches the next leader.
         ApiResponse refusal =
             problem(503, "a newer leader has written; this request's Outrider-Fencing-Token is outdated");
         refusal.retry_later = true;
