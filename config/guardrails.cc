@@ -136,8 +136,8 @@ bool ignores_more_accounts(const IdempotencySettings& one, const IdempotencySett
     });
 }
 
-// Returns why `new_route` could execute a `method` request that `old_route` has already executed, or "" if it
-// cannot.
+// Returns why `new_route` could execute a request again that `old_route` has already executed, or "" if it
+// cannot. `method` is the request's method.
 std::string_view keys_lost(const Route& old_route, const Route* new_route, const std::string& method) {
     if (new_route == nullptr)
         return "no longer matches some requests with idempotency keys, so their retries do not get the "

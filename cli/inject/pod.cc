@@ -206,7 +206,7 @@ void release_port_name(const std::string& name, Json& container) {
         use_number(hook);
 }
 
-// The sidecar always mounts its own token, because a service account that is not in the input may not mount
+// The sidecar always mounts its own token, because a service account that is not in the input might not mount
 // one.
 void mount_token(Json& pod) {
     const char* const path = "/var/run/secrets/kubernetes.io/serviceaccount";

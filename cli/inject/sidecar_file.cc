@@ -155,9 +155,9 @@ std::string scrape_routes(const InjectPlan& plan) {
 
 // Prepares the file for envsubst and Flux, which may replace each ${NAME} in the manifests. The sidecar's own
 // variables must survive, so their dollar sign becomes a TOML escape sequence. A ${NAME} that was copied from
-// the user's probe arrives here as the literal $${NAME}, and must be replaced whenever the one in the probe
-// is. It therefore becomes the default of a variable that is never set, where the sidecar reads both ${NAME}
-// and its replacement as plain text.
+// the user's probe arrives here as the literal $${NAME}, and must be replaced if and only if the one in the
+// probe is. It therefore becomes the default of a variable that is never set, where the sidecar reads both
+// ${NAME} and its replacement as plain text.
 std::string protect_variables(std::string_view text) {
     std::string out;
     while (!text.empty()) {

@@ -68,7 +68,7 @@ class TableScan {
         if (c != ' ' && c != '\t') line_is_blank_so_far_ = false;
         if (std::string_view("=,[]{}").find(c) != std::string_view::npos) {
             dots_ = 0;
-            in_value_ = c == '=';  // '{' and ',' precede keys
+            in_value_ = c == '=';  // a key may follow '{' or ','
         }
     }
 

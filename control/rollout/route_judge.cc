@@ -317,8 +317,8 @@ RouteJudge::Finding GuardedJudge::evaluate(const Counts& earlier, const Counts& 
             const bool worse_now = comparison.is_worse(sample_of(window, level));
             if (worse_now) ++windows.worse[level];
             RouteJudge::Finding finding = comparison.finding(windows.worse[level]);
-            // If at most half of the windows are bad, this is a short burst, unless the canary has only just
-            // become the leader. The evidence therefore stays weak until more reports arrive.
+            // If at most half of the windows are bad, this may be a short burst, or the canary may have only
+            // just become the leader. The evidence therefore stays weak until more reports arrive.
             if (2 * windows.worse[level] <= windows.all) {
                 if (!worse_now) continue;
                 finding.evidence = std::min(finding.evidence, RouteJudge::Evidence::kWeak);
