@@ -14,8 +14,8 @@ constexpr Duration kLingerAfterStream = std::chrono::seconds(2);
 // A connection with streams may be evicted once its socket, an unfinished head or one postponed read has
 // stopped them this long.
 constexpr Duration kStuckAfter = std::chrono::seconds(1);
-// A connection may use the budget's reserve if its requests' fixed bytes and the heads of this read take at
-// most this much. Earlier heads and bodies do not count here.
+// A connection may use the memory budget's reserve if the fixed cost of its requests plus the headers of the
+// current read is at most this size. Earlier headers and bodies are not counted.
 constexpr std::size_t kLightConnectionBytes = 32 * http::kStreamBytes;
 }  // namespace
 
@@ -131,7 +131,8 @@ Ref<RefCounted> ServerConnection::hold_stream_slot() {
 }
 
 bool ServerConnection::admits_parallel_stream(std::size_t more_bytes) {
-    // One read can start a thousand requests. Meanwhile nothing is read or evicted, and responses pile up.
+    // Update the memory measurement first. A single read can start a thousand requests, and until it ends,
+    // nothing else is read or evicted while responses pile up.
     loop().measure_unread_input_if_due();
     const Budget& budget = loop().budget();
     if (budget.admits_parallel_request(more_bytes) && budget.free_bytes() >= 0) return true;
@@ -153,7 +154,8 @@ Stream* ServerConnection::accept_stream() {
 
     if (active_requests() >= streams_max()) return nullptr;
 
-    // With HPACK one read can hold many large heads, and they are charged only when they are dispatched.
+    // Include the decoded bytes. With HPACK, one read can contain many large header blocks, and they are not
+    // charged to the budget until they are dispatched.
     if (open_streams() != 0 && !admits_parallel_stream(decoded_bytes())) {
         loop().budget().record_shortage(loop().now());
         return nullptr;
@@ -224,7 +226,8 @@ void ServerConnection::add_eviction_candidates(std::vector<http::EvictionCandida
     const std::size_t buffered = head_charge_.bytes() + (output_waits ? output_memory() : 0) +
                                  (postponed_input_ ? postponed_input_->charge.bytes() : 0);
 
-    // A front proxy carries customers beside slow readers, so the streams go first while they hold more.
+    // A front proxy's connection carries healthy clients as well as slow readers. Evict individual streams
+    // instead of the connection as long as they hold more memory than it does.
     if (has_request && (stuck < kStuckAfter || evictable_bytes > buffered)) return;
 
     // A request that has arrived must not pay for the idle time before it.
@@ -279,7 +282,8 @@ void ServerConnection::on_flushed() {
 }
 
 Instant ServerConnection::check_streams(Instant now) {
-    // A handler that is notified of a limit may add any stream to the watch list again.
+    // Iterate over a separate list, because a handler that is notified of a limit may add any stream to the
+    // watch list again.
     List<ServerStream::Watched> due;
     while (ServerStream::Watched* const each = watched_.front())
         due.push_back(*each);
@@ -343,7 +347,7 @@ void ServerConnection::check_deadlines_soon() {
     if (!ended()) send_later();
 }
 
-// The session has ended. The socket stays open while an honest client still reads our last bytes.
+// The session has ended. The socket stays open while a well-behaved client is still reading our last bytes.
 void ServerConnection::on_linger_timeout(Instant now) {
     if (closing()) return;
     if (violation() || unsent() == 0) {

@@ -16,7 +16,7 @@ constexpr std::size_t kInfiniteDistance = std::numeric_limits<std::size_t>::max(
 
 constexpr std::size_t kEditsMax = 3;
 
-// Removes the differences that a comparison ignores.
+// Normalizes a character for comparison, ignoring case and the difference between '-' and '_'.
 char folded(char c) {
     return c == '-' ? '_' : ascii_lower(c);
 }

@@ -198,7 +198,7 @@ bool Peers::may_stop_this_node(const Link& link) const {
 
 void Peers::on_reject(Link& link, const proto::Reject& reject) {
     constexpr std::size_t kReasonBytesMax = 1000;
-    // The text comes from another process, and must not forge log lines.
+    // Escape the reason. It comes from another process, which could otherwise forge log lines.
     const std::string reason = json_escaped(reject.reason().substr(0, kReasonBytesMax));
     const Peer* known = find(link.peer());  // null before any Hello
 
