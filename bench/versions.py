@@ -1,4 +1,4 @@
-"""Prints the versions that a published figure must name.
+"""Prints the versions that a published figure must state.
 
 This module lies outside harness/, because some benches import the tests' package of that name.
 """
@@ -14,7 +14,8 @@ NO_TELEMETRY = {"MLFLOW_DISABLE_TELEMETRY": "true", "DO_NOT_TRACK": "true"}
 
 
 def packaged_version(name):
-    """ClickHouse's server has no option that prints its version."""
+    """Returns the version of the Debian package, because ClickHouse's server has no option that prints its
+    version."""
     return shutil.which("dpkg-query") and subprocess.run(["dpkg-query", "-Wf", "${Version}", name],
                                                          capture_output=True, text=True).stdout
 

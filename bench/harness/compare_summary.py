@@ -1,4 +1,5 @@
-"""The last table of bench/compare: outrider's ratios to the best peer and to the floor."""
+"""The last table of bench/compare: outrider's ratios to the best other proxy, and to the floor (a program
+that only copies bytes)."""
 
 from harness.report import median, middle_half, ratios, table, unique
 

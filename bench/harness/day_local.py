@@ -22,7 +22,7 @@ from harness.report import table
 RESPONSE_BYTES = 1700
 DAY, SHORT = f"/{RESPONSE_BYTES}", f"/api/short/{RESPONSE_BYTES}"
 STEPS = 50
-SAMPLES = 20  # keys of each step
+SAMPLES = 20  # sampled keys per step
 ROUNDS = 5
 ROUND_KEYS_MAX = 60_000
 
@@ -57,7 +57,7 @@ def ask(port, method, path, fields=None):
 
 
 class Sidecar:
-    """A sidecar on `folder`, which ends with kill -9."""
+    """A sidecar that stores its keys in `folder`. It is stopped with SIGKILL."""
 
     def __init__(self, program, folder, backend):
         taken = set()
@@ -147,7 +147,7 @@ def measure(options, scratch, backend):
         sidecar.pay(sample[0])
         rows.append(["from a start to the first replay",
                      f"{time.monotonic() - start:.2f} s ({run_seconds([sidecar.child.pid]):.2f} s of CPU)"])
-        # Other requests with a key wait while the store reads an old one.
+        # While the store reads an old key from disk, other requests with an idempotency key have to wait.
         drop_from_page_cache(folder)
         millis = []
         for key in sample[::SAMPLES]:

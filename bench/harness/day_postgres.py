@@ -2,7 +2,7 @@
 
 SQL fills the table with copies of real rows, which expire evenly over a day. The schema's clock then skips
 ahead, while one sidecar takes new keys and deletes the expired ones. The WAL of a key depends on the ratio of
-the window to the time between checkpoints, and hardly on the number of keys.
+the TTL to the time between checkpoints, and hardly on the number of keys.
 """
 
 import contextlib
@@ -24,7 +24,7 @@ from harness.keyed_postgres import BIN, Server
 from harness.report import table
 
 DAY, HOUR, CHECKPOINT = 86400, 3600, 300  # seconds
-CHECKPOINTS_PER_VACUUM = 3  # 2 % of the rows are dead
+CHECKPOINTS_PER_VACUUM = 3  # by then, 2% of the rows are dead
 SAMPLES = 500
 ADD_KEYS = """
     INSERT INTO outrider.keys (token, claimed, lease_end, attempt_end, expires, key_window, status, state,
@@ -68,7 +68,7 @@ def seconds_of(work):
 
 
 class Day:
-    """The measuring methods yield rows: what, the figure, and the goal."""
+    """Each measuring method yields table rows of (description, result, goal)."""
 
     def __init__(self, options, server, peer):
         self.keys, self.build = options.keys, options.build
@@ -94,7 +94,8 @@ class Day:
             sys.exit(f"bench/day: some requests failed: {result}")
 
     def add_keys(self, first, last, state="done", body="body"):
-        """Returns SQL. Key number N expires after N gaps."""
+        """Returns SQL that adds the keys `first` to `last`. Their expiry times are evenly spaced over a
+        day."""
         return ADD_KEYS.format(first=first, last=last, gap=f"{DAY / self.keys:f}", state=state, body=body)
 
     def skip(self, seconds):
@@ -129,7 +130,7 @@ class Day:
 
     def steady_state(self):
         keys = max(1, self.keys * CHECKPOINT // DAY)
-        # The second round counts, because it uses the space that a vacuum has freed.
+        # Only the second round is reported, because it reuses the space that a vacuum has freed.
         for _ in range(2):
             before = self.wal_position()
             for _ in range(CHECKPOINTS_PER_VACUUM):
@@ -149,7 +150,8 @@ class Day:
             yield
 
     def dump(self):
-        """One key in a thousand stays unknown."""
+        """Measures the store while a snapshot stays open for an hour, as during a pg_dump. One key in a
+        thousand keeps an unknown outcome."""
         keys = self.keys * CHECKPOINT // DAY
         failures, counts, lists = 0, [], []
         listing = ("keys", "list", "--state", "unknown", "--admin", f"127.0.0.1:{self.peer.admin}")
@@ -180,7 +182,7 @@ def run(options):
         server = Server(None, folder)
         stack.callback(server.stop)
         server.start()
-        # The bench itself starts the checkpoints and the vacuums, by the schema's clock.
+        # The benchmark starts checkpoints and vacuums itself, according to the schema's clock.
         for setting in "autovacuum = off", "fsync = off", "max_wal_size = '2GB'", "checkpoint_timeout = '1d'":
             server.sql(f"ALTER SYSTEM SET {setting}; SELECT pg_reload_conf()")
         shop = stack.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Shop))

@@ -29,7 +29,7 @@ from harness.report import table
 
 CONNECTIONS = 64
 FLOOR_KEYS = 20_000
-RATIO_MAX = 5  # the goal for Redis's CPU for a key, as a multiple of the floor
+RATIO_MAX = 5  # goal: Redis's CPU time per key, as a multiple of the floor
 REQUEST_BYTES = 100
 SLOTS, MOVED_SLOTS = 16384, 1024
 # Makes a sixteenth of the entries expire within ten seconds.
@@ -38,7 +38,8 @@ EXPIRE_SOME = ("for i, name in ipairs(redis.call('KEYS', '*}[ko]:0*')) do "
 
 
 class Shop(asyncio.Protocol):
-    """Responds with prepared orders, so that it keeps up with the sidecar. It counts the payers' keys."""
+    """Responds with prepared orders, so that it keeps up with the sidecar. It counts how often each key from
+    Setup.pay() is executed."""
 
     responses = itertools.cycle([
         b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(body) + body
@@ -120,7 +121,8 @@ class Setup(contextlib.ExitStack):
                                             for node in self.nodes))
 
     def fill(self):
-        """Returns the CPU microseconds and the bytes of each master, divided by the number of all keys."""
+        """Fills the store. Returns each master's CPU microseconds and bytes, divided by the total number of
+        keys."""
         keys = self.options.keys
         seconds = {node: run_seconds([node.child.pid]) for node in self.nodes}
         memory = {node: memory_of(node) for node in self.nodes}

@@ -1,6 +1,6 @@
 """The clients of bench/batch. Each request has one numbered item, and each response is kept for a check.
 
-Both loads use plain sockets, because an HTTP library would cost more than the servers that they measure.
+The clients use plain sockets, because an HTTP library would use more CPU than the servers being measured.
 """
 
 import contextlib

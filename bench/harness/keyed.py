@@ -16,13 +16,14 @@ from harness.peers import Peer, fill
 from harness.processes import Child, free_port, wait_for_port
 
 PLAIN = "without"
-BLOCK = 512     # bytes that the probe of the disk writes before each fdatasync
+BLOCK = 512  # bytes that the disk probe writes before each fdatasync
 PROBE_BYTES = 2 << 20
 
 
 @dataclass(frozen=True)
 class Variant:
-    """A sidecar. `store` holds the lines of its [store.bench]; an empty one disables idempotency."""
+    """A sidecar configuration. `store` holds the lines of its [store.bench] table. If `store` is empty,
+    idempotency is disabled."""
 
     name: str
     store: str = ""
@@ -81,15 +82,15 @@ class KeyedPeer(Peer):
 class Place:
     """The directories and servers that the sidecars of one run share."""
 
-    run: str      # configurations, output
-    stores: str   # the logs
+    run: str  # directory for config files and output
+    stores: str  # directory for the `log` stores
     build: str
-    backend: int  # its port
+    backend: int  # the backend's port
     redis: "Redis" = None
 
 
 class Redis:
-    """A redis-server of our own, without persistence."""
+    """A dedicated redis-server, without persistence."""
 
     COUNTS = {"commands": "total_commands_processed", "reads": "total_reads_processed",
               "writes": "total_writes_processed", "bytes in": "total_net_input_bytes",
@@ -112,7 +113,7 @@ class Redis:
             return reply.read(int(line[1:])).decode() if line.startswith("$") else line
 
     def counts(self):
-        """Returns the server's counters. Each call adds a little to them."""
+        """Returns the server's counters. The query itself increases them slightly."""
         rows = dict(line.split(":", 1) for line in self.command("INFO stats").splitlines() if ":" in line)
         return {name: int(rows.get(key, 0)) for name, key in self.COUNTS.items()}
 
@@ -148,7 +149,7 @@ def fdatasync_micros(directory, seconds):
 
 
 def disk_bytes(directory):
-    """Allocated bytes of a log's files."""
+    """Returns the disk space that a log store's files occupy, in bytes."""
     total = 0
     with contextlib.suppress(OSError):
         for entry in os.scandir(directory):

@@ -1,5 +1,5 @@
-"""Lists keys with an unknown outcome in a large store with `outrider keys`, and measures what requests notice
-meanwhile."""
+"""Lists keys with an unknown outcome in a large store with `outrider keys`, and measures the effect on
+concurrent requests."""
 
 import concurrent.futures
 import http.client
@@ -13,8 +13,8 @@ from harness import measure
 from harness.processes import free_port
 
 UNKNOWN = 500
-SECONDS = 5     # of each run at a fixed rate
-PAUSE = 0.5     # before each command
+SECONDS = 5  # length of each fixed-rate run
+PAUSE = 0.5  # seconds before each command
 FRESH = ("--path", "/0", "--body", "16", "--key", "unique", "--connections", "64")
 
 
@@ -23,7 +23,7 @@ class Cutter:
 
     def __init__(self):
         self.server = socket.create_server(("127.0.0.1", 0))
-        self.port = free_port(set())  # of the sidecar's listener
+        self.port = free_port(set())  # for the sidecar's listener
         threading.Thread(target=self.serve, daemon=True).start()
 
     def serve(self):
@@ -48,7 +48,8 @@ class Cutter:
 
 
 def run_keys(peer, words):
-    """Returns the seconds and the entries of one command. It yields the cores to the measured processes."""
+    """Runs `outrider keys`, and returns its duration in seconds and the entries that it lists. It runs at the
+    lowest priority, so that it does not take CPU time from the measured processes."""
     begin = time.monotonic()
     output = subprocess.run(["nice", "-n", "19", peer.argv[0], "keys", *words, "--json", "--admin",
                              f"127.0.0.1:{peer.admin}"], stdout=subprocess.PIPE, check=True).stdout

@@ -1,9 +1,10 @@
-"""PostgreSQL's CPU for a fresh key through outrider, and its floor: the least that a library would send.
+"""Measures PostgreSQL's CPU time for a new key through outrider, and compares it with the floor, which is the
+minimum that a library would have to send.
 
 The floor is one INSERT and one UPDATE, on a table with a primary key and an index for expiry. pgbench sends
-them as prepared statements, in one pipeline and one commit for all clients. Both contestants store the same
-number of keys in an empty table, and the CPU of all the server's processes counts. The server has a core for
-itself, and all its clients share the other one.
+them as prepared statements, in one pipeline and one commit for all clients. Outrider and pgbench store the
+same number of keys in an empty table, and the CPU of all the server's processes counts. The server has a core
+for itself, and all its clients share the other one.
 """
 
 import glob
@@ -22,7 +23,7 @@ from harness.report import median, number, spread, table
 
 NAME = "postgres"
 FLOOR = "floor"
-KEYS_PER_SECOND = 12800  # of --seconds
+KEYS_PER_SECOND = 12800  # keys per second of the --seconds option
 BIN = max(glob.glob("/usr/lib/postgresql/*/bin"), key=lambda path: float(path.split("/")[-2]), default=None)
 FLOOR_TABLE = """CREATE TABLE library (id bytea PRIMARY KEY, fingerprint bytea NOT NULL,
                      expires timestamptz NOT NULL, status integer, headers bytea, body bytea);
@@ -33,7 +34,8 @@ FLOOR_STATEMENTS = (
 
 
 class Server:
-    """A PostgreSQL of our own, with fsync. It refuses root, so under root it runs as the user `postgres`."""
+    """A dedicated PostgreSQL server, with fsync. PostgreSQL refuses to run as root, so in that case it runs
+    as the user `postgres`."""
 
     def __init__(self, core, run):
         self.data = tempfile.mkdtemp(prefix="outrider-bench-postgres-")
@@ -80,7 +82,8 @@ class Server:
 
 
 def floor_script(clients):
-    """The digits of a random number serve as a digest, so the server computes nothing extra."""
+    """Returns a pgbench script for the floor. The digits of a random number serve as a digest, so the server
+    computes nothing extra."""
     lines = [f"\\set id{n} random({10 ** 18}, {9 * 10 ** 18})" for n in range(clients)]
     for statement in FLOOR_STATEMENTS:
         lines += ["\\startpipeline", *(statement.format(n) for n in range(clients)), "\\endpipeline"]
@@ -88,7 +91,8 @@ def floor_script(clients):
 
 
 def measure(session, load, clients):
-    """Records the rounds of both contestants. `load` has the load generator's options for fresh keys."""
+    """Records the rounds of outrider and of the floor. `load` has the load generator's options for fresh
+    keys."""
     if BIN is None:
         return notice("note: postgres is left out: it is not installed (apt-get install postgresql)")
     arguments = session.arguments

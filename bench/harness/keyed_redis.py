@@ -1,4 +1,5 @@
-"""Redis's CPU for a fresh key, beside its floor: the least that a careful hand-written library would send."""
+"""Measures Redis's CPU time for a new key, and compares it with the floor, which is the minimum that a
+careful hand-written library would have to send."""
 
 import os
 import socket
@@ -6,7 +7,7 @@ import socket
 from harness.processes import run_seconds
 from harness.report import median, number, spread, table
 
-STORED_BYTES = 1024 + 100  # a response's body and fields
+STORED_BYTES = 1024 + 100  # a response's body and headers
 LIFE_MILLIS = b"70000"
 
 
@@ -28,7 +29,8 @@ def send_floor(port, keys, clients):
 
 
 def cpu_per_key(redis, send):
-    """Returns Redis's CPU microseconds for each of the keys that `send` counts, in an empty database."""
+    """Empties the database and calls `send`, which returns a number of keys. Returns Redis's CPU microseconds
+    per key."""
     redis.command("FLUSHALL")
     before = run_seconds([redis.child.pid])
     keys = send()

@@ -1,6 +1,7 @@
-"""What a key costs Express and gunicorn at 30 keys a second, where nothing is batched.
+"""Measures the cost of an idempotency key with Express and gunicorn at 30 keys per second, a rate at which
+nothing is batched.
 
-One contestant runs at a time, so that its idle work counts too. Every store syncs each write.
+Only one variant runs at a time, so that its idle work counts too. Every store syncs each write.
 """
 
 import concurrent.futures
@@ -27,7 +28,7 @@ from harness.report import median, number, table
 NAME = "service"
 GUNICORN = "gunicorn"
 RATE = 30
-KEYS_PER_SECOND = 150  # of --seconds
+KEYS_PER_SECOND = 150  # keys per second of the --seconds option
 NODE_MODULES = "/usr/local/lib/outrider-tests/node_modules"
 SLOW_FLUSH_MICROS = 2000
 FIGURES = {"p50": "p50 ms", "p90": "p90 ms", "own_cpu": "CPU ms: application and sidecar",
@@ -66,7 +67,8 @@ def start_sidecar(stack, peer):
 
 def measure_one(session, database_url, server=None, path="/orders", middleware="", store=None,
                 on_unknown="reject"):
-    """`store` has the lines of a sidecar's store, and `server` is the process that keeps the keys."""
+    """Measures one variant. `store` has the settings of the sidecar's store, and `server` is the process that
+    keeps the keys."""
     port, keys = free_port(set()), max(10, int(session.arguments.seconds * KEYS_PER_SECOND))
     with contextlib.ExitStack() as stack:
         own = [Child(["env", f"PORT={port}", f"DATABASE_URL={database_url}", f"MIDDLEWARE={middleware}",
@@ -79,7 +81,7 @@ def measure_one(session, database_url, server=None, path="/orders", middleware="
             own.append(start_sidecar(stack, peer))
             port = peer.port
 
-        send_keys(port, path, keys, 5 * RATE)  # warms up
+        send_keys(port, path, keys, 5 * RATE)  # warm-up
         groups = {"own_cpu": [child.pid for child in own], "store_cpu": server.child.pids() if server else []}
         before = {pid: run_seconds([pid]) for pids in groups.values() for pid in pids}
         millis = send_keys(port, path, keys, RATE)
@@ -90,7 +92,8 @@ def measure_one(session, database_url, server=None, path="/orders", middleware="
 
 
 def measure_gunicorn(session):
-    """Its default workers close each connection, so each request with a key waits for an accept."""
+    """Measures gunicorn. Its default workers close each connection, so each request with a key waits until a
+    new connection is accepted."""
     if not shutil.which("gunicorn"):
         return notice("note: gunicorn is left out: it is not installed (scripts/setup bench)")
     place = dataclasses.replace(session.place, backend=free_port(set()))
@@ -146,7 +149,7 @@ def measure(session):
     }
     on_slow_disk = {f"{name}, flushes of 2 ms": options for name, options in bookings.items()}
     for delay, group in (0, contestants | bookings), (SLOW_FLUSH_MICROS, on_slow_disk):
-        # PostgreSQL then sleeps before each commit's flush, and holds the lock of its log meanwhile.
+        # With this setting, PostgreSQL sleeps before each commit's flush while it holds the WAL lock.
         postgres.sql(f"ALTER ROLE postgres SET commit_delay = {delay};"
                      "ALTER ROLE postgres SET commit_siblings = 0")
         for turn in range(session.arguments.rounds):

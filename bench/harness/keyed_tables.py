@@ -51,7 +51,7 @@ def share_replayed(rows):
 
 
 def added(runs, base, *path):
-    """Median of the differences, round by round."""
+    """Returns the median of the per-round differences between `runs` and `base`."""
     pairs = [(value_of(run, path), value_of(other, path)) for run, other in zip(runs, base)]
     return statistics.median(mine - theirs for mine, theirs in pairs) if pairs else None
 

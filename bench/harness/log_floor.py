@@ -1,4 +1,5 @@
-"""The floor of the local log: the least that a careful hand-written library would do for a fresh key.
+"""Measures the floor for the `log` store, which is the minimum that a careful hand-written library would have
+to do for a new key.
 
 The library hashes the request, and appends a claim and a response. Half of the clients wait for their claims
 and half for their responses, and all share one write and one fdatasync. It keeps no table.
@@ -11,12 +12,12 @@ import time
 from harness.report import median
 
 CLAIM = 32 + 32 + 8      # key, fingerprint, expiry
-RESPONSE = 32 + 2 + 128  # key, status, fields
+RESPONSE = 32 + 2 + 128  # key, status, headers
 BODY = 1024
 
 
 def measure(directory, core, connections, seconds):
-    """Returns the keys a second and the CPU time of a key, on the sidecar's core."""
+    """Returns the keys per second and the CPU time per key, measured on the sidecar's core."""
     keys = connections // 2
     requests, batch = b"x" * (BODY * keys), b"x" * ((CLAIM + RESPONSE + BODY) * keys)
     path = os.path.join(directory, "floor")
@@ -38,7 +39,8 @@ def measure(directory, core, connections, seconds):
 
 
 def text(records, plain):
-    """Returns the share of the throughput without keys that the floor would leave, limited by CPU or disk."""
+    """Describes the best throughput that the floor allows, as a fraction of the throughput without keys.
+    Either the CPU or the disk sets the limit."""
     floor = [record for record in records if record["part"] == "log floor"]
     if not floor:
         return ""

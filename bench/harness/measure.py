@@ -1,4 +1,5 @@
-"""Measures one load run with the CPU time of other processes, and the memory of held connections."""
+"""Runs the load generator and records how much CPU time other processes used meanwhile. Also measures the
+memory cost of open connections."""
 
 import contextlib
 import json
@@ -10,11 +11,11 @@ from dataclasses import dataclass
 
 from harness.processes import Child, busy_seconds, memory_kib, read_line, run_seconds
 
-# Other processes may use this many CPU seconds a second on the two cores.
+# A run counts as disturbed if other processes use more CPU seconds per second than this on the two cores.
 FOREIGN_MAX = 0.06
 TRIES = 3
-# A proxy that uses less of its core waits for the load. It then finds less work in each turn of its loop, and
-# a request costs more.
+# A proxy that uses less than this share of its core is limited by the load generator. It then handles fewer
+# requests in each iteration of its event loop, so each request costs more CPU time.
 BUSY_MIN = 0.8
 
 
@@ -25,7 +26,7 @@ class Workload:
     tiers: tuple
     fixed_rate: bool = False
     default: bool = False
-    of_saturation: float = 0.0  # fixed rate: this share of what the reference reaches in a closed loop
+    of_saturation: float = 0.0  # for a fixed rate: its share of the reference proxy's closed-loop rate
 
 
 def closed(size, path, connections, tiers, default=False):
@@ -116,7 +117,8 @@ class Bench:
 
     @contextlib.contextmanager
     def fresh(self, peer):
-        """Starts the peer and warms it with 50 requests, so that it cannot reuse previously freed memory."""
+        """Starts a new process of the peer, so that it cannot reuse memory that an earlier run freed, and
+        warms it up with 50 requests."""
         child = peer.start(self.proxy_core)
         if child is None:
             raise RuntimeError(f"{peer.name} does not start; see {peer.log}")
@@ -129,7 +131,8 @@ class Bench:
             child.stop()
 
     def memory(self, peer, idle_connections):
-        """Resident memory idle, and what each idle, waiting and dripping connection adds."""
+        """Returns the resident memory at rest, and the memory that each idle, waiting and dripping connection
+        adds. A dripping connection sends its request headers very slowly."""
         states = [
             ("idle", idle_connections, ("--idle", "--path", "/1024")),
             ("waiting", 1000, ("--wait", "--path", "/1024/15000")),
@@ -154,7 +157,8 @@ class Bench:
 
 
 def in_turns(contestants, number):
-    """Returns the order of round `number`. Neighbours stay neighbours, and each goes first equally often."""
+    """Returns the order for round `number`. Odd rounds are reversed, so that neighbors stay adjacent and each
+    of them goes first equally often."""
     return contestants[::-1] if number % 2 else contestants
 
 

@@ -1,4 +1,4 @@
-"""Reads peers.conf, fills in the templates of peers/, starts peers."""
+"""Reads peers.conf, fills in the templates in peers/, and starts the peers (the proxies being compared)."""
 
 import os
 import pathlib
@@ -32,7 +32,8 @@ class Peer:
 
     @property
     def is_baseline(self):
-        """Returns whether this is no proxy, so that only its speed is of interest."""
+        """Returns whether this peer is a baseline instead of a real proxy. Only a baseline's speed is of
+        interest."""
         return self.name in ("direct", "copier")
 
     def missing(self):
@@ -72,14 +73,15 @@ def substitute(text, values):
 
 
 def fill(template, values):
-    """Returns a file of peers/ with its values. A peer named *-default gets no line marked "# tuned"."""
+    """Returns the template from peers/ with `values` filled in. For a peer named *-default, lines marked "#
+    tuned" are omitted."""
     default = values.get("NAME", "").endswith("-default")
     with open(os.path.join(BENCH, "peers", template)) as lines:
         return substitute("".join(line for line in lines if not (default and "# tuned" in line)), values)
 
 
 def load_peers(run, build, backend_port, taken):
-    """All peers of peers.conf in its order; their configurations are written to `run`."""
+    """Returns all peers in peers.conf, in order, and writes their config files to the directory `run`."""
     peers = []
     path = os.path.join(BENCH, "peers.conf")
     with open(path) as lines:

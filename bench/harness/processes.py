@@ -24,7 +24,8 @@ class Child:
             if core is not None:
                 os.sched_setaffinity(0, {core})
             libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
-            # `nice -n -15 bench/…`: between sessions only the session's own counts (sched(7)).
+            # Pass on the priority from `nice -n -15 bench/…`. Between sessions, the scheduler considers only
+            # the nice value of each session's autogroup (sched(7)).
             if os.nice(0) < 0:
                 with contextlib.suppress(OSError), open("/proc/self/autogroup", "w") as group:
                     group.write(str(os.nice(0)))
@@ -39,7 +40,7 @@ class Child:
         return self.process.pid
 
     def pids(self):
-        """The process and everything it started (nginx has a worker)."""
+        """Returns the IDs of the process and its descendants, such as nginx's worker."""
         return descendants(self.pid)
 
     def running(self):
@@ -74,7 +75,7 @@ def descendants(pid):
 
 
 def run_seconds(pids):
-    """CPU seconds the processes have used, exact (schedstat)."""
+    """Returns the exact CPU seconds that the processes have used, from schedstat."""
     total = 0
     for pid in pids:
         with contextlib.suppress(OSError):
@@ -129,7 +130,7 @@ def free_port(taken):
 
 
 def wait_for_port(port, child, timeout=15.0):
-    """True once something accepts on the port; False when the child ends or time runs out."""
+    """Returns True once the port accepts connections, or False if the child exits or the timeout expires."""
     until = time.monotonic() + timeout
     while time.monotonic() < until and child.running():
         try:

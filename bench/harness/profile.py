@@ -1,4 +1,5 @@
-"""Counts system calls, user instructions and allocations per request. Counts hold on a noisy machine too."""
+"""Counts system calls, user instructions and allocations per request. These counts are reliable even on a
+noisy machine."""
 
 import glob
 import os
@@ -71,7 +72,7 @@ def read_perf(path):
 
 
 def read_strace(path):
-    """The summary: % time, seconds, usecs/call, calls, [errors], syscall."""
+    """Parses strace's summary, whose columns are: % time, seconds, usecs/call, calls, [errors], syscall."""
     counts = {}
     with open(path) as lines:
         for line in lines:
@@ -142,7 +143,7 @@ def read_callgrind(lines, counted):
         if line.startswith(("fn=", "cfn=")):
             number, _, name = line.rstrip("\n").partition("=")[2].partition(" ")
             if name:
-                names[number] = name.split("'")[0]  # malloc'2: called from within itself
+                names[number] = name.split("'")[0]  # callgrind writes malloc'2 for a recursive call
             called = names.get(number) if line[0] == "c" else None
         elif line.startswith("calls=") and called in ALLOCATORS:
             counted["allocations"] += int(line[6:].split()[0])

@@ -5,7 +5,7 @@ import contextlib
 import time
 
 EVERY = 0.010      # seconds between two puts
-BEFORE = 0.3       # puts already run when the leader is killed
+BEFORE = 0.3  # seconds for which puts run before the leader is killed
 TIMEOUT = 30.0
 BODY = b'{"key":"a2lsbA==","value":"eA=="}'
 REQUEST = (b"POST /v3/kv/put HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
@@ -27,7 +27,7 @@ async def put(port):
 
 
 async def probe(ports, kill):
-    """Seconds from kill() to the end of the first successful put that began after it."""
+    """Returns the seconds from kill() to the end of the first successful put that began after it."""
     killed = None
     done = asyncio.get_running_loop().create_future()
 

@@ -1,4 +1,4 @@
-"""Prints the records of bench/quorum, and a summary with the ratios to etcd's best."""
+"""Prints the records of bench/quorum, and a summary with the ratios to the best etcd variant."""
 
 import statistics
 
@@ -61,7 +61,7 @@ def best_etcd(rows, *figure):
 
 
 def against(rows, peer, *figure):
-    """Returns the ratio to etcd's best, computed round by round."""
+    """Returns the ratio to the best etcd variant, computed round by round."""
     return described(ratios(rows[peer], best_etcd(rows, *figure), *figure)) if peer == OURS else "-"
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from harness.processes import Child, free_port
 
 SIZE = 3
-TIMEOUT = 60.0  # for a cluster to serve
+TIMEOUT = 60.0  # seconds to wait until a cluster serves requests
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ QUICK = Timing("50/300 ms", 50, 300)
 
 
 class Node:
-    """One process of a cluster; its data outlives it."""
+    """One process of a cluster. Its data directory survives a restart."""
 
     def __init__(self, name, directory, taken):
         self.name = name
@@ -78,7 +78,7 @@ def data_bytes(path):
             at = os.lseek(fd, begin, os.SEEK_HOLE)
             total += at - begin
     except OSError as error:
-        if error.errno != errno.ENXIO:  # no data behind `at`
+        if error.errno != errno.ENXIO:  # ENXIO: there is no data after `at`
             raise
     finally:
         os.close(fd)

@@ -60,12 +60,13 @@ def ratios(rows, others, *path):
 
 
 def described(found):
-    """The median with minimum and maximum."""
+    """Formats the median, with the minimum and maximum."""
     return f"{statistics.median(found):.2f} ({min(found):.2f}–{max(found):.2f})" if found else "-"
 
 
 def middle_half(found):
-    """The median with the quartiles. Among many short runs, minimum and maximum show only disturbances."""
+    """Formats the median, with the quartiles. Among many short runs, the minimum and maximum would only
+    reflect disturbances."""
     ordered = sorted(found)
     quarter = len(ordered) // 4
     return described(ordered[quarter:len(ordered) - quarter])

@@ -1,4 +1,4 @@
-"""GET /N responds after N milliseconds."""
+"""A server that responds to GET /N after N milliseconds."""
 import asyncio
 
 

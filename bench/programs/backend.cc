@@ -1,4 +1,4 @@
-// outrider-bench-backend: the service that every proxy of the bench stands in front of.
+// outrider-bench-backend: the service behind every proxy in the benchmarks.
 //
 //   outrider-bench-backend PORT            listens on 127.0.0.1
 //
@@ -39,15 +39,15 @@ namespace {
 
 constexpr std::size_t kScratchBytes = std::size_t{64} * 1024;
 constexpr std::size_t kHeadBytesMax = std::size_t{64} * 1024;
-constexpr std::size_t kRepliesMax = 1024;       // per connection; then reading pauses
+constexpr std::size_t kRepliesMax = 1024;       // per connection; reading pauses at this limit
 constexpr std::size_t kResponseSizesMax = 256;  // further sizes get 404
 constexpr std::uint64_t kBlockBytes = std::uint64_t{1024} * 1024;
 constexpr std::uint64_t kBodyBytesMax = 1ULL << 40;
 constexpr std::size_t kSlicesMax = 64;
 
 struct Response {
-    std::string start;     // head and first body bytes
-    std::size_t head = 0;  // length of the head
+    std::string start;     // headers and first body bytes
+    std::size_t head = 0;  // length of the headers
     // This is the length of the headers and the body. Bytes beyond `start` come from the shared block.
     std::uint64_t end = 0;
 };
@@ -69,7 +69,7 @@ struct Connection {
     std::deque<Reply> replies;
     Body body;  // of the request being read
     bool in_body = false;
-    Reply reply{};  // to that request
+    Reply reply{};  // the reply to that request
     std::uint64_t delay_ns = 0;
     bool delayed = false;  // `reply` waits for due_ns
     std::uint64_t due_ns = 0;
@@ -91,14 +91,15 @@ Response make_response(std::string_view status, std::uint64_t length) {
     response.start = make_head(status, length);
     response.head = response.start.size();
     response.end = response.head + length;
-    // A shared store would compress equal bytes to nothing, and so have less work than its floor.
+    // Use random bytes. A shared key store would compress identical bytes to almost nothing, and so do less
+    // work than the floor that it is compared with.
     std::minstd_rand random;
     for (std::uint64_t i = 0; i < std::min(length, kBlockBytes); ++i)
         response.start.push_back(static_cast<char>(random()));
     return response;
 }
 
-// "/1024", "/1024/20"; a query is ignored.
+// Parses a target such as "/1024" or "/1024/20". A query is ignored.
 std::optional<Target> parse_target(std::string_view target) {
     target = target.substr(0, target.find('?'));
     if (target.starts_with("/api/")) target.remove_prefix(target.rfind('/'));
@@ -187,14 +188,14 @@ class Backend {
         const ssize_t count = recv(c.socket.fd(), scratch_.data(), scratch_.size(), 0);
         if (count > 0) {
             const auto bytes = static_cast<std::size_t>(count);
-            // A short read has emptied the socket, unless the end of input waits behind it
+            // A short read has emptied the socket, unless an EOF is still pending
             // (epoll(7)).
             if (bytes < scratch_.size() && !c.input_ended) c.readable = false;
             return std::string_view(scratch_.data(), bytes);
         }
         c.readable = false;
         if (count < 0) return errno == EAGAIN ? std::optional<std::string_view>("") : std::nullopt;
-        c.last = true;  // EOF; queued responses still leave
+        c.last = true;  // EOF; queued responses are still sent
         c.in_body = false;
         return "";
     }
@@ -267,7 +268,7 @@ class Backend {
         return responses_.emplace(size, make_response("200 OK", size)).first->second;
     }
 
-    // Sends until everything is out or the socket is full. False: the peer is gone.
+    // Sends until everything is sent or the socket is full. Returns false if the peer is gone.
     bool flush(Connection& c) {
         while (!c.replies.empty()) {
             std::array<iovec, kSlicesMax> slices;
@@ -285,12 +286,12 @@ class Backend {
                 left -= taken;
                 if (front.sent == front.end) c.replies.pop_front();
             }
-            if (static_cast<std::uint64_t>(sent) < offered) return true;  // writability will be reported
+            if (static_cast<std::uint64_t>(sent) < offered) return true;  // epoll reports when to continue
         }
         return true;
     }
 
-    // The next bytes to send as slices: how many slices, how many bytes.
+    // Fills `slices` with the next bytes to send. Returns the number of slices and the number of bytes.
     std::pair<std::size_t, std::uint64_t> gather(const Connection& c, std::array<iovec, kSlicesMax>& slices) {
         std::size_t count = 0;
         std::uint64_t offered = 0;
@@ -351,7 +352,7 @@ int main(int argc, char** argv) {
         return 2;
     }
     std::signal(SIGPIPE, SIG_IGN);
-    prctl(PR_SET_TIMERSLACK, 1);  // delays are measured
+    prctl(PR_SET_TIMERSLACK, 1);  // the default slack would lengthen the measured delays
     outrider::bench::raise_open_files(65536);
     auto backend = std::make_unique<outrider::bench::Backend>(static_cast<std::uint16_t>(port));
     backend->run();

@@ -1,4 +1,4 @@
-// outrider-bench-copier PORT BACKEND_PORT: the floor of bench/compare.
+// outrider-bench-copier PORT BACKEND_PORT: the lower bound ("floor") for a proxy in bench/compare.
 //
 // The copier gives each client its own connection to the backend, and copies bytes both ways without looking
 // at them. Any proxy that has one request in flight on each connection makes at least these system calls.
@@ -33,7 +33,8 @@ bool send_or_keep(Side& to, std::string_view bytes) {
     return true;
 }
 
-// Returns false if either connection has ended. A short read has emptied the socket, but may hide its end.
+// Returns false if either connection has ended. A short read means that the socket is empty, but an EOF may
+// still be pending.
 bool copy_from(Side& from, bool until_empty) {
     static std::array<char, 128 * 1024> buffer;
     while (from.other->unsent.empty()) {
@@ -66,7 +67,7 @@ bool on_event(Side& side, std::uint32_t events) {
         return sides.emplace(side.get(), std::move(side)).first->first;
     };
     for (;;) {
-        std::vector<Side*> ended;  // later events may name them
+        std::vector<Side*> ended;  // freed after the loop, because later events may refer to them
         for (const epoll_event& event : epoll.wait(std::nullopt)) {
             if (auto* const side = static_cast<Side*>(event.data.ptr)) {
                 if (!side->socket.open() || on_event(*side, event.events)) continue;

@@ -20,7 +20,7 @@ std::uint64_t run_ns_of(const std::filesystem::path& process) {
     return total;
 }
 
-// Adds utime and stime: fields 14 and 15 of proc(5), counted behind the command in parentheses.
+// Adds utime and stime: fields 14 and 15 of proc(5), counted from after the command in parentheses.
 void add_ticks_of(const std::filesystem::path& process, CpuUse& use) {
     std::ifstream file(process / "stat");
     std::string line;

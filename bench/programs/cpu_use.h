@@ -21,7 +21,7 @@ struct CpuUse {
     }
 };
 
-// The sum over the processes; those that are gone count nothing.
+// Returns the sum over the processes. A process that has exited counts as zero.
 CpuUse cpu_use_of(const std::vector<pid_t>& pids);
 
 }  // namespace outrider::bench

@@ -155,7 +155,7 @@ class EtcdLoad {
         GrpcConnection* connection = nullptr;
         GrpcCall call;
         std::uint64_t sent_ns = 0;
-        std::uint64_t next_put = 0;  // which a watcher expects
+        std::uint64_t next_put = 0;  // the put that a watcher expects next
     };
 
     void start_callers() {

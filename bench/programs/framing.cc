@@ -14,13 +14,13 @@ std::size_t head_length(std::string_view bytes) {
 
 Fields read_fields(std::string_view head) {
     Fields fields;
-    std::size_t line = head.find('\n') + 1;  // behind the start line
+    std::size_t line = head.find('\n') + 1;  // after the start line
     while (line < head.size()) {
         const std::size_t end = std::min(head.find('\n', line), head.size());
         const std::string_view field = head.substr(line, end - line);
         line = end + 1;
         const char first = field.empty() ? '\0' : ascii_lower(field.front());
-        if (first != 'c' && first != 't' && first != 'i') continue;  // no other field matters
+        if (first != 'c' && first != 't' && first != 'i') continue;  // no other header matters
         const std::size_t colon = field.find(':');
         if (colon == std::string_view::npos) continue;
         const std::string_view name = field.substr(0, colon);
@@ -72,7 +72,7 @@ std::size_t Body::take(std::string_view bytes) {
     return at;
 }
 
-// One byte of a chunk-size line, of the CRLF behind chunk data, or of the trailers (RFC 9112
+// Consumes one byte of a chunk-size line, of the CRLF after chunk data, or of the trailers (RFC 9112
 // section 7.1).
 void Body::take_framing(char c) {
     switch (state_) {

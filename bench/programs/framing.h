@@ -10,7 +10,7 @@
 
 namespace outrider::bench {
 
-// Bytes up to and including the empty line; 0 when it is not there yet.
+// Returns the length of the headers, including the empty line, or 0 if they are still incomplete.
 std::size_t head_length(std::string_view bytes);
 
 // What a message's headers say about the body and the connection.
@@ -23,14 +23,14 @@ struct Fields {
 };
 Fields read_fields(std::string_view head);
 
-// Counts off one body, in pieces of any size.
+// Finds the end of one body, which may arrive in pieces of any size.
 class Body {
   public:
     void start_length(std::uint64_t bytes);
     void start_chunked();
     void start_until_close();
 
-    // Takes what belongs to the body from the front of `bytes`; returns how many bytes that were.
+    // Consumes the leading bytes that belong to the body, and returns their number.
     std::size_t take(std::string_view bytes);
     bool done() const { return state_ == State::kDone; }
     bool failed() const { return state_ == State::kFailed; }
@@ -44,7 +44,7 @@ class Body {
         kChunkSize,       // hex digits
         kChunkExtension,  // up to the line's end
         kChunkData,
-        kChunkEnd,      // CRLF behind the data
+        kChunkEnd,      // CRLF after the data
         kTrailerStart,  // start of a line
         kTrailerLine,
         kFailed,

@@ -22,7 +22,7 @@ std::string bytes_field(unsigned number, std::string_view value);
 // Removes the fields up to the next one with this number from `message`, and returns that field's bytes.
 std::optional<std::string_view> take_field(std::string_view& message, unsigned number);
 
-// Holds one call. It must stay where it is until the call has ended, and may then be used again.
+// Holds one call. It must not be moved or destroyed until the call has ended, and may then be reused.
 struct GrpcCall {
     std::function<void(std::string_view message)> on_message{};
     // `ok` says whether the call had a message.

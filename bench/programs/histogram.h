@@ -26,7 +26,7 @@ class Histogram {
     std::uint64_t max() const { return max_; }
     double mean() const { return count_ == 0 ? 0 : sum_ / static_cast<double>(count_); }
 
-    // The value below which the fraction q of all values lies; 0 when empty.
+    // Returns the value below which the fraction `q` of all values lies, or 0 if the histogram is empty.
     double quantile(double q) const {
         if (count_ == 0) return 0;
         const auto rank = std::min(count_ - 1, static_cast<std::uint64_t>(q * static_cast<double>(count_)));

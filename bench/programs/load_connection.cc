@@ -12,7 +12,7 @@ namespace {
 constexpr std::size_t kReadBytes = std::size_t{256} * 1024;
 constexpr std::size_t kHeadBytesMax = std::size_t{64} * 1024;
 
-// Shared by all connections: what a connection does not use up at once it keeps in its head_.
+// The read buffer of all connections. A connection copies incomplete headers into its own head_.
 std::array<char, kReadBytes> scratch;
 
 }  // namespace
@@ -62,7 +62,7 @@ bool LoadConnection::flush() {
         const ssize_t sent = ::send(socket_.fd(), next.data(), next.size(), MSG_NOSIGNAL);
         if (sent < 0) return errno == EAGAIN;
         next.remove_prefix(static_cast<std::size_t>(sent));
-        if (!next.empty()) return true;  // writability will be reported
+        if (!next.empty()) return true;  // epoll reports when to continue
         unsent_.pop_front();
     }
     copies_.clear();

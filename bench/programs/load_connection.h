@@ -32,7 +32,7 @@ struct Completed {
 
 class LoadConnection {
   public:
-    // False: refused.
+    // Returns false if the connection is refused.
     bool open(std::uint16_t port, Epoll& epoll);
     bool is_open() const { return socket_.open(); }
     // Forgets everything outstanding.
@@ -41,11 +41,11 @@ class LoadConnection {
     std::size_t outstanding() const { return outstanding_.size(); }
     const std::deque<Sent>& waiting() const { return outstanding_; }
 
-    // `request` must stay where it is until it was sent. Errors show at the next on_event().
+    // `request` must stay valid until it has been sent. The next on_event() reports any error.
     void send(const std::string& request, const Sent& about);
-    // The same for a request that need not stay.
+    // Like send(), but copies the request.
     void send_copy(std::string_view request, const Sent& about);
-    // Bytes that are no whole request (dripping); nothing is outstanding because of them.
+    // Sends part of a request, for a dripping connection. No response is expected.
     void send_part(std::string_view bytes);
 
     // Reads and writes what it can, and appends the completed responses. Returns false if the connection is
@@ -64,7 +64,7 @@ class LoadConnection {
     std::deque<std::string_view> unsent_;
     std::deque<std::string> copies_;  // backing storage for unsent_
     std::deque<Sent> outstanding_;
-    std::string head_;  // part of a head
+    std::string head_;  // incomplete response headers
     Body body_;
     bool in_body_ = false;
     bool last_ = false;

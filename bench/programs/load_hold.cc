@@ -17,10 +17,10 @@ namespace {
 
 constexpr std::uint64_t kMillisecond = 1'000'000;
 constexpr std::uint64_t kOpeningMax = 60'000 * kMillisecond;
-// Sent bytes get this long to reach their last hop.
+// The time allowed for sent bytes to reach their destination.
 constexpr std::uint64_t kSettle = 800 * kMillisecond;
 // Idle connections are opened with few requests outstanding, so that the proxy needs few
-// connections to the backend and the memory of those is not charged to the idle ones.
+// connections to the backend. Their memory would otherwise be attributed to the idle connections.
 constexpr std::uint64_t kIdleOutstandingMax = 64;
 constexpr std::size_t kDripTail = std::size_t{64} * 1024;
 
@@ -82,7 +82,7 @@ class Hold {
 
     std::uint64_t outstanding() const { return sent_ - responses_ - lost_; }
 
-    // One round of events, and of dripping when its time has come.
+    // Handles one round of events, and drips more bytes if they are due.
     void turn(std::optional<std::uint64_t> timeout_ns) {
         const bool drips = options_.mode == Mode::kDrip && options_.drip_every_ms > 0;
         if (drips) {

@@ -145,7 +145,7 @@ LoadOptions parse_load_options(int argc, char** argv) {
     for (;;) {
         const int found = getopt_long(argc, argv, "", known.data(), &index);
         if (found == -1) break;
-        if (found == '?') std::exit(2);  // getopt has said why
+        if (found == '?') std::exit(2);  // getopt has printed the reason
         kOptions[index].apply(options, optarg == nullptr ? "" : optarg);
     }
     if (optind < argc) usage_error("unexpected argument: " + std::string(argv[optind]));

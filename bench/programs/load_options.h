@@ -22,7 +22,7 @@ enum class Mode : std::uint8_t {
     kLoad,
     kIdle,  // used once, then kept open
     kWait,  // awaiting a response
-    kDrip,  // request head is incomplete
+    kDrip,  // request headers are incomplete
 };
 
 struct LoadOptions {
@@ -44,14 +44,13 @@ struct LoadOptions {
     std::uint64_t numbers = 0;
     Keys keys = Keys::kNone;
     std::uint64_t keys_in_pool = 0;
-    unsigned drip_bytes = 200;  // head bytes sent at once
+    unsigned drip_bytes = 200;  // header bytes sent at once
     // One more byte follows at this interval; 0 = none.
     unsigned drip_every_ms = 0;
     std::vector<pid_t> pids;  // whose CPU time is reported
 };
 
-// Prints the reason or the usage and ends the process (2, or 0 for --help) when it cannot be
-// understood.
+// On invalid options, prints the reason or the usage and exits with code 2. For --help, exits with code 0.
 LoadOptions parse_load_options(int argc, char** argv);
 
 }  // namespace outrider::bench

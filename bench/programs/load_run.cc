@@ -49,7 +49,7 @@ class Request {
     }
 
     const std::string& text() const { return text_; }
-    // Whether two requests are ever different.
+    // Returns whether the request's bytes change from one send to the next.
     bool changes() const { return key_ != std::string::npos || !numbers_.empty(); }
     void set_key(std::uint64_t of_process, std::uint64_t number) {
         write_hex(&text_[key_], of_process);
@@ -186,8 +186,7 @@ class LoadRun {
         return start_ns_ + static_cast<std::uint64_t>(static_cast<double>(sent_) * kSecond / options_.rate);
     }
 
-    // Sends what is due, as far as there are connections with nothing outstanding; the rest stays
-    // due.
+    // Sends the requests that are due, as long as there are idle connections. The others remain due.
     void send_due() {
         const std::uint64_t now = now_ns();
         for (std::uint64_t due = next_scheduled_ns(); due <= now && !free_.empty();
@@ -243,8 +242,8 @@ class LoadRun {
         }
     }
 
-    // Open loop: what was due within the window and has waited longer than most already counts with
-    // the time it has waited, so that a stall at the very end is not lost.
+    // In an open loop, a request that is unfinished at the end counts with the time that it has waited, if
+    // that exceeds the median. Otherwise, a stall at the very end would go unnoticed.
     void record_unfinished(std::uint64_t now) {
         const auto usual = static_cast<std::uint64_t>(from_schedule_.quantile(0.5));
         const auto add = [&](std::uint64_t scheduled) {

@@ -7,9 +7,10 @@
 
 namespace outrider::bench {
 
-// Closed loop, open loop, fixed count. Prints the result; the process's exit code.
+// Runs a closed loop, an open loop or a fixed number of requests. Prints the result, and returns the
+// process's exit code.
 int run_load(const LoadOptions& options);
-// Idle, waiting, dripping connections; blocks until standard input closes.
+// Holds idle, waiting or dripping connections open until standard input closes.
 int run_hold(const LoadOptions& options);
 
 // The bytes of a request for `path`.

@@ -19,8 +19,7 @@ namespace outrider::bench {
 // CLOCK_MONOTONIC in nanoseconds.
 std::uint64_t now_ns();
 
-// Prints "PROGRAM: what: errno's text" and ends the process: a bench that cannot have its sockets
-// is over.
+// Prints "PROGRAM: what: errno's text" and exits, because a benchmark cannot continue without its sockets.
 [[noreturn]] void die(const std::string& what);
 
 class Socket {
@@ -47,20 +46,20 @@ class Socket {
     int fd_ = -1;
 };
 
-// Dies when the port is taken.
+// Calls die() if the port is in use.
 Socket listen_on_loopback(std::uint16_t port);
-// Non-blocking, without Nagle's delay; not open when there is nothing to accept.
+// Returns a non-blocking socket with Nagle's algorithm off, or a closed Socket if there is nothing to accept.
 Socket accept_from(const Socket& listener);
-// Waits for the handshake (at most 5 s), then non-blocking; not open when refused.
+// Waits up to 5 s for the handshake. Returns a non-blocking socket, or a closed Socket if it is refused.
 Socket connect_to_loopback(std::uint16_t port);
 
 class Epoll {
   public:
     Epoll();
 
-    // Edge-triggered, for reading and writing; closing the socket ends the registration.
+    // Registers the socket as edge-triggered, for reading and writing. Closing it ends the registration.
     void add(int fd, void* tag);
-    // No timeout: waits for ever. At most one event per socket.
+    // Without a timeout, waits forever. Returns at most one event per socket.
     std::span<const epoll_event> wait(std::optional<std::uint64_t> timeout_ns);
 
   private:
@@ -68,7 +67,7 @@ class Epoll {
     std::vector<epoll_event> events_;
 };
 
-// As many open files as the kernel lets this process have, up to `wanted`; returns what it got.
+// Raises the limit of open files as far as the kernel allows, up to `wanted`. Returns the new limit.
 std::uint64_t raise_open_files(std::uint64_t wanted);
 
 }  // namespace outrider::bench
