@@ -1,4 +1,4 @@
-"""Shared fixtures, and the check that every test gets: no child crashed."""
+"""Shared fixtures, including a check after every test that no child process crashed."""
 import gc
 import os
 import random
@@ -31,9 +31,11 @@ def children_of_test():
 
 @pytest.fixture(scope="session", autouse=True)
 def end_of_file():
-    """Runs after the fixtures of each file (harness/tiers.py). LeakSanitizer reports only then."""
+    """Cleans up after each file's fixtures (harness/tiers.py), and checks the children again.
+    LeakSanitizer reports only once they have exited."""
     yield
-    # This process runs more files, and select() takes only descriptors below 1,024.
+    # Free this file's descriptors. The same process runs more test files, and select() only accepts
+    # descriptors below 1,024.
     harness.TAKEN.clear()
     for process in list(harness.RUNNING):
         if process.alive():
@@ -58,14 +60,15 @@ def bench(bench_of_module):
 
 @pytest.fixture
 def rng(request):
-    """Random numbers that can be had again: OUTRIDER_SEED=N replays a failure, which prints its seed."""
+    """Returns a reproducible random generator. A failed test prints its seed, and OUTRIDER_SEED=N replays
+    it."""
     print(f"OUTRIDER_SEED={harness.SEED}")
     return random.Random(f"{harness.SEED}:{request.node.nodeid}")
 
 
 @pytest.fixture
 def report(record_property):
-    """Lines to print after the results, whatever they are."""
+    """Yields a list of lines to print after the test results, whether or not the test passes."""
     lines = []
     yield lines
     record_property("report", lines)
@@ -82,7 +85,8 @@ def http2_was_spoken():
 def pytest_configure(config):
     if not os.path.exists(PROGRAM):
         raise pytest.UsageError(f"{PROGRAM} does not exist: run scripts/build, or set OUTRIDER_BIN")
-    # A client or a checker whose thread has died finds nothing, so its test would pass.
+    # Fail a test if one of its threads dies. A dead client or checker reports no errors, so the test would
+    # otherwise pass.
     config.addinivalue_line("filterwarnings", "error::pytest.PytestUnhandledThreadExceptionWarning")
     # Some tests open a thousand connections, and a user's shell often allows only 1,024 files.
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
@@ -90,7 +94,8 @@ def pytest_configure(config):
 
 
 def pytest_xdist_auto_num_workers():
-    """Most tests wait, so a core has several workers. More than 16 would only wait for the longest file."""
+    """Most tests spend their time waiting, so each core gets several workers. More than 16 would not help,
+    because the longest file then determines the total time."""
     return min(16, 4 * int(os.environ.get("OUTRIDER_TEST_JOBS") or len(os.sched_getaffinity(0))))
 
 
@@ -105,7 +110,8 @@ def pytest_make_parametrize_id(val, argname):
 
 
 def pytest_collection_finish():
-    """The garbage collector would walk the thousands of collected tests in the middle of a timed one."""
+    """Freezes the collected tests. Otherwise, the garbage collector would scan thousands of them in the
+    middle of a timing-sensitive test."""
     gc.freeze()
 
 

@@ -39,7 +39,7 @@ def free_port():
     """Reserves an unused port below the kernel's ephemeral range.
 
     Other test processes run concurrently, so the port stays reserved until the file's tests end, or until
-    they reserve 500 more.
+    they have reserved 500 more ports.
     """
     while True:
         port = random.SystemRandom().randrange(10240, 32000)
@@ -69,7 +69,8 @@ def node_environment(package, profile="ci"):
 
 
 def not_applicable(reason):
-    """Marks a reason to skip that no installation would remove. In CI, other skips fail (tiers.py)."""
+    """Labels a skip reason that installing software could not fix. In CI, any other skip fails the
+    test (tiers.py)."""
     return NOT_APPLICABLE + reason
 
 
@@ -128,7 +129,7 @@ class Process:
 
     def start(self):
         with open(self.log_path, "ab") as log:
-            # The child dies with the test, also when that test is killed.
+            # The child dies with the test process, even if that process is killed.
             command = ["setpriv", "--pdeathsig", "KILL", *self.command()]
             self.child = children.Child(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                                         cwd=self.directory, process_group=0, pass_fds=self.pass_fds,
@@ -144,7 +145,7 @@ class Process:
             if clock.now() > deadline:
                 self.kill()
                 raise RuntimeError(f"{self.name} was not ready in {DEADLINE} s:\n{self.log()}")
-            time.sleep(0.01)  # the clock may be stopped
+            time.sleep(0.01)  # real time, because the virtual clock may be stopped
         return self
 
     def alive(self):
@@ -199,7 +200,7 @@ class Process:
         deadline = clock.now() + DEADLINE
         while text not in self.log(None):
             assert clock.now() < deadline, f"{text!r} is not in the log:\n{self.log()}"
-            # The test's clock may be stopped, so this sleep is the machine's.
+            # Sleep in real time, because the virtual clock may be stopped.
             time.sleep(0.01)
 
     def client(self, **options):
@@ -212,9 +213,9 @@ class Process:
         if kind is None:
             self.stop()
         else:
-            # The report of the failure comes later, when this process is no longer in RUNNING.
+            # Print the log now. By the time pytest reports the failure, this process is no longer in RUNNING.
             print(f"log of {self.name}:\n{self.log(3000)}", file=sys.stderr)
-            self.kill()  # keeps the test's error visible
+            self.kill()  # unlike stop(), this cannot fail and hide the test's error
 
 
 def accepts(port, host="127.0.0.1"):
@@ -227,7 +228,8 @@ def accepts(port, host="127.0.0.1"):
 
 
 def accepts_unix(path):
-    """Returns whether the Unix socket accepts connections. Its file exists earlier, from bind() on."""
+    """Returns whether the Unix socket accepts connections. Checking for its file is not enough, because
+    bind() creates that before listen()."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)
         return probe.connect_ex(str(path)) == 0

@@ -1,4 +1,4 @@
-"""Where the program under test is. The libraries that tests preload are in the same build directory."""
+"""The path of the program under test. The libraries that tests preload are in the same build directory."""
 import contextlib
 import os
 import pathlib
@@ -12,7 +12,8 @@ BUILD = pathlib.Path(PROGRAM).parent.parent
 
 @contextlib.contextmanager
 def program_for_any_user():
-    """Yields a copy of the program. The clone and its build may be closed to other users."""
+    """Yields a copy of the program that any user can run. The repository and its build directory may not be
+    accessible to other users."""
     with tempfile.TemporaryDirectory() as folder:
         copy = shutil.copy(PROGRAM, folder)
         for each in folder, copy:

@@ -1,4 +1,4 @@
-"""Watches every child process of the tests, so that none can crash unseen.
+"""Watches every child process of the tests, so that no crash goes unnoticed.
 
 Importing this module replaces subprocess.Popen. `check` then fails for each of these:
 
@@ -48,7 +48,7 @@ class Child(subprocess.Popen):
     def __init__(self, *arguments, **options):
         self.exit_announced = False
         self.starter = threading.current_thread()
-        self.read_log = lambda: ""  # its owner may replace this
+        self.read_log = lambda: ""  # the child's owner may replace this
         super().__init__(*arguments, **options)
         _watched.append(self)
 
@@ -57,7 +57,7 @@ class Child(subprocess.Popen):
         self.exit_announced = True
 
     def send_signal(self, number):
-        """After SIGSTOP it returns only when all of the child's threads have stopped."""
+        """Sends the signal. For SIGSTOP, returns only when all of the child's threads have stopped."""
         if number in ENDING_SIGNALS and self.poll() is None:
             self.expect_exit()
         super().send_signal(number)
@@ -65,7 +65,8 @@ class Child(subprocess.Popen):
             self._wait_until_stopped()
 
     def _wait_until_stopped(self):
-        """Waits for all threads to stop. They keep serving until the signalled thread gets a core."""
+        """Waits for all threads to stop. They keep serving requests until the thread that received the signal
+        is scheduled."""
         deadline = time.monotonic() + DEADLINE  # the test's clock may be stopped
         with contextlib.suppress(ChildProcessError):  # the child has ended
             while not os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT | os.WNOHANG):
@@ -79,7 +80,8 @@ class Child(subprocess.Popen):
 
 
 def _may_still_be_announced(child):
-    """A thread that runs beside the tests may be about to wait for its child. A later check then decides."""
+    """Returns whether a background thread started this child and may be about to wait for it. In that case, a
+    later check decides."""
     return child.starter is not threading.main_thread() and child.starter.is_alive()
 
 
@@ -137,7 +139,7 @@ def _install():
     threading.excepthook = _note_dead_thread
     _reports.chmod(0o1777)  # some children run as another user
     for name, default in SANITIZER_OPTIONS.items():
-        # A process without a free descriptor cannot write its report; then the abort shows the failure.
+        # A process that is out of descriptors cannot write its report. The abort then reveals the failure.
         os.environ[name] = f"{os.environ.get(name, default)}:abort_on_error=1:log_path={_reports}/report"
     atexit.register(_check_at_exit)
 

@@ -1,8 +1,8 @@
 """The clock that a test shares with its sidecars, control-plane nodes and stores.
 
 Under pytest it is virtual, and does not count the time that a busy machine takes from the test
-(integration/virtual_clock/clock.h). In `realtime` and `nightly` tests, and in scripts, it is the machine's.
-All times are in seconds.
+(integration/virtual_clock/clock.h). In `realtime` and `nightly` tests, and in scripts, it is the
+real clock. All times are in seconds.
 """
 import contextlib
 import itertools
@@ -17,10 +17,10 @@ import unittest.mock
 
 from harness.built import BUILD
 
-# A wait that takes this long is a hang. No test relies on this time passing.
+# A wait that takes this long counts as a hang. No passing test waits for it to expire.
 DEADLINE = 60
 SLICE, SLEEP_MAX = 0.02, 0.2  # as in clock.h
-LIMIT, LOST, IDLE_SLICES, SKIPPED, STOPPED = range(5)  # the members of Clock
+LIMIT, LOST, IDLE_SLICES, SKIPPED, STOPPED = range(5)  # the fields of Clock in clock.h
 PROGRAMS = BUILD / "integration/virtual_clock"
 _shared = None
 _calls = itertools.count(step=10)  # nanoseconds
@@ -55,12 +55,13 @@ def is_virtual():
 
 
 def preload(*libraries):
-    """Returns a value of LD_PRELOAD that adds libraries and keeps the clock."""
+    """Returns a value for LD_PRELOAD that adds these libraries and keeps the virtual clock's library."""
     return ":".join(filter(None, [*libraries, os.environ.get("LD_PRELOAD")]))
 
 
 def now():
-    """Tests order events by this time, so it grows with each call, also while the clock stands."""
+    """Returns the current time. Tests use it to order events, so it increases with each call, even while the
+    clock is stopped."""
     if (shared := _shared) is None:
         return time.monotonic()
     limit, lost = shared[LIMIT], shared[LOST]
@@ -81,10 +82,10 @@ def sleep(seconds):
 
 
 def settle():
-    """Waits until all processes have nothing left to do."""
+    """Waits until all processes are idle."""
     goal = _shared[IDLE_SLICES] + 2
     while _shared[IDLE_SLICES] < goal:
-        time.sleep(1.3 * SLICE)  # out of step with the timekeeper
+        time.sleep(1.3 * SLICE)  # avoids polling in lockstep with the timekeeper
 
 
 def advance(seconds):
@@ -97,7 +98,8 @@ def advance(seconds):
 
 @contextlib.contextmanager
 def stopped(settled=True):
-    """Lets only `advance` move the clock, so that a test can look just before and just after a timeout.
+    """Stops the clock during the block, so that only `advance` moves it. A test can then check the state just
+    before and just after a timeout.
 
     With `settled=False` the block begins without waiting until all processes are idle. That is enough to keep
     a timer from expiring. With many processes on a busy machine, the wait can take a minute.

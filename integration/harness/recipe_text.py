@@ -7,7 +7,8 @@ CODE = re.compile(r"^```(\w*)\n(.*?)^```$|`([^`\n]+)`", re.M | re.S)
 
 
 class Section:
-    """A test unpacks all of `commands`, so that it fails when the section gets one more."""
+    """One section of a guide. Tests unpack all of `commands`, so that they fail when a command is added to
+    the section."""
 
     def __init__(self, page, title):
         parts = re.split(r"^##? ", (RECIPES / f"{page}.md").read_text(), flags=re.M)

@@ -1,7 +1,7 @@
 """A sidecar under test, with small services, a load generator and network namespaces.
 
-A Sidecar's configuration has a fixed top (ports, logs, drain) and a body of listeners, routes and clusters. A
-test gives the body as text and may change it while the process runs.
+A Sidecar's configuration has a fixed header (ports, logs, drain) and a body of listeners, routes and
+clusters. A test gives the body as text and may change it while the process runs.
 """
 import contextlib
 import ctypes
@@ -42,7 +42,7 @@ def wait_until(condition, timeout=DEADLINE, what="the condition", interval=0.01)
             return value
         if waited > timeout:
             raise AssertionError(f"timed out after {timeout} s waiting for: {what}")
-        # A long wait polls less often. The test's clock may be stopped, so this sleep is the machine's.
+        # A long wait polls less often. Sleep in real time, because the virtual clock may be stopped.
         time.sleep(max(interval, min(waited / 20, 0.05)))
 
 
@@ -52,7 +52,8 @@ def listener(port, name="inbound", host="127.0.0.1", **keys):
 
 
 def route(name="all", **keys):
-    """Returns a [[route]] table. Its keys get its name as their namespace; `"namespace": None` omits that."""
+    """Returns a [[route]] table. The idempotency namespace defaults to the route's name. Pass `"namespace":
+    None` to omit it."""
     if keys.get("idempotency"):
         named = {"namespace": name, **keys["idempotency"]}
         keys["idempotency"] = {key: value for key, value in named.items() if value is not None}
@@ -67,7 +68,8 @@ def cluster(name, *ports, **keys):
 
 
 class ConfigText(str):
-    """A replacement that matches nothing fails, because the test would go on with other settings."""
+    """A string whose replace() fails if nothing matches. Otherwise, the test would silently run with the
+    wrong settings."""
 
     def replace(self, old, new, count=-1):
         assert old in self, f"the configuration lacks {old!r}:\n{self}"
@@ -89,7 +91,7 @@ class Sidecar(Process):
         self.program = PROGRAM
         self.body = body
         self.access_log = self.directory / "access.log"
-        self.unique_paths = set()  # see stop()
+        self.unique_paths = set()  # checked in stop()
         self.runtime = {"workers": workers, **(runtime or {})}
         self.admin_keys = admin or {}
         self.log_keys = {"level": "info", "access": str(self.access_log), "access_format": "json",
@@ -146,13 +148,14 @@ class Sidecar(Process):
             self.choose_ports()
 
     def stop(self):
-        """Stops the sidecar. A path by which a test finds its log line must not have been used twice."""
+        """Stops the sidecar, and checks that no path in `unique_paths` was requested twice. Tests use those
+        paths to find their access log lines."""
         paths = [line["path"] for line in self.access_lines()] if self.unique_paths else []
         super().stop()
         assert not [path for path in self.unique_paths if paths.count(path) > 1], "tests share these paths"
 
     def ready(self):
-        """Returns whether the sidecar is ready, apart from its service and other members.
+        """Returns whether the sidecar is ready, ignoring its service and other members.
 
         A test may start those later, or never.
         """
@@ -184,7 +187,8 @@ class Sidecar(Process):
     def reload(self, body=None, allow="keys"):
         """Rewrites the file and returns the status and JSON body of POST /reload.
 
-        Tests that share a sidecar leave their keys behind, so by default the reload may lose keys.
+        Tests that share a sidecar leave their keys behind, so by default the reload is allowed to drop
+        idempotency keys.
         """
         if body is not None:
             self.body = body
@@ -265,8 +269,8 @@ def is_closed(sock):
 class Load:
     """Clients on persistent connections that send GET and POST requests alternately.
 
-    A request is lost when it was sent and no complete response came. An idle connection that closes is no
-    loss: the client opens another. With `until_refused`, a refused connection ends the client.
+    A request is lost when it was sent and no complete response came. If an idle connection closes, nothing is
+    lost, and the client opens another. With `until_refused`, a refused connection ends the client.
     """
 
     def __init__(self, port, clients=8, until_refused=False, check=None, requests_per_connection=0):

@@ -1,4 +1,4 @@
-"""A pytest plugin that gives each test its tier and its clock, by the marks of pytest.ini."""
+"""A pytest plugin that assigns each test its tier and its clock, based on the marks in pytest.ini."""
 import contextlib
 import os
 import random
@@ -10,7 +10,7 @@ from harness import NOT_APPLICABLE, SEED, clock
 
 ETCD = pytest.param("etcd", marks=pytest.mark.needs("etcd"))
 QUORUMS = (ETCD, "outrider")
-# The leases of these programs follow the machine's clock, so their clients must too.
+# The leases of these programs follow the real clock, so their clients must too.
 REALTIME_PROGRAMS = {"etcd", "kube-apiserver"}
 PATH = os.environ["PATH"] + ":/usr/sbin:/usr/local/lib/outrider-tests/kubernetes/bin"
 _clock = contextlib.ExitStack()
@@ -38,7 +38,8 @@ def pytest_itemcollected(item):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
-    """Afterwards pytest groups the tests again that share a parameter of a module's fixture."""
+    """Shuffles the tests within each file, if requested. Afterward, pytest regroups the tests that share a
+    parameter of a module-scoped fixture."""
     if config.getoption("shuffle"):
         items.sort(key=lambda item: (item.path, random.Random(f"{SEED}:{item.nodeid}").random()))
 
@@ -49,7 +50,8 @@ def pytest_runtest_protocol(item, nextitem):
     realtime = is_marked(item, "realtime")
     if not realtime and not clock.is_virtual():
         _clock.enter_context(clock.virtual())
-    # A process cannot change its clock, so all fixtures end before a test that has another one.
+    # A running process cannot switch clocks, so tear down all fixtures before a test that uses a different
+    # clock.
     if nextitem and (nextitem.path != item.path or is_marked(nextitem, "realtime") != realtime):
         nextitem = None
     item.config.pluginmanager.get_plugin("runner").pytest_runtest_protocol(item, nextitem)
@@ -63,7 +65,7 @@ def pytest_unconfigure():
 
 
 def pytest_runtest_setup(item):
-    # A test finds out by itself whether it may make namespaces.
+    # "namespaces" is not a program. Each test checks for itself whether it may create namespaces.
     for program in sorted(needs(item) - {"namespaces"}):
         if not shutil.which(program, path=PATH):
             pytest.skip(f"{program} is not installed: run scripts/setup ci")
@@ -71,7 +73,8 @@ def pytest_runtest_setup(item):
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
-    """The first tier is the same on each machine, and CI has every tool."""
+    """Turns a skip into a failure in the first tier, which must be the same on every machine, and in CI,
+    which has every tool."""
     result = (yield).get_result()
     required = os.environ.get("CI") or is_marked(item, "first")
     if result.skipped and required and NOT_APPLICABLE not in str(result.longrepr):

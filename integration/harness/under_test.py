@@ -6,7 +6,7 @@ from harness.upstream import ScriptedUpstream
 
 
 def plain_sidecar(upstream_port, **tables):
-    """Returns a sidecar with one route to the upstream. The tables `listener` and `cluster` add keys."""
+    """Returns a sidecar with one route to the upstream. The tables `listener` and `cluster` add settings."""
     assert tables.keys() <= {"listener", "cluster"}, tables
     body = route(cluster="app") + cluster("app", upstream_port, **tables.get("cluster", {}))
     return Sidecar(body, inbound=tables.get("listener"), log={"level": "debug"}, drain={"timeout": "2s"})
@@ -38,7 +38,7 @@ class Bench:
                f"{self.proxy.name} ended with {self.proxy.child.returncode}:\n{self.proxy.log()}"
 
     def fence(self):
-        """Sends one request on a new connection, waits for it at the upstream, and returns its target.
+        """Sends a barrier request on a new connection, waits for it at the upstream, and returns its target.
 
         The proxy has one worker, so all earlier forwarded requests have arrived by then.
         """
@@ -52,7 +52,7 @@ class Bench:
         return target
 
     def reached(self, fence):
-        """Returns the complete requests at the upstream, except the fence."""
+        """Returns the complete requests at the upstream, except for the barrier request from fence()."""
         return [request for request in self.upstream.requests if request.target != fence]
 
     def stop(self):

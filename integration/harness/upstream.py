@@ -23,8 +23,8 @@ class UpstreamConnection:
         self.wire = Wire(sock, timeout=60, keep=True)
         self.closed_by_proxy = threading.Event()
         self.closed_here = False
-        self.requests = []  # heads, in order
-        self.state = "idle"  # idle: between messages | head: reading one | script
+        self.requests = []  # request headers, in order
+        self.state = "idle"  # idle (between messages), head (reading headers) or script
         # Once the response has begun, the proxy may send the next request before the script returns.
         self.replied = False
 
@@ -110,7 +110,8 @@ class Exchange:
                 self.upstream._note(self.upstream.truncated, self.request)
                 raise
             with self.upstream._changed:
-                # A script may respond before it reads, and the next test may have begun since.
+                # A script may respond before it reads the body. If the next test has begun since then, do not
+                # record the request for that test.
                 if not self.connection.replied or self.clears == self.upstream.clears:
                     self.upstream.requests.append(self.request)
                     self.upstream._changed.notify_all()
@@ -156,9 +157,9 @@ class ScriptedUpstream:
 
     def __init__(self, script=respond_ok, port=0, host="127.0.0.1"):
         self.script = script
-        self.requests = []   # complete
-        self.heads = []      # every head, complete or not
-        self.truncated = []  # the connection ended inside their body
+        self.requests = []  # only complete requests
+        self.heads = []  # all requests whose headers arrived, complete or not
+        self.truncated = []  # requests whose connection ended in the middle of the body
         self.errors = []
         self.connections = []
         self._changed = threading.Condition()
@@ -195,7 +196,8 @@ class ScriptedUpstream:
             connection.sock.close()
 
     def defer_accepts(self):
-        """Lets a request with a key arrive while the clock stands. Otherwise it would poll for its accept."""
+        """Lets a request with an idempotency key arrive while the clock is stopped. Otherwise, the sidecar
+        would poll on a timer until its connection is accepted."""
         self._listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, DEADLINE)
 
     def clear(self, script=respond_ok):
@@ -258,7 +260,8 @@ class ScriptedUpstream:
                 exchange.read_body()
         except Truncated as error:
             if not any(request.complete is False for request in connection.requests):
-                self._note(self.errors, f"connection {connection.number}: {error}")  # inside a head
+                # in the middle of the headers
+                self._note(self.errors, f"connection {connection.number}: {error}")
         except (ProtocolError, OSError) as error:
             if not connection.closed_here and not isinstance(error, OSError):
                 self._note(self.errors, f"connection {connection.number}: {error}")

@@ -23,14 +23,14 @@ STATUS_LINE = re.compile(rb"(HTTP/1\.[01]) ([1-9][0-9][0-9]) ([\t\x20-\x7e\x80-\
 REQUEST_LINE = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([\x21-\x7e\x80-\xff]+) (HTTP/1\.[01])\Z")
 CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}\Z")
 LINE_MAX = 1 << 20
-# A close that takes longer may be caused by an idle timeout.
+# A close that takes longer than this could be an idle timeout instead of the expected close.
 CLOSE_SECONDS_MAX = 10.0
 OVER_HTTP2 = os.environ.get("OUTRIDER_CLIENT") == "http2"  # see over_http2.py
-LISTENER_PORTS = set()  # admin ports and applications keep HTTP/1.1
+LISTENER_PORTS = set()  # only these use HTTP/2; admin ports and services keep HTTP/1.1
 
 
 class ProtocolError(AssertionError):
-    """The other side broke HTTP/1.1."""
+    """The other side violated HTTP/1.1."""
 
 
 class Truncated(ProtocolError):
@@ -95,7 +95,8 @@ class Wire:
         self.ended = None  # None | "eof" | "reset"
 
     def _receive(self):
-        """The socket's timeout follows the machine's clock, which can be ahead of the test's."""
+        """Reads once. Retries after an early timeout, because the socket's timeout follows the real clock,
+        which can run ahead of the virtual one."""
         self.sock.settimeout(self.timeout)
         began = clock.now()
         while True:
@@ -322,7 +323,8 @@ class RawClient:
         self.close()
 
     def send(self, data):
-        """Sends the bytes (cut at random when the client has an rng). A closed peer is noted, not raised."""
+        """Sends the bytes, split at random if the client has an rng. If the peer has closed, sets
+        `send_error` instead of raising."""
         try:
             if self.rng is None:
                 self.sock.sendall(data)
@@ -330,7 +332,7 @@ class RawClient:
                 for count, piece in enumerate(pieces(data, self.rng)):
                     self.sock.sendall(piece)
                     os.sched_yield()
-                    if count < 200:  # let the first cuts really reach the other side as separate segments
+                    if count < 200:  # make sure that the first pieces arrive as separate segments
                         deadline = clock.now() + 1
                         while unsent_bytes(self.sock) and clock.now() < deadline:
                             os.sched_yield()
@@ -364,7 +366,7 @@ class RawClient:
         return self.response(method or data.split(b" ", 1)[0])
 
     def assert_closed(self):
-        """The proxy must end the connection, and send nothing more before it does."""
+        """Asserts that the proxy closes the connection without sending anything more."""
         self.wire.timeout = min(self.wire.timeout, CLOSE_SECONDS_MAX)
         left = self.wire.rest()
         assert left == b"", f"bytes after the last response: {left[:500]!r}"

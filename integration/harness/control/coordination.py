@@ -53,13 +53,14 @@ def compare(name, target, result, end=None, **union):
 
 
 class Stream:
-    """A streaming response with one JSON message a line."""
+    """A streaming response with one JSON message per line."""
 
     def __init__(self, port, path, body, timeout=DEADLINE):
         text = body if isinstance(body, str) else json.dumps(body)
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
         self.connection.connect()
-        # http.client drops its socket when the response is the connection's last.
+        # Keep the socket, because http.client drops its reference if the response is the last one on the
+        # connection.
         self.socket = self.connection.sock
         self.connection.request("POST", path, body=text)
         self.response = self.connection.getresponse()
@@ -82,7 +83,7 @@ class Stream:
         return found
 
     def silent(self, timeout=0.3):
-        """Returns True if nothing arrives within the timeout. A slow machine cannot make this fail."""
+        """Returns True if nothing arrives within the timeout. A slow machine cannot cause a false failure."""
         self.socket.settimeout(timeout)
         try:
             return self.response.readline() == b"never"
@@ -122,7 +123,7 @@ class Member(Process):
 
 class Cluster:
     kind = "none"
-    api_version = (3, 4)  # matching etcd gateway version
+    api_version = (3, 4)  # the etcd version whose gateway this cluster behaves like
 
     def __init__(self, size=3, secret=None):
         self.secret = secret
@@ -166,7 +167,7 @@ class Cluster:
         return ",".join(f"127.0.0.1:{port}" for port in self.ports)
 
     def next_member(self):
-        """Returns the members in rotation, so that a write and the next read meet different ones."""
+        """Returns the members in rotation, so that a write and the next read go to different members."""
         self.turn += 1
         return self.members[self.turn % len(self.members)]
 
@@ -194,7 +195,8 @@ class Cluster:
         return response
 
     def body(self, path, body, member=None):
-        """Like `ok`, but checks and removes the header, whose numbers must be positive and strings."""
+        """Like `ok`, but checks and removes the response's "header". Its numbers must be positive and encoded
+        as strings."""
         response = self.ok(path, body, member)
         header = response.pop("header")
         for name in ("cluster_id", "member_id", "revision", "raft_term"):
@@ -220,7 +222,7 @@ class Cluster:
         response = self.ask(path, body)
         expected = (status, {"error": text, "message": text, "code": code})
         if self.api_version >= (3, 5):
-            # The newer gateway has no member "error", and maps FAILED_PRECONDITION to 400.
+            # The newer gateway has no "error" field, and maps FAILED_PRECONDITION to 400.
             expected = (400 if status == 412 else status, {"message": text, "code": code})
         assert response == expected, (path, body, response)
 

@@ -83,7 +83,7 @@ class Crowd:
         known = {}
 
         async def transact(values):
-            """Returns the numbers of `current` and `next`."""
+            """Writes `values`, and returns the config version numbers of `current` and `next`."""
             txn = {"success": [{"request_put": put(name, json.dumps(value), lease=lease)}
                                for name, value in values.items()] + reads}
             if values:

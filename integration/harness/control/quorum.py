@@ -33,7 +33,7 @@ def raw(value):
 
 
 class Refused(Exception):
-    """A response with a status other than 200."""
+    """Raised for a response with a status other than 200."""
 
     def __init__(self, status, body):
         super().__init__(f"{status}: {body!r}")
@@ -53,12 +53,12 @@ def refused(call, *arguments, **more):
 
 
 class ControlNode(Process):
-    """One `outrider control`. Its data outlives its process."""
+    """One `outrider control` process. Its data survives a restart."""
 
     name = "control"
     program = PROGRAM
     host = "127.0.0.1"  # all ports listen here
-    # A busy machine must not cause an election. Tests about elections set a shorter time.
+    # Long enough that a busy machine does not cause an election. Tests of elections set a shorter timeout.
     election_timeout = "2s"
 
     def __init__(self, name, api_port, peer_port, peers, **settings):
@@ -158,13 +158,13 @@ class ControlNode(Process):
         """Kills the node, and replaces its data."""
         self.kill()
         shutil.rmtree(self.data, ignore_errors=True)
-        self.command()  # writes its file
+        self.command()  # writes the node's config file
         done = run("ctl", "snapshot", "restore", backup, "--config", self.config, "--revision", revision)
         assert done.returncode == 0, done
 
 
 class Stream:
-    """A streaming call. It sends messages as chunks and reads one JSON object a line."""
+    """A streaming call. It sends messages as chunks and reads one JSON object per line."""
 
     def __init__(self, port, path, first=None, host="127.0.0.1"):
         self.socket = socket.create_connection((host, port), DEADLINE)

@@ -55,7 +55,7 @@ class History:
         self.unexpected = []
         self.acknowledged = 0
         self.last_acknowledged = clock.now()
-        self.longest = 0.0  # without an acknowledged write
+        self.longest = 0.0  # longest time without an acknowledged write
         self.longest_until = self.last_acknowledged
         self.responses = collections.Counter()
         self.repeats = 0  # retries after unknown outcomes
@@ -83,13 +83,13 @@ class Client:
         self.number = number
         self.rng = random.Random(f"{seed}:client {number}")
         self.stop = stop
-        # With `stale`, serializable reads pose as linearizable ones.
+        # With `stale`, serializable reads are recorded as if they were linearizable.
         self.stale = stale
         self.careless = careless  # retries omit the session
         self.session = None
         self.sequence = 0
         self.kept = {}
-        self.known = {}  # key -> mod revision, to compare with
+        self.known = {}  # key -> mod revision, for compare-and-swap
         self.count = 0
         self.error = None
         self.thread = threading.Thread(target=self._run, daemon=True)
@@ -98,7 +98,7 @@ class Client:
         try:
             while not self.stop.is_set():
                 self._one()
-        except BaseException as error:  # the main thread raises it
+        except BaseException as error:  # re-raised by the main thread
             self.error = error
         finally:
             for connection in self.kept.values():
@@ -109,7 +109,7 @@ class Client:
         key = self.rng.choice(KEYS)
         self.count += 1
         value = f"{self.number}.{self.count}"
-        if self.rng.random() < 0.04:  # fills several log segments
+        if self.rng.random() < 0.04:  # large values, so that the run fills several log segments
             value += f"+{self.rng.randrange(60_000)}"
         action, = self.rng.choices(list(ACTION_PERCENT), ACTION_PERCENT.values())
         call = Call(self.number, node.node_name, "write", 0.0)
@@ -254,7 +254,7 @@ class Watcher:
                     self._follow()
                 except (OSError, http.client.HTTPException, ValueError):
                     self.stop.wait(0.02)  # the node is down
-        except BaseException as error:  # the main thread raises it
+        except BaseException as error:  # re-raised by the main thread
             self.error = error
 
     def _follow(self):

@@ -1,4 +1,4 @@
-"""Checks that one order of all writes explains what clients saw of a key space with revisions. Pure.
+"""Checks that a single order of all writes explains every response that the clients saw. It does no I/O.
 
 The order comes from the cluster itself: a watch from the first revision. It is the witness of a
 linearization, and every response must agree with it:
@@ -9,7 +9,7 @@ linearization, and every response must agree with it:
   * A comparison in a transaction uses the state before that transaction.
   * A call's revision is not below any revision observed before the call began; a write's is above. This holds
     for linearizable reads and for all writes that took effect. Serializable reads and watches may lag, but
-    what they show binds all later calls.
+    later calls must not go back behind a revision that they have shown.
   * A watch delivers each revision once, in order, with all its changes.
 
 Revisions make a search unnecessary, so the check costs about as much as a sort.
@@ -24,11 +24,12 @@ FIRST_REVISION = 2  # an empty key space has revision 1
 
 @dataclasses.dataclass(slots=True)
 class Call:
-    """One call of a client. `kind`: write | cas | read | serializable.
+    """One call of a client. `kind` is write, cas (compare-and-swap), read or serializable.
 
-    `changes` maps keys to values, or to None for a deletion, and is atomic. No two calls write one value.
-    `outcome`: ok | compared (a cas whose comparison failed) | refused (it had no effect, for sure) | unknown.
-    `seen` maps the keys that were read to (value, mod revision). `asked` is the key, or None for all keys.
+    `changes` maps keys to values, or to None for a deletion, and is atomic. Every call writes unique values.
+    `outcome` is ok, compared (a cas whose comparison failed), refused (it definitely had no effect) or
+    unknown. `seen` maps the keys that were read to (value, mod revision). `asked` is the key, or None for all
+    keys.
     """
     client: int
     node: str
@@ -57,7 +58,7 @@ class Call:
 
 
 class States:
-    """The key space at every revision, from its changes."""
+    """Reconstructs the key space at any revision from the list of changes."""
 
     def __init__(self, order):
         self.of_key = collections.defaultdict(lambda: ([], []))  # key -> revisions, values

@@ -1,8 +1,9 @@
 """Lease holders for a control plane under faults, and a check that no lease expires early.
 
-A lease lives at least its TTL from the start of any acknowledged renewal, because the leader restarted it
-later. Killed, paused and new leaders and wall clock jumps must not shorten it. A leader's fast monotonic
-clock shortens it by the clock's error. quorum_view.py checks that every lease ends.
+A lease lives at least its TTL from the start of any acknowledged renewal, because the leader resets
+its timer after that moment. Killed, paused and new leaders and wall clock jumps must not shorten
+it. If a leader's monotonic clock runs fast, the lease may be shorter by the clock's error.
+quorum_view.py checks that every lease ends.
 """
 import dataclasses
 import http.client
@@ -40,7 +41,7 @@ class Holder:
         try:
             while not self.stop.is_set():
                 self._hold(Lease(f"{PREFIX}{self.number}.{len(self.leases)}"))
-        except BaseException as error:  # the main thread raises it
+        except BaseException as error:  # re-raised by the main thread
             self.error = error
 
     def _hold(self, lease):

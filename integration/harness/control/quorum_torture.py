@@ -25,7 +25,7 @@ RATE_ERROR = 0.05  # drift of monotonic clocks
 class Node(ControlNode):
     """A node with an optional faulty disk, faulty clock and network link."""
 
-    election_timeout = "300ms"  # its faults are meant to cause elections
+    election_timeout = "300ms"  # short, because the injected faults are meant to cause elections
     disk = None
     clock = None
     link = None
@@ -58,7 +58,7 @@ class Node(ControlNode):
 
 
 class RelayedQuorum(Quorum):
-    """Its nodes reach each other through relays."""
+    """A control plane whose nodes reach each other through relays."""
 
     relay = None
 
@@ -68,7 +68,7 @@ class RelayedQuorum(Quorum):
 
 
 class LinkedQuorum(Quorum):
-    """Its nodes are connected by a links.Network. Call links.enter first."""
+    """A control plane whose nodes are connected by a links.Network. Call links.enter first."""
 
     def __init__(self, count=3, **settings):
         self.network = links.Network(count)
@@ -177,7 +177,8 @@ class Killer:
         wait_until(lambda: self.history.acknowledged >= goal, DEADLINE, "another acknowledged write")
 
     def during(self, history):
-        """Returns the fault during, or just before, the longest time without a write."""
+        """Returns the fault that occurred during, or just before, the longest period without an acknowledged
+        write."""
         begun = history.longest_until - history.longest
         return next((what for began, ended, what in reversed(self.done)
                      if began < history.longest_until and ended > begun - 1), "calm")
@@ -271,7 +272,8 @@ class Killer:
             node.disk.fail_syncs(errno.EIO)
 
     def _start_on_broken_disk(self, node, reason):
-        """The node may fail with the reason, or start if it has nothing to write yet."""
+        """Starts the node on a broken disk. It must either fail with `reason`, or start because it has
+        nothing to write yet."""
         try:
             node.start()
         except RuntimeError as error:

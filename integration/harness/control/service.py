@@ -22,7 +22,7 @@ from harness.control.coordination import plain, under
 from harness.faults import links
 from harness.sidecar import Sidecar, listener, route, run, wait_until
 
-# Many services run at once, so their tests poll seldom.
+# Many services run at once, so their tests poll infrequently.
 POLL_INTERVAL = 0.1
 
 
@@ -38,7 +38,7 @@ class SigningKey:
 
 
 class Relay:
-    """Passes connections on to a port of loopback while `passing` is set."""
+    """Forwards connections to a loopback port while `passing` is set."""
 
     def __init__(self, host, target, passing):
         self.target, self.passing = target, passing
@@ -103,7 +103,8 @@ class Instance(Sidecar):
         return self.fetch(path, self.admin_port)
 
     def ready(self):
-        """Some tests start a sidecar that never gets ready, so a start waits only for its sockets."""
+        """Returns whether the sidecar is listening. Some tests start a sidecar that never becomes ready, so
+        start() does not wait for readiness."""
         with contextlib.suppress(OSError):
             return self.page("/live")[0] == 200
         return False
@@ -190,7 +191,7 @@ class Service:
         return self.sidecars
 
     def registered(self, ready=True):
-        """Waits until the control plane knows each running sidecar, by default as ready."""
+        """Waits until each running sidecar is registered with the control plane and, by default, ready."""
         for sidecar in filter(Instance.alive, self.sidecars):
             def known(one=sidecar):
                 view = one.view()
@@ -225,7 +226,8 @@ class Service:
         wait_until(lambda: set(self.words()) == {word}, DEADLINE, f"all saying {word}", POLL_INTERVAL)
 
     def trial(self, word, *words):
-        """Returns the command and its one canary. Without traffic the canary phase lasts three minutes."""
+        """Starts a rollout with one canary, and returns the command and that canary. Without traffic, the
+        canary phase lasts three minutes."""
         return self.apply(says(word), "--canary", 1, *words), self.canary(word)
 
     def canary(self, word):
@@ -268,7 +270,8 @@ class Service:
         self._tool("save", "--endpoints", self.quorum.endpoints)
 
     def restore(self):
-        """Restores the control plane's only node from the backup, with its own tool."""
+        """Restores the control plane's only node from the backup, using the restore command of etcd or
+        outrider."""
         node = self.quorum.members[0]
         node.kill()
         shutil.rmtree(node.directory / "data")

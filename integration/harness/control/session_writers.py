@@ -43,13 +43,13 @@ class Writer:
                 response = self._retry(lambda node, n=sequence: self._write(node, n))
                 self.revisions.append(int(response["header"]["revision"]))
                 self.done += 1
-        except BaseException as error:  # the main thread raises it
+        except BaseException as error:  # re-raised by the main thread
             self.error = error
 
     def _write(self, node, sequence):
         puts = [{"request_put": {"key": text(key), "value": text(str(sequence))}}
                 for key in (self.key, SHARED)]
-        # The timeout is often too short, so that many retried writes have already taken effect.
+        # The timeout is often too short on purpose, so that many retried writes have already taken effect.
         timeout = self.rng.choice([0.004, 0.05, 2.0])
         return node.call("/kv/txn", {"success": puts}, timeout=timeout,
                          session=(self.session, sequence) if self.session else None)

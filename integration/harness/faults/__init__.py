@@ -1,1 +1,1 @@
-"""Clocks, disks and networks that fail when a test says so."""
+"""Fault injection for clocks, disks and networks."""

@@ -1,4 +1,4 @@
-"""A TCP relay that delays every byte and limits the rate, as a long link does."""
+"""A TCP relay that delays every byte and limits the rate, to simulate a long-distance link."""
 import contextlib
 import queue
 import socket
@@ -68,7 +68,7 @@ class BreakableLink(FarLink):
         super().__init__(to, round_trip=0, rate=float("inf"))
 
     def cut(self):
-        """Closes the open connections, and swallows all new ones."""
+        """Closes the open connections, and leaves all new ones unanswered."""
         self.swallows = lambda: True
         for connection in list(self.connections):
             with contextlib.suppress(OSError):

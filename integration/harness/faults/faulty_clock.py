@@ -37,7 +37,7 @@ class FaultyClock:
         struct.pack_into("<q", self.control, 0, round(seconds * 1e9))
 
     def set_skipped(self, seconds):
-        """Puts all clocks this far ahead, with immediate effect. The value must never fall."""
+        """Puts all clocks this far ahead, with immediate effect. The value must never decrease."""
         struct.pack_into("<q", self.control, 24, round(seconds * 1e9))
 
     def wall(self):

@@ -3,9 +3,9 @@
 The library journals the node's file operations, from which a VirtualDisk knows what is synced. A power loss
 rebuilds the directory from the synced state and a random part of the rest:
   * Name changes since the directory's last fsync survive up to some point in their order, as on journalling
-    file systems. A synced file may still be lost with its name.
+    file systems. A synced file is still lost if its directory entry is lost.
   * Data and sizes since the file's last fdatasync survive up to some write. Later writes survive page by page
-    or sector by sector in any order, with the old bytes between.
+    or sector by sector in any order, and the old bytes remain in the gaps.
 """
 import errno
 import mmap

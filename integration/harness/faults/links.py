@@ -104,7 +104,7 @@ class Port:
     def know(self, ports):
         """Adds static ARP entries, which last until the interface goes down.
 
-        All namespaces share one table of 1,024 learnt neighbours, which 32 machines would fill.
+        All namespaces share one table of 1,024 learned entries, which 32 machines would fill.
         """
         lines = "".join(f"neigh replace {address(port.number)} lladdr {hardware_address(port.number)} dev "
                         f"{DEVICE}\n" for port in ports)
@@ -168,7 +168,7 @@ class Switch:
             print("done", flush=True)
 
     def _read(self, source):
-        for _ in range(64):  # keeps the ports fair
+        for _ in range(64):  # bounded, so that one port cannot starve the others
             try:
                 frame = os.read(self.taps[source], 1 << 16)
             except BlockingIOError:
@@ -196,7 +196,7 @@ class Switch:
     def _write(self, port, frame):
         try:
             os.write(self.taps[port], frame)
-        except OSError:  # full or down: dropped
+        except OSError:  # the device is full or down, so the frame is dropped
             pass
 
 

@@ -135,7 +135,8 @@ class Relay:
             else:
                 self.held.clear()
                 self.delay = 0
-                # An unfinished connection does not complete later, because its packets were lost.
+                # Close the connections whose handshake is incomplete. Their packets were lost, so they must
+                # not complete later.
                 for pair in [pair for pair in self.pairs if not all(end.delivered for end in pair)]:
                     self._close(pair)
             for pair in list(self.pairs):

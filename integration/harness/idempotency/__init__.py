@@ -1,1 +1,1 @@
-"""Requests with keys, and the servers that store the keys."""
+"""Helpers for requests with idempotency keys, and for the servers that store the keys."""

@@ -25,7 +25,7 @@ def digest(*parts):
 
 
 class Key:
-    """One request with a key. `connection` has the role of a sidecar."""
+    """One request with an idempotency key. `connection` is logged in with a sidecar's database role."""
 
     def __init__(self, connection, on_unknown="reject", name=None, caller="ann", request="pay 1",
                  from_response=False):
@@ -37,7 +37,8 @@ class Key:
         self.label = (b"payments", self.name, b"request-1")
 
     def but(self, **changes):
-        """Returns the same client's key with another caller, request, policy or connection."""
+        """Returns a copy with the same idempotency key, but a different caller, request, policy or
+        connection."""
         names = ("connection", "on_unknown", "name", "caller", "request", "from_response")
         return Key(**{**{name: getattr(self, name) for name in names}, **changes})
 
@@ -79,7 +80,7 @@ def keep_up(sidecar):
 
 
 def listed(sidecar, state=None, client_key=None, page=2):
-    """Returns the sorted ids of all pages."""
+    """Returns the sorted IDs from all pages of outrider.list()."""
     found, after = [], None
     while True:
         rows = [View(*row) for row in query(sidecar, "SELECT * FROM outrider.list(%s, %s, %s, %s)",
@@ -104,7 +105,8 @@ class Handler:
         self.connection.close()
 
     def wait(self, patient=True):
-        """Waits for the statement's result. Unless `patient`, returns False if a lock holds it up."""
+        """Waits for the statement's result. Unless `patient` is set, returns False if the statement is
+        blocked on a lock."""
         while (state := self.connection.poll()) != psycopg2.extensions.POLL_OK:
             writing = [self.connection] if state == psycopg2.extensions.POLL_WRITE else []
             if any(select.select([self.connection], writing, [], 0.005)) or patient:
@@ -121,10 +123,11 @@ class Handler:
 
 
 def attempt(key, handler, isolation, mark_first, commit, report):
-    """Yields after each of the first three of four steps: claim, two statements, and the transaction's end.
+    """Runs one attempt in four steps: the claim, two statements, and the end of the transaction. Yields
+    between the steps.
 
-    The lease is over at once, so nothing but the mark keeps two attempts apart. A renewal, which is also over
-    at once, comes between the two statements.
+    The key lease expires immediately, so only the mark prevents two attempts from both committing. Between
+    the two statements, the lease is renewed and again expires immediately.
     """
     claim = key.claim(lease=0)
     if claim.result != "claimed":
@@ -154,7 +157,8 @@ def interleavings(isolations):
 
 
 def bookings_of_interleavings(server, report, isolations):
-    """Runs each interleaving of two attempts, and then one more retry. Returns each one's number of commits.
+    """Runs each interleaving of two attempts, and then one more retry. Returns the number of commits for each
+    interleaving.
 
     Without `report`, the sidecars die before they record a response.
     """

@@ -28,7 +28,7 @@ from harness.wire import RawClient
 
 SHARED = ("redis", "postgres")
 ALL_KINDS = ("log", "memory", *SHARED)
-# test_store_rules.py takes ALL_KINDS. The longer suites take PostgreSQL only at night.
+# test_store_rules.py uses ALL_KINDS. The longer suites use PostgreSQL only in the nightly tier.
 KINDS = ("log", "memory", "redis", pytest.param("postgres", marks=pytest.mark.nightly))
 REDIS = shutil.which("redis-server", path=os.environ.get("PATH", "") + ":/usr/bin")
 URN = "urn:outrider:idempotency:"
@@ -109,7 +109,7 @@ end
 return 1
 """
 # Outrider adds a millisecond whenever it reads an entry's remaining life, so that no attempt ends early.
-# While the clock stands, only pass_time() can make up for that.
+# While the clock is stopped, pass_time() has to compensate for that.
 REDIS_ROUNDING_MS = 10
 
 
@@ -159,7 +159,8 @@ class StoreKind:
         return self.kind != "memory"
 
     def pass_time(self, seconds):
-        """Makes all keys older by this much. A local store's whole sidecar skips the time."""
+        """Makes all keys older by this much. For a local store, this advances the clock of the whole
+        sidecar."""
         self.seconds_passed += seconds
         if self.redis:
             assert self.redis.ask("EVAL", AGE_ENTRIES, "0", str(seconds * 1000 + REDIS_ROUNDING_MS)) == b":1"
@@ -178,7 +179,8 @@ class StoreKind:
 
 def warm_up_body():
     """Returns a route whose requests claim a key and reach no upstream, so they leave no record."""
-    # With `endpoints` the cluster would count as a dead service, which closes ports and connections.
+    # Use `discover`. With `endpoints`, the cluster would count as a dead local service, and the sidecar would
+    # close its ports and connections.
     return (route("warm-up", match={"path_prefix": "/warm-up"}, cluster="nowhere",
                   idempotency={"store": "keys"})
             + cluster("nowhere", discover="dns:localhost:1", limits={"hold": "0s"}))
@@ -187,7 +189,7 @@ def warm_up_body():
 def wait_for_store(sidecar):
     """Waits until every worker is connected to the store.
 
-    Twenty connections in a row miss a worker only once in a million times.
+    The chance that twenty connections in a row all miss one worker is about one in a million.
     """
     def all_connected():
         responses = (sidecar.get("/warm-up", fields=[("Idempotency-Key", fresh_key("warm"))], method="POST",
@@ -210,7 +212,7 @@ def sidecar_with(store, body, **options):
     try:
         yield sidecar
     finally:
-        # A killed process writes no counts for scripts/coverage.
+        # In a coverage build, stop gracefully. A killed process writes no counts for scripts/coverage.
         if sidecar.alive() and program_has(b"__gcov_init"):
             sidecar.signal(signal.SIGINT)
             with contextlib.suppress(subprocess.TimeoutExpired):
@@ -295,7 +297,7 @@ def posted(sidecar, *arguments, **options):
 
 
 def problem_of(response, status, kind):
-    """Asserts that the response is a problem of this kind, and returns its members."""
+    """Asserts that the response is an application/problem+json of this kind, and returns the parsed body."""
     assert response.status == status, (response.status, response.body)
     assert response.one("content-type") == b"application/problem+json"
     problem = json.loads(response.body)
@@ -322,7 +324,7 @@ def assert_replay(response, first):
     assert own_fields(response) == own_fields(first)
 
 
-# ---- where a key stands ------------------------------------------------------------------------------------
+# ---- the state of a key ------------------------------------------------------------------------------------
 
 
 def store_page(sidecar, name="keys"):

@@ -1,8 +1,8 @@
 """A private PostgreSQL with outrider's schema, and a PgBouncer in front of it.
 
-Neither program runs as root, so under root both run as the user `postgres`. The database `shop` has three
-roles: the superuser `postgres`, `sidecar` with the grant that the schema names, and `app` with no grant. The
-last two log in with PASSWORD, by SCRAM.
+Both programs refuse to run as root, so in that case they run as the user `postgres`. The database `shop` has
+three roles: the superuser `postgres`, `sidecar` with the grant that the schema names, and `app` with no
+grant. The last two log in with PASSWORD, by SCRAM.
 """
 import contextlib
 import glob
@@ -25,7 +25,7 @@ MISSING = "" if BIN else "postgresql is not installed (scripts/setup test)"
 
 
 def state_and_parent(pid):
-    """Returns fields of proc_pid_stat(5). A process that is gone has the state X."""
+    """Returns the state and the parent's ID from proc_pid_stat(5). A process that is gone has the state X."""
     try:
         state, parent = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]
     except OSError:
@@ -69,7 +69,8 @@ def query(connection, text, *arguments):
 
 
 class Postgres(Server):
-    """`settings` are server parameters. After kill(), start() recovers the same data on the same port."""
+    """A PostgreSQL server. `settings` are server parameters. After kill(), start() recovers the same data on
+    the same port."""
 
     name = "postgres"
 
@@ -122,7 +123,7 @@ class Postgres(Server):
     def signal_all(self, number):
         """Signals the postmaster and each of its children, and returns the children."""
         pid = self.child.pid
-        os.kill(pid, signal.SIGSTOP)  # no child starts meanwhile
+        os.kill(pid, signal.SIGSTOP)  # keeps it from starting new children meanwhile
         children = [int(other) for other in os.listdir("/proc")
                     if other.isdigit() and state_and_parent(other)[1] == pid]
         for child in children:

@@ -35,13 +35,15 @@ def rows_of(server, key):
 
 
 def store_problem(sidecar):
-    """Returns the problem in /idempotency, apart from the fsync = off of the tests' servers."""
+    """Returns the problem that /idempotency reports. Ignores the warning about fsync = off, which the test
+    servers use."""
     problem = store_page(sidecar).get("problem", "")
     return "" if problem.startswith("PostgreSQL has fsync = off") else problem
 
 
 def assert_refuses(sidecar, words, key=None):
-    """Asserts that the status and the log name the problem, and that a request is refused unsent."""
+    """Asserts that the status and the log name the problem, and that a request is rejected without being
+    forwarded."""
     sent = len(sidecar.app.heads)
     response = post(sidecar, key or fresh_key())
     assert response.status == 503, response

@@ -13,7 +13,7 @@ from harness import Process, clock, free_port, toml_table
 from harness.clock import DEADLINE
 from harness.sidecar import Sidecar, app, cluster, route, wait_until
 
-# scripts/setup puts Valkey into the last directory where Debian has no package.
+# On Debian versions without a Valkey package, scripts/setup installs it into the last of these directories.
 PATH = os.environ.get("PATH", "") + ":/usr/bin:/usr/local/lib/outrider-tests/valkey/bin"
 SLOTS = 16384
 
@@ -52,8 +52,8 @@ def read_reply(stream):
 
 
 class Server(Process):
-    """One server or Sentinel with these lines of configuration. With `tls`, a certificate of pki.py,
-    it speaks only TLS."""
+    """One server or Sentinel with these lines of configuration. If `tls` is set to a certificate
+    from pki.py, it accepts only TLS."""
 
     def __init__(self, *lines, program="redis-server", sentinel=False, password=None, tls=None):
         self.name = program
@@ -93,7 +93,8 @@ class Server(Process):
         with contextlib.ExitStack() as stack:
             sock = stack.enter_context(socket.create_connection(("127.0.0.1", self.port), DEADLINE))
             if self.tls:
-                from harness.protocols.pki import client_context  # the bench needs no certificates
+                # imported late, because the benchmarks need no certificates
+                from harness.protocols.pki import client_context
                 sock = stack.enter_context(client_context().wrap_socket(sock))
             stream = stack.enter_context(sock.makefile("rb"))
             for command in [("AUTH", self.password)] * bool(self.password) + [words]:
@@ -111,7 +112,7 @@ class Server(Process):
         return int(stats.split(",")[0].removeprefix("calls="))
 
     def wait_for_replicas(self, count):
-        """Waits until so many replicas are online and have acknowledged the master's stream."""
+        """Waits until `count` replicas are online and have acknowledged the master's stream."""
         def online():
             return sum("state=online" in value and "offset=0," not in value
                        for value in self.info("replication").values())
@@ -121,8 +122,8 @@ class Server(Process):
 
 
 class Cluster(contextlib.ExitStack):
-    """A cluster whose masters share the slots evenly, and have `replicas` each. The `empty` masters have
-    no slot. The members `slot`, `owner` and `replicas` describe the shard of `tag`."""
+    """A cluster whose masters share the slots evenly, and have `replicas` each. The `empty` masters have no
+    slot. The attributes `slot`, `owner` and `replicas` describe the shard of `tag`."""
 
     def __init__(self, masters, replicas=0, tag="keys", lines=(), empty=0, **options):
         super().__init__()
@@ -216,11 +217,11 @@ class Payers(contextlib.ExitStack):
     """Sends new payments through three sidecars until settle()."""
 
     def __init__(self, store, clients=6, pause=0.05, tags=None):
-        """With `tags`, all keys have one of these hash tags."""
+        """If `tags` is set, every key has one of these hash tags."""
         super().__init__()
         self.store, self.pause, self.tags = store, pause, tags
-        self.first = {}  # key: status
-        self.times = []  # of the payments that succeeded
+        self.first = {}  # key -> status of the first response
+        self.times = []  # when each successful payment happened
         self.ending = threading.Event()
         self.threads = [threading.Thread(target=self._pay, args=(number,), daemon=True)
                         for number in range(clients)]
@@ -256,7 +257,7 @@ class Payers(contextlib.ExitStack):
         wait_until(lambda: len(self.times) >= wanted, 120, f"{more} more payments")
 
     def settle(self):
-        """Retries every payment until its response is final, and returns the figures."""
+        """Retries every payment until its response is final, and returns the statistics."""
         self._stop()
         last = {}
         for key in self.first:
@@ -292,8 +293,8 @@ def is_master(server):
 
 
 def sentinel_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", kill=False):
-    """Runs SENTINEL FAILOVER among healthy servers while clients pay, and returns the figures. With `kill`,
-    one replica is cut off, and then the master dies for good."""
+    """Runs SENTINEL FAILOVER among healthy servers while clients send payments, and returns the statistics.
+    With `kill`, one replica is cut off, and then the master is killed and stays down."""
     with contextlib.ExitStack() as stack:
         master = stack.enter_context(Server(program=program))
         servers = [master] + [stack.enter_context(Server(f"replicaof 127.0.0.1 {master.port}",
@@ -326,8 +327,8 @@ def sentinel_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", k
 
 
 def cluster_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", kill=False):
-    """Runs CLUSTER FAILOVER in one shard while clients pay, and returns the figures. With `kill`, the
-    master dies instead, and comes back as a replica. The url names only the first master."""
+    """Runs CLUSTER FAILOVER in one shard while clients send payments, and returns the statistics. With
+    `kill`, the master dies instead, and comes back as a replica. The url names only the first master."""
     with Cluster(3, REPLICAS, lines=["cluster-node-timeout 3000"], program=program) as nodes, \
             Payers({"url": f"redis://{nodes.owner.address}", "wait_replicas": wait_replicas,
                     "operation_timeout": "1s"}) as payers:
@@ -337,7 +338,7 @@ def cluster_failovers(rounds, wait_replicas=REPLICAS, program="redis-server", ki
             replicas = [node for node in shard if node is not master]
             if kill:
                 master.kill()
-            # The masters refuse a vote that follows their last one too soon, so the request is repeated.
+            # The masters refuse to vote again too soon after their last vote, so the request is repeated.
             for tick in itertools.count():
                 if any(map(is_master, replicas)):
                     break

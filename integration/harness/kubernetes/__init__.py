@@ -1,8 +1,8 @@
-"""A real Kubernetes, which scripts/cluster runs: its API server alone, or a whole cluster of one node.
+"""A real Kubernetes, run by scripts/cluster: either just the API server, or a whole single-node cluster.
 
-  OUTRIDER_CLUSTER        the KUBE_DIR of a running cluster, which the fixture `whole_cluster` then uses
-  OUTRIDER_IMAGE_ARCHIVE  the Dockerfile's image, as a docker-archive
-  OUTRIDER_STATIC_BIN     the static program, for an image that is made without that archive
+OUTRIDER_CLUSTER is the KUBE_DIR of a running cluster, which the fixture `whole_cluster` then uses.
+OUTRIDER_IMAGE_ARCHIVE is the Dockerfile's image, as a docker-archive. OUTRIDER_STATIC_BIN is the static
+program, from which an image is built if there is no such archive.
 """
 import contextlib
 import http.client
@@ -43,7 +43,7 @@ def rule(plural, verbs, name=None):
 
 
 def with_choice_of_keys(*flags):
-    """Adds --no-keys to options of `outrider inject` that name no store."""
+    """Adds --no-keys to the options for `outrider inject`, unless they name a key store."""
     return flags if "--keys-secret" in flags else (*flags, "--no-keys")
 
 
@@ -58,8 +58,8 @@ def helm_directory(major):
 class ApiServer:
     """The API server and its store, without controllers. Skips the test if a tool is missing.
 
-    `store` is "etcd", "quorum", or the URLs of a running store. The parts are apiserver, and etcd or quorum-0
-    to quorum-2.
+    `store` is "etcd", "quorum", or the URLs of a running store. The processes ("parts") are named apiserver,
+    and either etcd or quorum-0 to quorum-2.
     """
 
     start_command = "light"
@@ -67,7 +67,8 @@ class ApiServer:
     def __init__(self, store="etcd", flags=()):
         self.settings = {"KUBE_API_FLAGS": " ".join(flags), "KUBE_OWNER": str(os.getpid()),
                          "KUBE_PORTS": " ".join(str(free_port()) for _ in range(7))}
-        # These parts are outrider's, and children.py cannot see them.
+        # These parts are outrider processes that children.py cannot see, so this class watches
+        # them.
         self.watched = {f"quorum-{n}" for n in range(3) if store == "quorum"}
         if store == "quorum":
             self.settings["KUBE_QUORUM"] = PROGRAM
@@ -160,7 +161,7 @@ class ApiServer:
     # ---- failures
 
     def pid(self, part):
-        """In a whole cluster, the id is valid only on the node."""
+        """Returns the process ID of a part. In a whole cluster, the ID is valid only on the node."""
         return int((self.directory / f"{part}.pid").read_text())
 
     def log(self, part, limit=None):
@@ -213,7 +214,8 @@ class Cluster(ApiServer):
 
     @contextlib.contextmanager
     def network(self):
-        """Sockets that this thread makes meanwhile are on the node. Names still resolve as outside."""
+        """During the block, this thread creates its sockets in the node's network namespace. DNS names still
+        resolve as they do outside."""
         with open("/proc/thread-self/ns/net") as home, open(f"/proc/{self.pid('node')}/ns/net") as node:
             links.libc_call("setns", node.fileno(), links.CLONE_NEWNET)
             try:
@@ -225,7 +227,8 @@ class Cluster(ApiServer):
         return self.script("run", *command, **options)
 
     def image(self, name, *programs):
-        """scripts/lib/cluster-image.py explains `programs`."""
+        """Builds an image, and returns its name. scripts/lib/cluster-image.py explains
+        `programs`."""
         self.script("image", name, *programs)
         return name
 
@@ -244,7 +247,7 @@ class Cluster(ApiServer):
 
 
 class Namespace:
-    """A new namespace with a random name, or the namespace `name`, which somebody else creates."""
+    """A new namespace with a random name, or the namespace `name`, which the caller must create."""
 
     def __init__(self, server, name=None):
         self.server, self.name = server, name or f"test-{secrets.token_hex(4)}"
@@ -285,7 +288,8 @@ class Namespace:
 
     def grant(self, name, rules):
         """Replaces the rules of an account, and waits until they are in force."""
-        # The server authorizes from a cache. A rule that means nothing shows when the cache has this version.
+        # The server authorizes from a cache. A dummy rule shows when the cache has picked up this version of
+        # the Role.
         marker = f"marker-{secrets.token_hex(4)}"
         self.server.patch(self.path("roles", name), {"rules": [*rules, rule(marker, "get")]})
         review = {"spec": {"user": f"system:serviceaccount:{self.name}:{name}",
@@ -314,7 +318,7 @@ class Namespace:
         self.rollout(f"statefulset/{name}")
 
     def address(self, host, port):
-        """`host` is the name of a Service, or an IP address."""
+        """Returns (IP address, port). `host` is the name of a Service, or an IP address."""
         if "." not in host and ":" not in host:
             host = self.server.get(self.path("services", host))["spec"]["clusterIP"]
         return host, port

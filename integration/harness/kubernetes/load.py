@@ -36,7 +36,7 @@ class Load:
         self.clients = [threading.Thread(target=self._send_until_over, args=(n,)) for n in range(4)]
 
     def __enter__(self):
-        # A new thread starts in the network of its parent.
+        # A new thread inherits its parent's network namespace.
         with self.cluster.network():
             wait_until(self._reachable, TIMEOUT, "kube-proxy's rules for the Service", POLL_INTERVAL)
             for client in self.clients:
@@ -84,7 +84,8 @@ class Load:
 
     @contextlib.contextmanager
     def step(self, name):
-        """The step lasts until the Service works again, so that its failures never count for the next one."""
+        """Names the current step. The step lasts until the Service works again, so that its failures are not
+        attributed to the next step."""
         self.current_step = name
         yield
         self.await_successes()

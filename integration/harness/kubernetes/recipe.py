@@ -32,7 +32,8 @@ SCRIPTS = {title: lines for title, text in SECTIONS.items()
 
 
 class Reader:
-    """Somebody with outrider's sources, who has deployed deployment.yaml in the current namespace."""
+    """A reader of the guide, who has outrider's sources and has deployed deployment.yaml in the current
+    namespace."""
 
     def __init__(self, namespace, folder):
         self.namespace, self.folder, self.output = namespace, folder, ""
@@ -50,10 +51,10 @@ class Reader:
                   "export PATH=$PWD/bin:$PATH KUBECONFIG=$PWD/kubeconfig",
                   f"DATABASE_URL={self.database_url}", "set -x"]
         for line in lines:
-            # The guide calls the namespace `shop`, where a command must name it.
+            # Where a command names the guide's namespace `shop`, substitute the test's namespace.
             line = re.sub(r"(-n|namespace|secrets) shop\b", rf"\1 {self.namespace.name}", line)
             if line.endswith("&"):
-                # A person waits for the first line of `kubectl port-forward`.
+                # Wait for the first line from `kubectl port-forward`, as a person would.
                 script += [f"{line[:-1]} >background &",
                            "until [ -s background ]; do kill -0 $!; sleep 1; done"]
             else:
@@ -71,7 +72,7 @@ class Reader:
                 assert container["restartCount"] == 0, (pod["metadata"]["name"], container)
 
     def addresses(self, app):
-        """Returns where the Service sends requests, once it uses the sidecar of each pod."""
+        """Waits until the Service sends requests to each pod's sidecar, and returns those addresses."""
         def current():
             path = self.namespace.path("endpointslices") + f"?labelSelector=kubernetes.io/service-name={app}"
             found = {(endpoint["addresses"][0], part["ports"][0]["port"])
@@ -85,7 +86,8 @@ class Reader:
 
     def send(self, address, key):
         body = json.dumps({"from": 1, "to": 2, "amount": 1, "reference": key})
-        # A key belongs to one host, so each pod gets the same name, as through a Service.
+        # Idempotency keys are scoped by host, so every pod gets the same Host header, as it would through a
+        # Service.
         headers = {"Host": "service", "Content-Type": "application/json", "Idempotency-Key": key}
         return self.namespace.fetch(*address, "/transfers", "POST", body, headers)
 

@@ -74,7 +74,8 @@ class BusyLedger(Ledger):
 
 
 class BusyGroup(Group):
-    """With `redis`, the route keeps idempotency keys there. A setting that is None has its default."""
+    """A group of BusyLedgers. With `redis`, the route keeps idempotency keys there. Pass None for a setting
+    to use its default."""
 
     def __init__(self, redis=None, drain_timeout="25s", **settings):
         super().__init__(kind=BusyLedger, **settings)

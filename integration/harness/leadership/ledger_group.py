@@ -1,4 +1,4 @@
-"""A group of [leadership] for tests and measurements: three sidecars, a ledger behind each, and clients that
+"""A [leadership] group for tests and measurements: three sidecars, a ledger behind each, and clients that
 write."""
 import concurrent.futures
 import contextlib
@@ -23,7 +23,8 @@ DEFAULT_CHECK = {"path": "/healthz"}
 
 
 class Ledger(ScriptedUpstream):
-    """Records each write as (token, body): its own in `writes`, and all ledgers' in `everywhere`."""
+    """Records each write as (token, body). `writes` has this ledger's writes, and `everywhere` has those of
+    all ledgers."""
 
     def __init__(self):
         self.writes = []
@@ -58,14 +59,14 @@ class Ledger(ScriptedUpstream):
 class Group:
     """Runs three sidecars, each with a service of the class `kind`.
 
-    A `quorum` of coordination.py keeps the leases. Without one, the members vote. `leadership` holds further
-    keys of [leadership.ledger].
+    If `quorum` is a control plane from coordination.py, it keeps the leases. Otherwise, the members
+    vote. `leadership` holds further settings of [leadership.ledger].
     """
 
     def __init__(self, lease=LEASE, hold="2s", prefix=(), kind=Ledger, quorum=None, health=QUICK_CHECK,
                  **leadership):
         self.quorum = quorum
-        # With None, a setting has its default.
+        # None selects a setting's default.
         times = {name: value for name, value in (("lease", lease and f"{lease:g}s"), ("hold", hold)) if value}
         self.ledgers = [kind() for _ in NAMES]
         self.written, self.partitions = [], []
@@ -92,7 +93,7 @@ class Group:
             self.sidecars.append(sidecar)
 
     def __enter__(self):
-        # A child dies with the thread that started it, so these threads outlive the sidecars.
+        # A child dies with the thread that started it, so these threads must outlive the sidecars.
         self.starters = concurrent.futures.ThreadPoolExecutor(len(NAMES))
         list(self.starters.map(Sidecar.start, self.sidecars))
         return self
@@ -121,7 +122,7 @@ class Group:
         self.starters.submit(sidecar.start).result()
 
     def freeze(self, sidecar):
-        """Sends SIGSTOP. Each freeze permits one late write for each worker."""
+        """Sends SIGSTOP. Each freeze allows one late write per worker; see assert_writes_once_in_order()."""
         self.freezes += 1
         sidecar.signal(signal.SIGSTOP)
 

@@ -2,7 +2,7 @@
 import sys
 
 
-# Like most single-instance programs, it reads its data only at its start. It saves them only at SIGTERM.
+# Like most single-instance programs, this one reads its data only at startup, and saves it only on SIGTERM.
 NOTES = """
 import http.server, os, pathlib, signal, sys, time
 shared = pathlib.Path(sys.argv[2])

@@ -8,11 +8,12 @@ from harness.sidecar import wait_until
 
 
 class Replica(Ledger):
-    """Has a copy of the log. It applies each write of the leader at once, unless it is `cut` off."""
+    """A ledger with a copy of the log. It applies each of the leader's writes immediately, unless `cut` is
+    set."""
 
     def __init__(self):
         self.log, self.cut, self.peers = [], False, []
-        # The response for this target waits after it has read the position.
+        # A request for `slow_target` reads the position, and then waits for `may_respond`.
         self.slow_target, self.arrived, self.may_respond = None, threading.Event(), threading.Event()
         # This many of the next health checks report the position before the last write.
         self.stale_checks = 0
@@ -68,5 +69,6 @@ def alert(sidecar, text):
 
 
 def fall_back(leader, rows):
-    """Gives the leader's service an older copy of its data, which no replica follows."""
+    """Reverts the leader's service to an older copy of its data, and disconnects it from the other
+    replicas."""
     leader.ledger.cut, leader.ledger.peers, leader.ledger.log = True, [], leader.ledger.log[:rows]

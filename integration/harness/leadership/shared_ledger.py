@@ -1,4 +1,4 @@
-"""Ledgers with common storage, for reads at followers."""
+"""Ledgers with shared storage, for tests of follower reads."""
 import contextlib
 import http.client
 import json

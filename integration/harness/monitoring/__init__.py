@@ -1,1 +1,1 @@
-"""Readers of what an operator sees: metrics, alerts, traces and pages."""
+"""Helpers that read what an operator sees: metrics, alerts, traces and the admin UI."""

@@ -10,8 +10,8 @@ RULES = SOURCE / "deploy/prometheus/rules.yaml"
 
 
 def check_rules(series, fired, interval, minutes, severity=".+"):
-    """`fired` maps each rule that fires within `minutes` to its severity. Rule names omit the prefix
-    "Outrider"."""
+    """Asserts that exactly the expected rules fire. `fired` maps each rule that fires within `minutes` to its
+    severity. Rule names omit the prefix "Outrider"."""
     alerts = f'ALERTS{{alertstate="firing",severity=~"{severity}"}}'
     query = {"eval_time": f"{minutes}m",
              "expr": f"group by (alertname, severity) (max_over_time({alerts}[2h]))",
@@ -30,7 +30,7 @@ def series_name(metric, **labels):
 
 
 def check_scrapes(scrapes, fired, severity=".+"):
-    """Takes a dictionary of series for each half minute."""
+    """Like check_rules(), for a list of scrapes taken 30 s apart. Each scrape maps series to values."""
     series = {name: " ".join(str(scrape.get(name, "stale")) for scrape in scrapes)
               for name in set().union(*scrapes)}
     check_rules(series, fired, "30s", (len(scrapes) - 1) // 2, severity)

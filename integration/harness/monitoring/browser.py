@@ -33,7 +33,7 @@ class Browser:
             wait_until(self._listens, 20, "chromedriver")
             arguments = ["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
                          "--disable-background-networking", "--disable-component-update", "--no-first-run",
-                         # No name resolves, except one that plays a foreign site after DNS rebinding.
+                         # No name resolves, except one that simulates an attacker's site after DNS rebinding.
                          "--host-resolver-rules=MAP rebound.test 127.0.0.1, MAP * ~NOTFOUND, "
                          "EXCLUDE 127.0.0.1, EXCLUDE localhost", "--no-proxy-server",
                          f"--user-data-dir={self.home.name}/profile", f"--window-size={width},{height}"]
@@ -62,7 +62,8 @@ class Browser:
         if self.session:
             with contextlib.suppress(OSError, AssertionError):
                 self._call("DELETE", self.session)
-        # The browser is in the driver's process group. Without a session it would outlive the driver.
+        # Kill the driver's whole process group, which includes the browser. Without a WebDriver session, the
+        # browser would outlive the driver.
         os.killpg(self.driver.pid, signal.SIGKILL)
         self.driver.wait(DEADLINE)
         self.home.cleanup()

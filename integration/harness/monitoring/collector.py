@@ -1,4 +1,5 @@
-"""A trace collector for tests. It receives OTLP over HTTP and decodes it by opentelemetry-proto's numbers.
+"""A trace collector for tests. It receives OTLP over HTTP and decodes it using the field numbers of
+opentelemetry-proto.
 
 An unknown field, a wrong wire type or invalid UTF-8 fails the test, because a real collector would refuse the
 batch.
@@ -25,7 +26,7 @@ SCHEMA = {
     "KeyValue": {1: ("key", "text"), 2: ("value", "AnyValue")},
     "AnyValue": {1: ("string", "text"), 2: ("bool", "varint"), 3: ("int", "varint")},
 }
-WIRE_TYPES = {"varint": 0, "fixed64": 1, "fixed32": 5}  # everything else has a length: 2
+WIRE_TYPES = {"varint": 0, "fixed64": 1, "fixed32": 5}  # all other types are length-delimited (2)
 SERVER, CLIENT, ERROR = 2, 3, 2
 
 

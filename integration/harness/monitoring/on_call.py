@@ -1,4 +1,4 @@
-"""Sidecars with faults, for the tests of the operator's pages."""
+"""Sidecars with problems, for testing the pages that operators use."""
 import contextlib
 import json
 
@@ -49,7 +49,8 @@ def evil_sidecar():
 
 @contextlib.contextmanager
 def equipped_sidecar():
-    """Yields a sidecar that leads, gossips, serves version 1, and has a certificate that expires soon."""
+    """Yields a sidecar that is a leader, uses gossip, serves config version 1, and has a certificate that
+    expires soon."""
     certificate = ROOT.issue(f"{DOMAIN}/ledger", begins=-90 * 86400, lasts=3 * 86400)
     group = {"secret": "s" * 32, "backend": "control"}
     shards = {**group, "partitions": 4, "partition_by": "header:Id"}
@@ -85,7 +86,7 @@ class NodeWithAdmin(ControlNode):
 
 
 def register(node, service, names, prefix="outrider/", ready=True, alerts=(), **report):
-    """Writes the keys that sidecars of these names would write."""
+    """Writes the control-plane keys that sidecars with these names would write."""
     report = {"outrider": "0.9.0", "application": "healthy", "alerts": list(alerts), **report}
     puts = []
     for number, name in enumerate(names):

@@ -1,1 +1,1 @@
-"""The audit of payments, with its shops and its clients."""
+"""The payment audit, with the sample services (shops) and the clients that it uses."""

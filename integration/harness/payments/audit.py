@@ -1,17 +1,18 @@
-"""The audit of payments: it joins what the clients were told, what the service did, and the faults.
+"""Audits payments by comparing the clients' responses, the service's records and the injected faults.
 
-For each payment:
+These rules must hold for each payment:
 
   1. It took effect at most once, and each 2xx carries its own receipt.
   2. Its retries end with its own 2xx or planned decline, within 30 s of some replica being able to serve it.
-  3. Or else it is listed for the operator, and has an excuse: a Cut met it when it was sent or next in line,
-     or its own handler failed with a 5xx.
+  3. If rule 2 does not hold, the payment is listed for the operator and has a valid excuse. Either a Cut
+     occurred while it was in flight or next in line, or its own handler failed with a 5xx.
   4. Where at most one execution is guaranteed, its handler ran at most once, even if nothing was committed. A
-     run does not count if its status freed the key, or halved a batch.
+     run does not count if its status released the key, or caused a batch to be split.
   5. A retry after its result gets that result again, and another caller's duplicate of it gets no 2xx.
 
-A lock, a reload, a handover or an absent store is no excuse. `audit` is pure. harness/payments/payers.py and
-harness/payments/audited_shop.py make its records. All times are those of harness.clock.
+A lock, a reload, a handover or an unavailable store is not a valid excuse. `audit` does no I/O. Its
+input comes from harness/payments/payers.py and harness/payments/audited_shop.py. All times are
+from harness.clock.
 """
 import collections
 import dataclasses
@@ -20,26 +21,28 @@ import math
 
 SERVED_WITHIN = 30
 DECLINED = 402
-# These statuses free a key. They are the default of not_executed.
+# These statuses release a key. They are the default of not_executed.
 NOT_EXECUTED = {307, 308, 401, 403, 404, 405, 421, 425, 429}
-# A response needs some time from its handler to the store. This is the default of operation_timeout.
+# The time allowed for a response to get from its handler to the store. It is the default of
+# operation_timeout.
 REPORT_SECONDS = 1
 
 # One request of a client. Without a response, the status is 0, and the body names the error.
 Try = collections.namedtuple("Try", "began ended where status body")
-# One run of a handler. A handler that never finished has the status 0, and ended at infinity.
-# `items` counts the payments that shared the run.
+# One run of a handler. A handler that never finished has the status 0, and its `ended` is infinity. `items`
+# counts the payments that shared the run.
 Execution = collections.namedtuple("Execution", "where began ended status items", defaults=(math.inf, 0, 1))
 
 
 @dataclasses.dataclass(eq=False)
 class Payment:
     key: str
-    declined: bool = False  # as planned
+    declined: bool = False  # the test intends this payment to be declined
     tries: list = dataclasses.field(default_factory=list)
     decline_status: int = DECLINED
     caller: str = ""  # empty without credentials
-    # Callers choose their keys independently, so a payment may be sent with the key of another caller's.
+    # Callers choose their keys independently, so a payment may be sent with the same key as another caller's
+    # payment.
     colliding_key: str = ""
     # These tries had the same bytes, but another caller's credentials.
     copies: list = dataclasses.field(default_factory=list)
@@ -63,22 +66,23 @@ class Payment:
 
 @dataclasses.dataclass(frozen=True)
 class Fault:
-    """A fault that excuses nothing."""
+    """A fault that does not excuse any failed payment."""
     name: str
     began: float
     ended: float
 
 
 class Outage(Fault):
-    """No replica could serve during this time."""
+    """A period during which no replica could serve requests."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Cut(Fault):
-    """A kill, a drain's timeout or the end of a leader's lease, at the replica `where`.
+    """A fault that interrupts requests at the replica `where`: a kill, a drain timeout, or the expiry of a
+    leader's lease.
 
-    `unseen_max` bounds the payments that were written but not read, or were next in line. A service that
-    outlives the cut may go on reading such payments for `backlog_seconds`.
+    `unseen_max` limits how many payments it may excuse that were sent to the service but not read yet, or
+    were next in line. A service that outlives the cut may go on reading such payments for `backlog_seconds`.
     """
     where: str
     unseen_max: int = 0
@@ -91,8 +95,8 @@ class Cut(Fault):
 
 
 def booking_violations(payment, receipts):
-    """Checks rule 1. `receipts` has a dict for each committed payment, whose members a 2xx must have in its
-    JSON."""
+    """Checks rule 1. `receipts` has a dict for each committed payment, whose entries must appear in the JSON
+    body of a 2xx response."""
     found = []
     if len(receipts) > 1:
         found.append(f"took effect {len(receipts)} times")
@@ -141,16 +145,17 @@ def deadline_of(payment, faults):
 
 
 def take_excuse(payment, executions, unseen_left):
-    """Checks rule 3. `unseen_left` maps each Cut to the unseen payments that it may still excuse."""
+    """Checks rule 3. `unseen_left` maps each Cut to how many more payments it may excuse that no handler has
+    seen (see Cut.unseen_max)."""
     if any(one.status >= 500 for one in executions):
         return True
     if any(cut.interrupts(payment, one) for cut in unseen_left for one in executions):
         return True
-    # Only a payment whose batch was refused returns from a handler to a queue.
+    # A payment that has reached a handler is queued again only if its batch was rejected.
     if any(one.status // 100 != 4 for one in executions):
         return False
     for cut, left in unseen_left.items():
-        # A cut cannot be the cause if the key was unknown before.
+        # A cut cannot be the cause if the key's outcome was already unknown before it.
         was_unknown = any(b"idempotency:unknown" in one.body and one.ended < cut.began
                           for one in payment.tries)
         if left > 0 and payment.began <= cut.ended and not was_unknown:
@@ -160,7 +165,7 @@ def take_excuse(payment, executions, unseen_left):
 
 
 def audit(payments, receipts, executions, faults, listed=(), exactly_once=False):
-    """Returns a text for each payment that breaks a rule, with that payment's history.
+    """Returns a message for each payment that breaks a rule, with that payment's history.
 
     `receipts` and `executions` map keys to lists. `listed` has the keys that `outrider keys list` shows as
     unknown, or with a stored 5xx. With `exactly_once`, rule 3 excuses nothing, and rule 4 does not apply.

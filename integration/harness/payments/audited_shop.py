@@ -1,7 +1,7 @@
 """Runs a shop on PostgreSQL, and reads its records for audit.py.
 
 audited_shop.js and audited_shop_wsgi.py are the same shop for Node and for gunicorn. A payment takes 20 ms
-before its commit, and 20 ms after it. The shop commits each request that it gets, unless one of these helps:
+before its commit, and 20 ms after it. The shop commits each request that it gets, except in these cases:
 
   * It marks its transaction if the request has a claim.
   * With UNIQUE_INDEX, it responds to a duplicate payment with the first one's result.
@@ -32,7 +32,8 @@ SERVERS = {"node": ["node", HERE / "audited_shop.js"],
 
 
 class AuditedShop(Process):
-    """`words` is a value of SERVERS, or the command of a shop that builds on one of them."""
+    """A shop process. `words` is a command from SERVERS, or the command of a shop that builds on one of
+    them."""
 
     name = "shop"
 
@@ -48,7 +49,7 @@ class AuditedShop(Process):
         return ["env", *(f"{name}={value}" for name, value in self.variables.items()), *self.words]
 
     def ready(self):
-        """gunicorn listens before it has a worker."""
+        """Sends a request, because gunicorn listens before it has a worker."""
         try:
             with RawClient(self.port) as client:
                 return self.words[0] == "node" or ask(client, last=True).status == 200

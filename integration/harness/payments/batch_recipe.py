@@ -32,7 +32,7 @@ def service(postgres, journal=False):
 
 
 def sidecar_body(port):
-    """The harness supplies the listener."""
+    """Returns the guide's configuration without its listener, which the harness supplies."""
     return TOML[TOML.index("[[cluster]]"):].replace(":3000", f":{port}")
 
 

@@ -1,4 +1,5 @@
-"""The shop of audited_shop_wsgi.py, with the statements and the refusal of docs/recipes/fencing.md."""
+"""The shop of audited_shop_wsgi.py, with the SQL statements and the error response from
+docs/recipes/fencing.md."""
 import os
 import pathlib
 import re

@@ -46,7 +46,7 @@ class FrameworkShop(Process):
             subprocess.run(["go", "build", "-o", "shop"], cwd=self.directory, env=os.environ | GO, check=True)
 
     def changed(self, old, new):
-        """Replaces a text in the copy of a Python shop, before its start."""
+        """Replaces a string in the copied source of a Python shop. Call it before start()."""
         source = self.directory / "shop.py"
         assert old in source.read_text()
         source.write_text(source.read_text().replace(old, new))
@@ -115,7 +115,8 @@ def at_commit(postgres, statement):
 
 
 def pay_under_kills(shop, postgres, fenced=True, kills=6, request=request_for, decline_status=422, **habits):
-    """Starts the shop. Returns the payments and the faults, as audit() takes them. Payers gets `habits`."""
+    """Starts the shop, and sends payments while killing processes. Returns the payments and the faults, as
+    audit() takes them. `habits` is passed to Payers."""
     def is_committing():
         return postgres.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
 
@@ -136,7 +137,8 @@ def pay_under_kills(shop, postgres, fenced=True, kills=6, request=request_for, d
             goal = booked() + rng.randint(5, 20)
             payers.burst(30)
             wait_until(lambda: booked() >= goal and is_committing(), what="payments in flight")
-            # The kills take turns: both processes, only the front one, only the shop.
+            # The kills rotate through both processes, only the one that clients connect to, and only the
+            # shop.
             began, victims = clock.now(), (replica, replica[-1:], replica[:1])[number % 3]
             for process in reversed(victims):
                 process.kill()

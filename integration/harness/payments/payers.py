@@ -1,4 +1,5 @@
-"""Clients that retry each payment with its key until it ends, and record what they are told (audit.py)."""
+"""Clients that retry each payment with the same idempotency key until it has a final result. They
+record every response for audit.py."""
 import asyncio
 import contextlib
 import dataclasses
@@ -40,14 +41,15 @@ async def exchange(port, request):
 
 
 class Payers:
-    """Starts `rate` payments a second, on a thread of its own. The tries of a payment take turns at `ports`.
+    """Starts `rate` payments a second, on a thread of its own. A payment's tries rotate through `ports`.
 
     `declined` is the share of planned declines. `impatient` is the share of clients that abandon their first
     try within 100 ms. `request` returns a payment's bytes, which must ask to close the connection.
 
     With `repeats`, each payment is sent again after its result: at once, or after all faults. With
-    `two_callers`, each fourth payment is Bob's, and has the key of one of Ann's. Each caller also sends a
-    duplicate of the other's successful payments. `request` must then use `caller` and `idempotency_key`.
+    `two_callers`, every fourth payment comes from Bob, and reuses the key of one of Ann's payments. Each
+    caller also sends a duplicate of the other's successful payments. `request` must then use `caller` and
+    `idempotency_key`.
     """
 
     def __init__(self, ports, rate, declined=0.1, impatient=0.2, request=shop_request,
@@ -76,7 +78,8 @@ class Payers:
             self._loop.call_soon_threadsafe(self._start, seconds * number / count)
 
     def finish(self, patience):
-        """Starts no further payment, lets the others retry for `patience` seconds, and returns all."""
+        """Stops starting payments, lets the pending ones retry for `patience` seconds, and returns all
+        payments."""
         self._give_up_at = clock.now() + patience
         self._thread.join()
         return self.payments

@@ -1,11 +1,11 @@
 """Malformed and hostile requests, as bytes.
 
-test_hardening_requests.py checks outrider's response to each. test_peers.py compares the outcomes with
-haproxy's and nginx's.
+test_hardening_requests.py checks outrider's response to each. test_peers.py compares the outcomes
+with haproxy's and nginx's.
 
-`row` names the case's row in the hardening table in docs/ ("line" is the request line, "size" the limits).
-`head_passes` means that the head is valid and may be forwarded before the fault is found. The upstream must
-then never receive a complete request.
+`row` groups related cases, and is the prefix of their test IDs ("line" is the request line, "size"
+the limits). `head_passes` means that the request line and headers are valid, and may be forwarded
+before the error is found. The upstream must then never receive a complete request.
 """
 import dataclasses
 

@@ -102,12 +102,12 @@ class Reader:
 
 @dataclasses.dataclass
 class Stream:
-    heads: list = dataclasses.field(default_factory=list)  # 1xx, the final one, trailers
+    heads: list = dataclasses.field(default_factory=list)  # 1xx headers, final headers, trailers
     body: bytearray = dataclasses.field(default_factory=bytearray)
     kinds: list = dataclasses.field(default_factory=list)
     ended: bool = False
     reset: int = None
-    window: int = WINDOW  # what upload() may send
+    window: int = WINDOW  # how many bytes upload() may send
 
     @property
     def status(self):
@@ -119,7 +119,8 @@ class Stream:
 
 
 class FrameClient:
-    """Stream 0 stands for the connection. `stream_window` is each stream's initial receive window."""
+    """An HTTP/2 client connection. Stream 0 stands for the connection. `stream_window` is each stream's
+    initial receive window."""
 
     def __init__(self, port, stream_window=HIGHEST, send_preface=True, acknowledge=True, receive_buffer=None,
                  wrap=None):
@@ -167,7 +168,7 @@ class FrameClient:
         return stream
 
     def upload(self, stream, body, end=True):
-        """Sends within the windows, until the stream is over."""
+        """Sends the body within the flow-control windows. Stops early if the stream ends."""
         one, connection = self.streams[stream], self.streams[0]
         while body:
             self.until(lambda: one.over or min(one.window, connection.window) > 0)
@@ -187,7 +188,7 @@ class FrameClient:
         return self.response(self.request(*arguments, **options))
 
     def fence(self):
-        """Returns when the server has read all that was sent."""
+        """Uses a PING to wait until the server has read everything that was sent."""
         before = self.pongs
         self.send(frame(PING, 0, bytes(8)))
         self.until(lambda: self.pongs > before)

@@ -22,7 +22,7 @@ class Hangs:
 
 
 class Talk:
-    """A stream in both directions with a server that echoes."""
+    """A bidirectional stream to a server that echoes each message."""
 
     def __init__(self, through, timeout=30, method="/t.T/Talk"):
         self.said = queue.Queue()

@@ -3,7 +3,7 @@ import collections
 import concurrent.futures
 import os
 
-os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")  # children only exec
+os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")  # child processes only fork to exec
 import grpc  # noqa: E402
 
 CODES = {code.value[0]: code for code in grpc.StatusCode}
@@ -29,8 +29,8 @@ def metadata(keys):
 
 
 class GrpcServer(grpc.GenericRpcHandler):
-    """Script n serves the n-th call, and the last one all further calls. `health` maps each service to
-    its serving status."""
+    """A gRPC server. The nth script serves the nth call, and the last script serves all further calls.
+    `health` maps each service to its serving status."""
 
     def __init__(self, *scripts, credentials=None, options=(), port=0):
         self.scripts, self.calls, self.health = scripts or (echo,), [], {"": 1}

@@ -1,4 +1,4 @@
-"""An HTTP/2 upstream that a test scripts frame by frame. It keeps no state of streams, so it can break any
+"""An HTTP/2 upstream that a test scripts frame by frame. It does not track stream states, so it can break any
 rule."""
 import contextlib
 import socket

@@ -17,7 +17,7 @@ NOT_SENT = {b"host", b"connection", b"keep-alive", b"proxy-connection", b"transf
 
 
 def has_input(sock, milliseconds):
-    poll = select.poll()  # select() ends at descriptor 1023
+    poll = select.poll()  # select() cannot handle descriptors above 1023
     poll.register(sock, select.POLLIN)
     return bool(poll.poll(milliseconds))
 
@@ -93,7 +93,8 @@ class Http2Socket:
                                      f.headers(stream, fields, end=not length and not chunked))
             ended = False
             while chunked and (size := int((yield from self._line()).split(b";")[0], 16)):
-                # END_STREAM goes with the last bytes. In its own frame, it could arrive after the response.
+                # Send END_STREAM with the last bytes. In a separate frame, it could arrive after the
+                # response.
                 ended = self.written.startswith(b"\r\n0\r\n\r\n", size)
                 yield from self._payload(stream, size, ended)
                 yield from self._line()
@@ -206,7 +207,8 @@ class Http2Socket:
             return taken
 
     def readable(self):
-        """Returns what select() would in HTTP/1.1. On an idle connection, a GOAWAY counts as a close."""
+        """Returns whether select() would report an HTTP/1.1 connection as readable. On an idle
+        connection, a GOAWAY counts as a close."""
         while self._read():
             pass
         return bool(self._front()) or self.ended or (self.going_away and not self.unread)

@@ -129,7 +129,8 @@ def echo(exchange):
 
 
 class TlsUpstream(ScriptedUpstream):
-    """Requires a certificate of ROOT, unless `asks` is false. `names` lists what clients sent by SNI."""
+    """A TLS upstream that requires a client certificate issued by ROOT, unless `asks` is false. `names` lists
+    the SNI names that clients sent."""
 
     def __init__(self, own=LEDGER, script=echo, asks=True):
         self.names = []
@@ -149,7 +150,8 @@ class TlsUpstream(ScriptedUpstream):
 
 
 class TlsSidecar(Sidecar):
-    """Its certificates lie behind a symlink, as in a mounted volume. `tls` is the mode of its listener."""
+    """A sidecar whose certificates are behind a symlink, as in a mounted volume. `tls` is the mode of its
+    listener."""
 
     def __init__(self, body, own=LEDGER, tls="mutual", inbound=None, **options):
         super().__init__(body, inbound={"tls": tls, **(inbound or {})}, **options)

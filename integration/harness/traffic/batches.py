@@ -1,4 +1,5 @@
-"""Helpers for the tests of batches: they hold a first call, so that further requests wait and share one."""
+"""Helpers for the batching tests. They block a first upstream call, so that later requests queue up and share
+the next one."""
 import contextlib
 
 from harness.sidecar import wait_until

@@ -1,4 +1,5 @@
-"""Slow clients and honest bursts beside small payments, for bench/overload and the soak of the budget."""
+"""Slow clients and legitimate bursts that compete with small payments, for bench/overload and the soak test
+of the memory budget."""
 import collections
 import concurrent.futures
 import contextlib
@@ -21,7 +22,7 @@ HERE = pathlib.Path(__file__).parent
 LOOPBACK = "127.0.0.1"
 LIMIT_MIB = 256  # as `outrider inject` sets it
 RESULT_SECONDS = 150
-MEMORY_STORE = {"kind": "memory"}  # the hard case, once it is full
+MEMORY_STORE = {"kind": "memory"}  # the hardest case, once the store is full
 TLS_CONNECTIONS_MAX = 1000  # more handshakes would take minutes on a slow machine
 
 
@@ -41,7 +42,8 @@ class OverloadShop(Process):
 
 
 def routes_to(shop, store=MEMORY_STORE):
-    """Returns routes with default settings and keys, and a batch on /rows."""
+    """Returns routes with default settings: one with batching on /rows, and one with idempotency keys for
+    everything else."""
     return (route("rows", match={"path": "/rows"}, cluster="app", batch={"format": "lines"})
             + route(cluster="app", idempotency={"store": "keys"})
             + cluster("app", shop.port, protocol="http2" if shop.http2 else "http1")
@@ -49,7 +51,7 @@ def routes_to(shop, store=MEMORY_STORE):
 
 
 def limited_sidecar(shop, tls=False, limit=LIMIT_MIB, store=MEMORY_STORE):
-    """Returns a sidecar whose limit is shown to it, but not enforced."""
+    """Returns a sidecar that sees a memory limit. The kernel does not enforce the limit."""
     sidecar = pki.TlsSidecar(routes_to(shop, store), tls="public" if tls else "off", workers=0)
     sidecar.prefix = memory_limit(sidecar.directory, limit)
     return sidecar
@@ -66,7 +68,7 @@ def memory_of(proxy, shop):
 
 @contextlib.contextmanager
 def memory_samples(proxy, shop):
-    """Yields a list that gets about five results of memory_of() a second."""
+    """Yields a list to which about five results of memory_of() are appended per second."""
     samples, over = [], threading.Event()
 
     def sample():
@@ -84,12 +86,12 @@ def memory_samples(proxy, shop):
 
 @dataclasses.dataclass
 class Clients:
-    """Each public method is one kind of client. The honest ones return a Counter of their outcomes."""
+    """Each public method is one kind of client. The legitimate ones return a Counter of their outcomes."""
 
     port: int
     http2: bool = False
     tls: bool = False
-    replays: bool = True  # false for a proxy that knows no keys
+    replays: bool = True  # False for a proxy that does not support idempotency keys
     host: str = LOOPBACK
 
     @contextlib.contextmanager
@@ -105,7 +107,8 @@ class Clients:
                 node.kill()
 
     def customers(self):
-        """Returns a context in which payments flow. Its Counter is filled at its end."""
+        """Returns a context manager that sends payments. The Counter that it yields is filled in when the
+        block ends."""
         return self._node("customers", keyed=True)
 
     def _run(self, role, **options):
@@ -156,7 +159,8 @@ class Clients:
                 clock.sleep(seconds / len(pieces))
 
     def unread_pages(self, count, seconds, key=None):
-        """Asks for 200 KB `count` times. An HTTP/2 connection asks a thousand times, and then again twice."""
+        """Requests a 200 KB page `count` times, and never reads it. Each HTTP/2 connection sends three waves
+        of about a thousand requests."""
         fields = [("idempotency-key", key)] if key else []
         if not self.http2:
             self._hold(count, [request_bytes("/page", fields=fields, method="POST", body=b"")], seconds)

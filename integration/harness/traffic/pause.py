@@ -12,7 +12,8 @@ from harness.traffic.resilience import cluster_of
 
 
 class Pause:
-    """The command prints a line when it starts, and then reads its exit code from standard input."""
+    """A running `outrider pause`. Its command prints a line when it starts, and then reads its exit code from
+    standard input."""
 
     def __init__(self, sidecar, *options):
         self.sidecar = sidecar

@@ -12,20 +12,20 @@ from harness.sidecar import ask, cluster, request_bytes, route
 
 
 class PipeliningUpstream:
-    """Responds to GET /x with the body /x, in order, `latency` after each request came. `hook(connection,
-    target)` may return bytes to send instead, "reset", or an event to wait for. With `in_turn`, the latency
-    begins after the previous response, as in Go."""
+    """Responds to GET /x with the body /x, in order, `latency` seconds after each request arrived.
+    `hook(connection, target)` may return bytes to send instead, "reset", or an event to wait for. With
+    `in_turn`, the latency begins after the previous response, as in Go."""
 
     def __init__(self, hook=None, tls=None, latency=0.005, in_turn=False):
         self.in_turn = in_turn
         self.tls = tls
         self.latency = latency
         self.hook = hook or (lambda connection, target: None)
-        self.waiting = {}      # by connection: requests behind the one that is being served
+        self.waiting = {}  # per connection, the requests queued behind the current one
         self.connections = []  # lists of targets, in the order of arrival
-        self.most = 0          # requests that waited on one connection at once
-        self.responded = {}     # by connection: how many
-        self.shared = set()    # connections on which a request came before the one in front of it was served
+        self.most = 0  # the most requests that waited on one connection at once
+        self.responded = {}  # per connection, the number of responses
+        self.shared = set()  # connections on which a request arrived before the previous one was served
         self.loop = asyncio.new_event_loop()
         self.thread = threading.Thread(target=self.loop.run_forever, daemon=True)
 
@@ -138,22 +138,24 @@ class ReorderingUpstream(PipeliningUpstream):
 
 @contextlib.contextmanager
 def send_together(sidecar, first, second):
-    """Yields a client whose two requests leave a sidecar with one pipelined connection in one write."""
+    """Yields a client that has sent two requests. A sidecar with one pipelined connection forwards both in a
+    single write."""
     with sidecar.client() as client:
-        # A client must read one response before its requests run side by side.
+        # The sidecar handles a client's requests concurrently only after the client has read one response.
         ask(client, "/proof")
         client.send(request_bytes(first) + request_bytes(second))
         yield client
 
 
 def prove(sidecar):
-    """Lets the only pipelined connection pass its proof, with three requests for /proof."""
+    """Sends three requests for /proof, which show the sidecar that its only pipelined connection works."""
     with send_together(sidecar, "/proof", "/proof") as client:
         assert [client.response().status for _ in range(2)] == [200, 200]
 
 
 def pipelined(port, **keys):
-    """A busy machine must not cause a stall, so only the tests of stalls have a short stall_timeout."""
+    """Returns a configuration with pipelining. The long stall_timeout keeps a busy machine from causing a
+    stall, and the tests of stalls override it."""
     channel = {"mode": "pipelined", "stall_timeout": "1h", **keys}
     return route(cluster="app") + cluster("app", port, channel=channel)
 

@@ -50,7 +50,8 @@ def silent(exchange):
 
 
 class Turns:
-    """Runs script n for the n-th attempt, and the last script for later ones. `times` lists the arrivals."""
+    """Runs the nth script for the nth attempt, and the last script for later ones. `times` lists the arrival
+    times."""
 
     def __init__(self, *scripts):
         self.scripts = scripts
@@ -138,7 +139,7 @@ class Subject:
         return dict(scrape(self.sidecar).samples)
 
     def counted(self, name, **labels):
-        """Returns a counter's growth since serve()."""
+        """Returns how much a counter has increased since serve()."""
         wanted = set(labels.items())
         now = self.counts()
 
@@ -167,7 +168,8 @@ def wait_until_idle(sidecar):
     def over():
         nonlocal left
         if not (left := levels()):
-            # No gauge counts a request whose client has gone, during the 10 ms before its resend.
+            # A request whose client has gone is not counted by any gauge during the 10 ms before its resend.
+            # Wait for that long, and check again.
             clock.sleep(0.015)
             left = levels()
         return not left
@@ -230,6 +232,7 @@ class Waiting:
 
     @staticmethod
     def response(client):
-        """Reads the client's response and closes at once, so that the sidecar does not linger."""
+        """Reads the client's response and closes at once, so that the sidecar does not keep the connection
+        open for a lingering close."""
         with client:
             return client.response()

@@ -156,7 +156,8 @@ def kill_and_start(port, application):
 
 
 def lost(requests, *applications):
-    """Returns the avoidable failures. A POST that was executing when its service died must not be retried."""
+    """Returns the failures that a proxy could have avoided. This excludes a POST that was executing when its
+    service died, because it must not be retried."""
     return [one for one in requests.failed
             if not (one.method == "POST" and one.outcome in (502, "ConnectionResetError")
                     and any(a.was_executing(one) for a in applications))]

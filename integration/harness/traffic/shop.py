@@ -19,7 +19,7 @@ from harness.sidecar import Sidecar, cluster, request_bytes, route, wait_until
 from harness.upstream import ScriptedUpstream
 
 ADDRESSES = {"ann": "127.0.0.2", "bob": "127.0.0.3"}
-# The service refuses a whole call that has this item.
+# The service rejects the whole call if it contains this item.
 BAD_ITEM = "bad"
 
 Execution = collections.namedtuple("Execution", "person item replica request")
@@ -28,7 +28,7 @@ Reply = collections.namedtuple("Reply", "status body")
 
 @dataclasses.dataclass(eq=False)
 class Order:
-    """A person wants each Order executed once. Sending the same object again makes a duplicate."""
+    """An order that must be executed once. Sending the same object again creates a duplicate."""
     person: str
     item: str
     method: str = "POST"
@@ -51,8 +51,8 @@ class Order:
 class ReplicatedShop(contextlib.ExitStack):
     """Runs two sidecars with one Redis, and a service for each. Clients use the first sidecar.
 
-    `settings` has further keys for the "listener", the "route" of /orders, and the "cluster". If that route
-    has a `leader_guard`, the second sidecar leads at the start.
+    `settings` has further settings for the "listener", the "route" of /orders, and the "cluster". If that
+    route has a `leader_guard`, the second sidecar leads at the start.
     """
 
     def __init__(self, settings, surrounding, quorum):
@@ -76,7 +76,8 @@ class ReplicatedShop(contextlib.ExitStack):
         if self.has_leader:
             wait_until(lambda: "first" in may_lead(self.second), what="a follower")
         self.surrounding.prepare(self)
-        # The clock notices new processes only every five slices, and settle() waits for two.
+        # The virtual clock notices new processes only every five time slices, and each settle() waits for
+        # two.
         for _ in range(3):
             clock.settle()
 
@@ -99,7 +100,7 @@ class ReplicatedShop(contextlib.ExitStack):
         return sidecar
 
     def _serve(self, replica, exchange):
-        """Takes each spelling of the path for /orders, and executes an order before it responds."""
+        """Treats every spelling of the path as /orders, and executes an order before it responds."""
         request, body = exchange.request, exchange.read_body()
         if request.target == b"/probe":
             exchange.reply()
@@ -128,7 +129,7 @@ class ReplicatedShop(contextlib.ExitStack):
         self._begin(self.surrounding.send, order)
 
     def expose(self, order):
-        """Sends an order that meets the surrounding."""
+        """Sends an order in a way that exposes it to the surrounding condition under test."""
         self._begin(self.surrounding.expose, order)
 
     def _begin(self, send, order):
@@ -136,7 +137,8 @@ class ReplicatedShop(contextlib.ExitStack):
         self._wait()
 
     def _wait(self):
-        """Waits for the end of all requests. While a response is delayed, waits until no request moves."""
+        """Waits until all requests have ended. While a response is being delayed, waits only until all
+        processes are idle."""
         if self.gates:
             clock.settle()
             return

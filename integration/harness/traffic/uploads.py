@@ -1,4 +1,4 @@
-"""Uploads that the service refuses before their end."""
+"""Uploads that the service rejects before it has received the whole body."""
 import contextlib
 
 from harness.protocols.pki import TlsSidecar
