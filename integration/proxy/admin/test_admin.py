@@ -1,5 +1,5 @@
-"""The admin endpoint: every path, who may change what, and metrics that a strict reader takes and that add
-up."""
+"""Tests the admin endpoint: every path, who may make changes, and that its metrics are consistent and pass a
+strict parser."""
 import html.parser
 import json
 import os
@@ -54,7 +54,7 @@ def sidecar():
 
 @pytest.fixture
 def own():
-    """One that a test may end or spoil."""
+    """Yields a separate sidecar, which a test may stop or break."""
     with app() as upstream:
         body = route("all", cluster="app") + cluster("app", upstream.port)
         sidecar = Sidecar(body, workers=2)
@@ -89,7 +89,7 @@ def test_endpoints_return_json_unless_html_is_requested(sidecar, path):
 
 
 class WellFormed(html.parser.HTMLParser):
-    """Every tag that is opened is closed, in order."""
+    """Checks that every opened tag is closed, in the right order."""
 
     VOID = {"meta", "link", "br", "hr", "img", "input"}
 
@@ -108,7 +108,7 @@ class WellFormed(html.parser.HTMLParser):
         assert self.open and self.open.pop() == tag, f"</{tag}> in {self.open}"
 
 
-@pytest.mark.parametrize("path", JSON_PAGES)  # "/" has a script: test_page.py
+@pytest.mark.parametrize("path", JSON_PAGES)  # "/" has a script, and is tested in test_page.py
 def test_html_for_a_browser(sidecar, path):
     response = sidecar.admin(path, fields=[("Accept", "text/html,application/xhtml+xml,*/*;q=0.8")])
     assert response.status == 200
@@ -120,7 +120,7 @@ def test_html_for_a_browser(sidecar, path):
 
 
 def test_html_escapes_what_it_shows():
-    """Values of the file reach the pages."""
+    """Values from the config file appear on the pages, so they must be escaped."""
     body = route("all", match={"headers": {"X-A": "<script>alert(1)</script>"}}, respond={"body": "x"})
     with Sidecar(body) as sidecar:
         for path in GETS:
@@ -187,7 +187,7 @@ def test_listeners_and_clusters_show_where_they_are(sidecar):
 
 
 def test_live_figures(own):
-    """What /clusters, /listeners and /server_info count while something is going on."""
+    """/clusters, /listeners and /server_info count a request while it is in flight."""
     import threading
     gate = threading.Event()
     begun = threading.Event()
@@ -241,8 +241,8 @@ def test_changes_through_a_proxy_are_refused(sidecar, path):
 
 
 def test_the_sidecar_itself_is_no_loopback_peer():
-    """A route to the admin interface, on purpose or by a name that resolves to it, opens no change to the
-    network."""
+    """A route may lead to the admin interface, on purpose or through a name that resolves to it. That must
+    not let network clients make changes."""
     sidecar = Sidecar("")
     sidecar.body = route("all", cluster="own") + cluster("own", sidecar.admin_port)
     with sidecar:
@@ -280,8 +280,8 @@ def test_own_host_names_are_accepted(named, host):
 
 @pytest.mark.parametrize("host", FOREIGN_NAMES)
 def test_dns_rebinding_is_refused(named, host):
-    """DNS rebinding: the browser takes the page's own name for our address, so neither Origin nor its rules
-    help."""
+    """With DNS rebinding, the attacker's host name resolves to the sidecar's address. The browser treats the
+    request as same-origin, so only the Host check can stop it."""
     with RawClient(named.admin_port) as client:
         for path, method in [(path, "GET") for path in GETS] + [(path, "POST") for path in POSTS]:
             response = ask(client, path, host=host, method=method, body=b"")
@@ -405,7 +405,7 @@ def test_reload_and_dry_run(own):
 
 
 def refusal_of_dry_run_and_reload(sidecar):
-    """Returns the last message of the refusal, which must be the same for both."""
+    """Returns the last error message. The dry run and the real reload must report the same messages."""
     dry, real = (sidecar.admin(path, "POST") for path in ("/reload?dry_run", "/reload"))
     assert (dry.status, real.status) == (422, 422)
     assert json.loads(dry.body)["messages"] == json.loads(real.body)["messages"]
@@ -459,7 +459,7 @@ def test_config_makes_the_round_trip(sidecar, tmp_path):
     assert (result.returncode, result.stdout) == (0, "OK\n"), result
     with app() as _:
         again = Sidecar("")
-        # The same file under other ports gives the same configuration.
+        # The same file with different ports results in the same configuration.
         text = first.replace(str(sidecar.port),
                              str(again.port)).replace(str(sidecar.admin_port), str(again.admin_port))
         again.text = lambda: text
@@ -488,7 +488,7 @@ def test_credentials_are_hidden_however_they_are_written():
 
 
 def test_the_file_itself_is_not_shown(sidecar):
-    """Its comments may hold text that is indistinguishable from a credential."""
+    """The config file's comments may contain text that is indistinguishable from a credential."""
     assert sidecar.admin("/config?source=1").body == sidecar.admin("/config").body
     assert b"source" not in sidecar.admin("/help").body
 
@@ -642,8 +642,8 @@ def test_a_slow_request_does_not_stop_the_others(own):
 
 @pytest.mark.parametrize("path,status", [("/reload?dry_run", 400), ("/nonsense", 404)])
 def test_expect_100_continue_gets_its_interim_response(own, path, status):
-    """Expect: 100-continue (RFC 9110 section 10.1.1): without the 100 a client waits, a second in curl's
-    case."""
+    """Without the 100 response (RFC 9110 section 10.1.1), a client waits before it sends the body. curl waits
+    for a second."""
     head = (f"POST {path} HTTP/1.1\r\nHost: localhost\r\nOutrider-Admin: 1\r\n"
             "Expect: 100-continue\r\nContent-Length: ")
     with RawClient(own.admin_port) as client:
@@ -667,11 +667,11 @@ def test_expect_100_continue_gets_its_interim_response(own, path, status):
 
 
 LIVE = request_bytes("/live", host="localhost")
-CROWD = 256  # what a port takes
+CROWD = 256  # the connection limit of an admin port
 
 
 def crowd(port, message=LIVE):
-    """More connections than a port takes, each with a request."""
+    """Opens more connections than an admin port allows, and sends a request on each."""
     sockets = [socket.create_connection(("127.0.0.1", port), DEADLINE) for _ in range(CROWD + 20)]
     for sock in sockets:
         renewed(sock, port, message)
@@ -679,7 +679,8 @@ def crowd(port, message=LIVE):
 
 
 def renewed(sock, port, message=LIVE):
-    """The connection with another request on it, or a new one in its place."""
+    """Sends another request on the connection, or on a new one if it was closed. Returns the socket that was
+    used."""
     try:
         sock.sendall(message)
         return sock

@@ -1,6 +1,7 @@
 """The admin UI does not say "All is well" while something is wrong, and raises no false alarm.
 
-Requests are sampled every 5 s, so each test provokes several faults before it waits."""
+Requests are sampled every 5 s, so each test causes several failures before it waits.
+"""
 import itertools
 import json
 import socket
@@ -33,7 +34,8 @@ def top(sidecar):
 
 
 def begins_with(sidecar, text):
-    """Looks at `top` below its header, and at the admin UI without scripts."""
+    """Returns whether the status summary begins with this text, both in `outrider top` and in the admin UI
+    without scripts."""
     page = sidecar.admin("/", fields=[("Accept", "text/html")]).body.decode()
     return top(sidecar).splitlines()[1].startswith(text) and f'">{text}' in page
 
@@ -78,7 +80,7 @@ def test_each_kind_of_failure_is_an_alert_that_names_its_setting():
             assert json.loads(sidecar.get("/typo").body)["settings"] == "route.match"
             assert "route.rate_limit.rate" in json.loads(sidecar.get("/limited").body)["settings"]
             assert call(sidecar, method="/grpc/M").code == 13
-        clock.sleep(0.3)  # what is tested: clients that wait
+        clock.sleep(0.3)  # let these clients wait for a while
         for client in waiting:
             client.close()
 

@@ -1,4 +1,5 @@
-"""Log rotation reopens the access log, and harms no outrider process and no program that outrider starts."""
+"""Log rotation reopens the access log. It must not disrupt any outrider process, or any program that outrider
+starts."""
 import pathlib
 import re
 import signal
@@ -44,7 +45,7 @@ def test_a_started_program_gets_the_usual_signal(command):
 
 @pytest.mark.needs("logrotate", "pkill", "namespaces")
 def test_the_guide_rotates_the_log(tmp_path):
-    # The guide signals by name, so it must see no process of another test.
+    # The guide sends signals by process name, so a PID namespace must hide the processes of other tests.
     alone = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
     if subprocess.run([*alone, "true"]).returncode != 0:
         pytest.skip("no pid namespace can be made")

@@ -19,7 +19,7 @@ STORE = toml_table("[store.keys]", {"kind": "memory"})
 
 
 class Client:
-    """Holds each response against the document."""
+    """Checks each response against the OpenAPI document."""
 
     def __init__(self, sidecar):
         self.sidecar, self.document, self.succeeded = sidecar, sidecar.json("/openapi.json"), set()

@@ -1,4 +1,5 @@
-"""The JSON behind the admin UI, its HTML, and `outrider top`. test_page.py opens the UI in a browser."""
+"""Tests the JSON behind the admin UI, its HTML, and `outrider top`. test_page.py opens the UI in a
+browser."""
 import contextlib
 import json
 import re
@@ -54,7 +55,7 @@ def test_an_ejected_endpoint_is_an_alert_with_its_time_and_reason(pair):
 def test_a_route_that_fails_is_an_alert_with_its_figures(pair):
     eject(pair)
     alert = wait_until(lambda: [a for a in overview(pair)["alerts"] if a["failing"]], 15, "the alert")[0]
-    # The figures may have been sampled after any of the requests, also after the first.
+    # The numbers may have been sampled after any of the requests, including the first.
     figures = r"(1 of 1 request|[123] of \d+ requests)"
     assert re.fullmatch(f"Route pay: {figures} failed in the last minute", alert["what"])
 

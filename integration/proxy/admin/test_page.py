@@ -1,4 +1,5 @@
-"""The admin UI in a real browser: what it shows, how fast, and that it works without a mouse or scripts."""
+"""Tests the admin UI in a real browser: what it shows, how fast, and that it works without a mouse or
+scripts."""
 import os
 import signal
 
@@ -46,7 +47,7 @@ def test_admin_ui_shows_an_ejected_endpoint_within_two_seconds(pair, browser):
 @pytest.mark.skipif("OUTRIDER_MEASURE" not in os.environ,
                     reason=not_applicable("a measurement for a quiet machine (OUTRIDER_MEASURE=1)"))
 def test_the_first_paint_takes_less_than_100_ms(pair, browser):
-    """Other work on the machine can only make it later, so one of several counts."""
+    """Load on the machine can only delay the paint, so the best of several tries counts."""
     times = []
 
     def quick():
@@ -80,7 +81,7 @@ def test_the_keyboard_alone_opens_a_route(pair, browser):
     assert "the service returned 500" in browser.text("#routes")
     before = pair.json("/overview")["time"]
     wait_until(lambda: browser.run("return data.time") > before, 10, "a newer answer")
-    assert "the service returned 500" in browser.text("#routes")  # it stays open
+    assert "the service returned 500" in browser.text("#routes")  # the details stay open after a refresh
     assert browser.run("return document.activeElement.tagName") == "SUMMARY"
 
 

@@ -1,4 +1,4 @@
-"""An engineer on call finds the path that hangs, the requests in flight, and a customer's duplicates."""
+"""An on-call engineer can find a hanging path, the requests in flight, and a customer's duplicates."""
 import contextlib
 import threading
 
@@ -43,7 +43,8 @@ def upstream(keep):
 
 @pytest.fixture
 def send(keep):
-    """Sends each request on its own connection, and waits until the sidecar has them all."""
+    """Returns a function that sends each request on its own connection, and waits until the sidecar has
+    received them all."""
     def send_all(sidecar, requests):
         expected = sidecar.json("/requests")["count"] + len(requests)
         clients = [keep(sidecar.client()) for _ in requests]

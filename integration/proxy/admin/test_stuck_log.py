@@ -1,5 +1,5 @@
-"""Logs without a reader: a pipe that is full must stop neither a worker, nor the main thread, nor the end of
-the process."""
+"""Tests logs that have no reader. A full pipe must not block a worker, the main thread, or the exit of the
+process."""
 import fcntl
 import os
 import signal
@@ -29,7 +29,7 @@ class Unread:
     def _read(self):
         while self.sidecar.alive():
             self.take()
-            clock.sleep(0.01)  # the pause of a poll, bounded by the process's life
+            clock.sleep(0.01)  # polling interval; the loop ends with the process
         self.take()
 
     def take(self):
@@ -72,7 +72,8 @@ def body_of(upstream):
 
 
 def fill(unread):
-    """Access log lines fill the pipe; then endpoints are ejected, which Outrider reports in its own log."""
+    """Fills the pipe with access log lines, and then causes ejections, which Outrider reports in its own
+    log."""
     sidecar = unread.sidecar
     with sidecar.client() as client:
         for number in range(200):
@@ -90,8 +91,8 @@ def test_nothing_blocks_on_a_full_pipe(upstream):
         for _ in range(3):
             assert sidecar.admin("/live").status == 200
             assert sidecar.get("/good").status == 200
-        # More than the log may keep: these lines are dropped, and counted.
-        sidecar.write("".join(f"unknown_key_{number} = 1\n" for number in range(50)))  # 50 errors a reload
+        # Log more than the buffer holds. The excess lines are dropped and counted.
+        sidecar.write("".join(f"unknown_key_{number} = 1\n" for number in range(50)))  # 50 errors per reload
         wait_until(lambda: [sidecar.admin("/reload", "POST").status for _ in range(50)]
                    and scrape(sidecar).value("outrider_log_dropped_total") > 0, 30, "lines that are dropped")
         began = clock.now()

@@ -1,4 +1,5 @@
-"""`outrider top` on a pseudo-terminal. test_overview.py has what it prints without one."""
+"""Tests `outrider top` on a pseudo-terminal. test_overview.py covers its output without a
+terminal."""
 import fcntl
 import os
 import re
@@ -23,7 +24,8 @@ class Top:
         self.resize(columns, rows)
         self.settings = termios.tcgetattr(self.slave)
         self.bytes = b""
-        # The kernel lets SIGTSTP stop only a group with a parent in another group of its session.
+        # Use a new process group, because SIGTSTP stops a group only if it has a parent in another group of
+        # the same session.
         self.child = subprocess.Popen([PROGRAM, "top", "--admin", f"127.0.0.1:{sidecar.admin_port}", *words],
                                       stdin=options.pop("stdin", self.slave), stdout=self.slave,
                                       process_group=0, **options)
@@ -94,7 +96,7 @@ def test_q_quits_while_the_sidecar_hangs(sidecar):
 
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP", "SIGUSR2", "SIGALRM"])
 def test_a_signal_restores_the_terminal_and_keeps_its_effect(sidecar, name):
-    # A signal that the test's own parent ignores would be ignored by the child, too.
+    # Reset the signal's action, because the child would inherit an ignored signal from the test's parent.
     with Top(sidecar, preexec_fn=lambda: signal.signal(signal.Signals[name], signal.SIG_DFL)) as top:
         top.shows("All is well")
         top.child.send_signal(signal.Signals[name])

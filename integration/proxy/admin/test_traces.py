@@ -1,4 +1,5 @@
-"""Traces: what a collector learns of requests and their attempts, and that no request waits for it."""
+"""Tests tracing: what a collector receives about requests and their attempts, and that requests never wait
+for the collector."""
 import signal
 
 import pytest
@@ -44,7 +45,7 @@ def parent(flags="01"):
 
 
 def sent(upstream):
-    """Trace, span and flags that an upstream got, of each request."""
+    """Returns the trace ID, span ID and flags of each request that the upstream received."""
     return [tuple(request.one("traceparent").decode().split("-")[1:]) for request in upstream.heads]
 
 
@@ -100,7 +101,7 @@ def test_idempotent_replay_is_traced(serve, collector):
     store = toml_table("[store.keys]", {"kind": "memory"})
     with endpoints(echo) as (upstream,):
         sidecar = serve(upstream.port, more=store, route_name="pay", idempotency={"store": "keys"})
-        # The ids give the order, because the wall clocks of two workers can differ by a moment.
+        # Request IDs establish the order, because the wall clocks of two workers can differ slightly.
         for request_id in ("request-1", "request-2"):
             fields = [("Idempotency-Key", "k-1"), ("X-Request-Id", request_id)]
             assert sidecar.get("/pay?1", method="POST", body=b"x", fields=fields).status == 200
@@ -168,7 +169,7 @@ def test_only_a_listed_proxy_overrides_the_sample_rate(collector, proxies, follo
         assert has_span == (flags == "01" if follows else sample == 1.0)
 
 
-# ---- a collector that is no good ---------------------------------------------------------------------------
+# ---- a failing collector -----------------------------------------------------------------------------------
 
 
 def garbage(exchange):
@@ -183,7 +184,7 @@ def test_requests_do_not_wait_for_the_collector(subject, response):
         with sidecar.client() as client:
             began = clock.now()
             count = 0
-            # More than the buffers hold: what does not fit is dropped.
+            # Send more spans than the buffers hold. The excess is dropped.
             while subject.counted("outrider_trace_spans_dropped_total") == 0:
                 for _ in range(500):
                     assert ask(client, "/quick").status == 200

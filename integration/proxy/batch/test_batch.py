@@ -1,4 +1,4 @@
-"""Batches: requests that come at the same time leave in one call, and each client gets its part of the
+"""Tests batching: concurrent requests are sent in one upstream call, and each client gets its part of the
 response."""
 import contextlib
 import functools
@@ -36,7 +36,7 @@ def serve(subject):
             batch = {"atomic": True, **(batch or {})}
         # With one call at a time, a test can collect requests behind a gate.
         batch = {"max_in_flight": 1, **(batch or {})}
-        # The store stays once it is there: it cannot be removed at run time.
+        # Always include the store, because it cannot be removed at run time.
         return subject.serve(*ports, match={"path": "/orders"},
                              batch={"format": format, "path": "/orders/bulk", **batch},
                              more=STORE, **more)
@@ -53,7 +53,7 @@ def order_bytes(body, target="/orders", fields=(), method="POST"):
 
 
 def each(work=lambda item: item):
-    """A service with a bulk interface: does `work` with each element."""
+    """Returns a script for a bulk endpoint, which applies `work` to each element."""
     def respond(exchange):
         items = json.loads(exchange.read_body())
         exchange.reply(body=json.dumps([work(item) for item in items]).encode(),
@@ -493,7 +493,8 @@ def test_a_call_that_breaks_off_leaves_the_outcome_unknown(serve):
 def test_a_call_that_takes_too_long_keeps_its_keys_in_flight(serve):
     with endpoints(gate := Gate(each())) as (app,):
         sidecar = serve(app.port, keys={"in_flight": "conflict"}, timeout="300ms")
-        for number in range(4):  # the call's time and its parts' end in the same turn, in any order
+        # the call and its parts time out in the same event loop iteration, in any order
+        for number in range(4):
             key = [("Idempotency-Key", f'"slow-{number}"')]
             assert [ask_post(sidecar, number, fields=key).status for _ in range(2)] == [504, 409]
         gate.open()
@@ -504,7 +505,8 @@ def test_a_call_that_takes_too_long_keeps_its_keys_in_flight(serve):
 
 
 def test_the_keys_of_a_refused_atomic_call_are_free_when_its_halves_never_leave(serve):
-    """The service refuses a call, and is gone when the halves are to be sent."""
+    """The service rejects a call, so the sidecar splits it in half. The service is gone before the halves can
+    be sent."""
     def refuses_and_ends(exchange):
         exchange.read_body()
         app._listener.shutdown(socket.SHUT_RDWR)
@@ -570,12 +572,12 @@ def test_a_key_that_timed_out_during_its_call_is_not_resent(serve):
             assert app.wait_for(lambda: len(app.requests) == 2)
             assert clients[0].response().status == 504
             second.open()
-            # A retry of the call would contain the part that has given up.
+            # The call is not retried, because the retry would include the request that has given up.
             assert clients[1].response().status == 503
         assert calls(app) == [[0], [1, 2]]
 
 
-# ---- clients that go ---------------------------------------------------------------------------------------
+# ---- clients that disconnect -------------------------------------------------------------------------------
 
 
 def test_a_queued_part_is_sent_although_its_client_has_left(serve):
@@ -609,7 +611,7 @@ def test_a_part_that_waits_for_an_endpoint_is_dropped_with_its_client(serve, who
 
 @pytest.mark.parametrize("who", [0, 1, 2], ids=["first part", "middle part", "last part"])
 def test_a_disconnect_during_the_call_cancels_only_that_part(serve, who):
-    """Also when it is the one that carries it."""
+    """This holds even if the client that disconnects is the one whose request carries the call."""
     gate, second = Gate(each()), Gate(each())
     with endpoints(Turns(gate, second)) as (app,):
         sidecar = serve(app.port)
@@ -702,7 +704,7 @@ def test_queued_parts_survive_a_reload(serve, subject):
             serve(app.port, batch={"max_items": 7})
             late = RawClient(sidecar.port)
             with late:
-                late.send(order_bytes(3))  # under the new settings there is no call in flight
+                late.send(order_bytes(3))  # with the new settings, no call is in flight yet
                 assert json.loads(late.response().body) == 3
             gate.open()
             assert [json.loads(client.response().body) for client in (first, *clients)] == [0, 1, 2]
@@ -718,7 +720,7 @@ def test_shutdown_during_a_batch():
             gate.open()
             first.response()
             assert app.wait_for(lambda: len(app.requests) == 2)
-            clients[2].reset()  # who carries it
+            clients[2].reset()  # this client's request carries the call
             wait_until(lambda: sidecar.json("/server_info")["connections"] == 3, 20, "its end")
             first.send(order_bytes(4))
             wait_until(lambda: in_flight(sidecar) == 4, 20, "one waits")

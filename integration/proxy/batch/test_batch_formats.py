@@ -1,4 +1,5 @@
-"""The batch formats whose call looks like a request: lines, influx and json-field."""
+"""Tests the batch formats in which a batched call looks like a single request: lines, influx and
+json-field."""
 import contextlib
 import gzip
 import json
@@ -28,7 +29,7 @@ FIELDS = [(b"X-Model", b"7"), (b"Set-Cookie", b"a=b"), (b"ETag", b'"1"'), (b"X-R
 
 @pytest.fixture(scope="module")
 def subject():
-    # With several workers, the clients of a batch must still meet.
+    # Requests must be batched together even if there are several workers.
     one = Subject(workers=3, inbound={"max_body_bytes": "64MiB"})
     with one.sidecar:
         yield one
@@ -36,7 +37,8 @@ def subject():
 
 @pytest.fixture
 def serve(subject):
-    """With one call at a time, a test can collect requests behind a gate."""
+    """Yields a function that configures batching with one call at a time, so that a test can collect requests
+    behind a gate."""
     yield lambda app, batch, **more: subject.serve(app.port, batch={"max_in_flight": 1, **batch}, more=STORE,
                                                    **more)
     wait_until_idle(subject.sidecar)
@@ -57,13 +59,14 @@ def ask(sidecar, data):
 
 
 def accepts(exchange):
-    """Sends a 2xx that the request's format can split."""
+    """Sends a 2xx response that the sidecar can split for the request's batch format."""
     doubles(exchange) if exchange.read_body().startswith(b"{") else exchange.reply(status=204, body=b"")
 
 
 @contextlib.contextmanager
 def proven(serve, batch, script, first=write_bytes(b"m v=0 0"), **more):
-    """Yields a sidecar that joins requests like `first`, and its service."""
+    """Yields a sidecar and its service. `first` has already succeeded, so the sidecar batches further
+    requests like it."""
     with endpoints(Turns(accepts, script)) as (app,):
         sidecar = serve(app, batch, **more)
         assert ask(sidecar, first).status < 300
@@ -278,7 +281,7 @@ def test_a_call_at_an_ejected_endpoint_does_not_use_up_another_endpoints_turn(su
         ask(sidecar, write_bytes(b"proof"))
         stuck.send(write_bytes(b"stuck"))
         wait_until(lambda: frozen.waiting)
-        # Round-robin brings the second of these requests to the frozen call's endpoint.
+        # Round-robin sends the second of these requests to the endpoint of the frozen call.
         assert [ask(sidecar, write_bytes(b"a", target)).status
                 for target in ("/other", "/failing")] == [204, 500]
         assert [b"stuck", b"a"] in [[one.body for one in app.requests] for app in apps]

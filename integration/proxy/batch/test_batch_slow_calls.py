@@ -1,4 +1,4 @@
-"""What a slow call does to the other requests of its route, and what the admin UI says about their wait."""
+"""Tests how a slow call affects the other requests of its route, and how the admin UI reports their wait."""
 import contextlib
 import json
 
@@ -17,7 +17,7 @@ def item_bytes(item):
 
 @contextlib.contextmanager
 def batching(*scripts, **batch):
-    """Yields a sidecar and its service, while the clock stands. One quick call has ended."""
+    """Yields a sidecar and its service, with the clock stopped. One fast call has already completed."""
     with endpoints(Turns(echo, *scripts)) as (app,):
         text = route(cluster="app", timeout="20s", batch={"format": "json-array", **batch})
         with Sidecar(text + cluster("app", app.port)) as sidecar, clock.stopped():

@@ -299,7 +299,7 @@ def test_not_executed_releases_the_key_of_the_codes_that_it_names(subject):
 
 
 def test_by_default_three_codes_release_a_key(subject):
-    """NOT_FOUND counts as 404 elsewhere, but the numbers in not_executed are not for gRPC."""
+    """Elsewhere, NOT_FOUND is treated as 404, but the HTTP statuses in not_executed do not apply to gRPC."""
     with GrpcServer(fails(16), fails(7), fails(12), fails(5), echo) as server:
         sidecar, key = subject.serve(server.port, idempotency={"store": "keys"}, more=STORE), fresh_key()
         assert [call(sidecar, idempotency_key=key).code for _ in range(5)] == [16, 7, 12, 5, 5]
@@ -353,7 +353,7 @@ def test_a_stream_outlives_a_reload_and_ends_whole_in_a_drain():
         with channel(sidecar.port) as through:
             (talk := Talk(through)).say(b"a")
             assert sidecar.reload(route(cluster="new") + cluster("new", new.port))[0] == 200
-            sidecar.json("/clusters")  # the worker serves this after its new configuration
+            sidecar.json("/clusters")  # the worker answers this only after it has applied the reload
             assert (result(begin(through)).code, len(new.calls)) == (0, 1)
             sidecar.signal(signal.SIGTERM)
             wait_until(lambda: call(sidecar).code == 14)

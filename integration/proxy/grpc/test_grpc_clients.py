@@ -1,4 +1,5 @@
-"""Honest gRPC clients have habits that look like attacks. What works directly must work through outrider."""
+"""Some behavior of legitimate gRPC clients looks like an attack. Whatever works directly must also work
+through outrider."""
 import threading
 
 import pytest

@@ -1,4 +1,4 @@
-"""An unchanged gRPC server in Go: the same calls directly and through outrider
+"""Makes the same calls to an unchanged Go gRPC server, directly and through outrider
 (docs/recipes/grpc.md)."""
 import contextlib
 import os
@@ -145,7 +145,7 @@ def test_streams_end_when_an_unhealthy_or_removed_server_is_frozen(server):
 
 
 def test_a_silent_stream_outlives_a_server_whose_health_keeps_changing(server):
-    """The server ends a connection at the fourth PING within five minutes."""
+    """The server closes a connection on the fourth PING within five minutes."""
     with sidecar_for(server.port, health=HEALTH) as sidecar, channel(server.port) as direct, \
          channel(sidecar.port) as through:
         (talk := Talk(through, timeout=None, method="/t.T/Echo")).say(b"a")

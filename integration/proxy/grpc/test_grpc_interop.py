@@ -1,4 +1,4 @@
-"""What gRPC's libraries send or expect beyond the letter of HTTP/2."""
+"""Tests what gRPC libraries send or expect beyond what the HTTP/2 specification says."""
 import pytest
 
 from harness.protocols import frames as f

@@ -1,8 +1,8 @@
-"""Calls with and without keys, while clients cancel, upstreams refuse and break, and the sidecar reloads,
-drains and is killed.
+"""Sends calls with and without idempotency keys, while clients cancel, upstreams reject calls and fail, and
+the sidecar reloads, drains and is killed.
 
-No call takes effect twice, each success took effect, and each response is its own call's. OUTRIDER_SEED and
-OUTRIDER_MIX_ROUNDS make other and longer runs.
+No call may take effect twice, each successful call must have taken effect, and each response must belong to
+its call. OUTRIDER_SEED changes the random choices, and OUTRIDER_MIX_ROUNDS makes the run longer.
 """
 import collections
 import concurrent.futures

@@ -1,4 +1,4 @@
-"""gRPC tests with long timers, or with a heavy peer."""
+"""gRPC tests that wait for long timers, or need a heavyweight third-party program."""
 import pathlib
 import subprocess
 

@@ -1,4 +1,5 @@
-"""A service's `Connection: close` reaches old client connections, so that a balancer can move them."""
+"""A service's `Connection: close` is passed on to client connections that are older than ten seconds, so that
+a load balancer can move those clients."""
 from harness import clock
 from harness.sidecar import Sidecar, ask, cluster, request_bytes, route
 from harness.traffic.resilience import endpoints, status

@@ -41,7 +41,8 @@ def serve(pair, upstream):
 
 
 def received_path(sidecar, target, **options):
-    """Returns what the service received, or the status of a refusal. Both HTTP versions must agree."""
+    """Returns the path that the service received, or the status if the request was rejected.
+    HTTP/1.1 and HTTP/2 must agree."""
     first = sidecar.get(target, **options)
     with FrameClient(sidecar.port) as client:
         second = client.get(target, authority=options.get("host", "test"))

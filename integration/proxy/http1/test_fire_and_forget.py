@@ -16,7 +16,7 @@ from harness.upstream import ScriptedUpstream
 
 STORE = '\n[store.keys]\nkind = "memory"\n'
 HOLD = {"limits": {"hold": "1m"}}
-# This route responds when the client's grace and the upstream's are both over.
+# This route responds after the grace periods for both the client and the upstream have ended.
 LATER = route("later", match={"path": "/later"}, respond={"body": "x"},
               fault={"delay": "2200ms"})
 JSON = ("Content-Type", "application/json")
@@ -81,7 +81,7 @@ def test_a_request_is_delivered_although_connecting_outlasts_the_client(serve, h
         fire(sidecar, job()) if how == "http1" else fire_http2(sidecar)
         wait_until(lambda: app.connections and info(sidecar, "connections") == 0)
         app.settings_allowed.set()
-        # No client waits for the response, so the request is cancelled after its delivery.
+        # No client is waiting for the response, so the request is canceled once it has been delivered.
         wait_until(lambda: app.streams and app.streams[0].reset_with == CANCEL)
         assert app.streams[0].body == b"[1]"
 

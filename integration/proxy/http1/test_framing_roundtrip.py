@@ -1,5 +1,6 @@
-"""Bodies of every framing, both ways, compared byte for byte while both ends cut their bytes at random;
-connections that are kept and pipelined; and the headers a proxy removes, rewrites and adds."""
+"""Sends bodies with every framing in both directions, split at random points, and compares them byte for
+byte. Also tests persistent and pipelined connections, and the headers that a proxy removes, rewrites and
+adds."""
 import hashlib
 import json
 import random
@@ -14,7 +15,7 @@ from harness.under_test import Bench
 from harness.upstream import respond_ok
 from harness.wire import chunked
 
-# Only on shared connections could one client's bytes reach another client.
+# Share upstream connections, because only then could one client's bytes reach another client.
 PROXY_OPTIONS = {"listener": {"half_close": True}, "cluster": {"reuse": "always"}}
 HOST = b"Host: a.example\r\n"
 SIZES = [0, 1, 2, 15, 16, 17, 255, 256, 1000, 4095, 4096, 4097, 16384, 65535, 65536, 65537, 131072, 131073,
@@ -35,7 +36,7 @@ def request_bytes(rng, target, body, framing, trailers=(), fields=b"", method=b"
 
 
 class Echo:
-    """Responds to each target with the body and framing that was planned for it, cut at random."""
+    """Responds to each target with its planned body and framing, split at random points."""
 
     def __init__(self, rng):
         self.rng = rng
@@ -57,7 +58,7 @@ class Echo:
 @pytest.mark.parametrize("there", ["length", "chunked"])
 @pytest.mark.parametrize("back", ["length", "chunked", "close"])
 def test_every_size_both_ways(bench, rng, there, back):
-    """One kept connection, all sizes in random order, random cuts."""
+    """Uses one persistent connection, with all sizes in random order, split at random points."""
     echo = bench.upstream.script = Echo(rng)
     sizes = SIZES + [rng.randint(0, 307200) for _ in range(5)]
     rng.shuffle(sizes)
@@ -80,8 +81,8 @@ def test_every_size_both_ways(bench, rng, there, back):
 @pytest.mark.parametrize("framing", ["length", "chunked"])
 @pytest.mark.parametrize("size", [1, 256, 257, 300, 4096, 60000])
 def test_body_that_comes_with_its_head_waits_for_a_new_upstream_connection(bench, rng, size, framing):
-    """Headers and body in one piece while the upstream is still being connected: held, then sent as it
-    was."""
+    """The headers and the body arrive together while the upstream is still connecting. They are held, and
+    then sent unchanged."""
     def script(exchange):
         exchange.read_body()
         exchange.reply(fields=[(b"Connection", b"close")])
@@ -125,7 +126,8 @@ def test_trailers_pass_both_ways(bench, rng):
 
 
 def test_chunk_extensions_are_not_relayed(bench, rng):
-    """The strict parser at the upstream refuses them; here the response's side and many chunks."""
+    """The upstream's strict parser rejects extensions in requests. This test also covers responses, and many
+    chunks."""
     def script(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + b"3;a=b\r\nabc\r\n" * 100
@@ -144,7 +146,7 @@ LARGE = 16 << 20
 
 @pytest.mark.parametrize("framing", ["length", "chunked"])
 def test_sixteen_mebibytes_stream_both_ways(bench, rng, framing):
-    """The upstream sends back what it reads while it reads: it only ends if both directions stream at
+    """The upstream echoes the body while it reads, so the test finishes only if both directions stream at
     once."""
     body = rng.randbytes(1 << 20) * 16
     digest = hashlib.sha256()
@@ -183,9 +185,8 @@ def test_sixteen_mebibytes_stream_both_ways(bench, rng, framing):
 
 
 def test_slow_reader_applies_backpressure_to_the_upstream(bench):
-    """A long body towards a client that does not read: the upstream is stopped when the kernel's buffers are
-    full."""
-    # What four sockets may hold in the kernel at the most, and 2 MiB for outrider.
+    """The client does not read a long body, so the upstream must block once the kernel's buffers are full."""
+    # The most that four sockets can hold in the kernel, plus 2 MiB for outrider.
     most = [int(open(f"/proc/sys/net/ipv4/tcp_{kind}").read().split()[2])
             for kind in ("rmem", "wmem", "wmem")]
     held_max = sum(most) + (2 << 20)
@@ -266,11 +267,11 @@ def test_a_response_is_streamed_without_buffering(bench):
         assert client.response().body == b"".join(b"data: %d\n\n" % n for n in range(5))
 
 
-# --- kept and pipelined connections -------------------------------------------------------------------------
+# --- persistent and pipelined connections -------------------------------------------------------------------
 
 def mixed(rng, count):
-    """Requests of every kind with what must come back: (bytes, method, target, body sent, response, framing
-    of it)."""
+    """Yields requests of every kind, with their expected responses, as (bytes, method, target, request body,
+    response body, response framing)."""
     for number in range(count):
         method = rng.choice([b"GET", b"GET", b"HEAD", b"POST", b"POST", b"PUT", b"DELETE", b"OPTIONS"])
         target = b"/%d" % number
@@ -297,14 +298,15 @@ def test_keep_alive_connection_with_a_hundred_mixed_requests(bench, rng):
 
 @pytest.mark.parametrize("fragments", [False, True], ids=["whole", "cut"])
 def test_pipeline_is_served_in_order(bench, rng, fragments):
-    """Forty at once, more than may wait; the first one's response is made last."""
+    """Sends forty requests at once, which is more than the pipelining limit. The first request's response is
+    produced last."""
     echo = Echo(rng)
     second = threading.Event()
 
     def script(exchange):
         exchange.read_body()
         if exchange.request.target == b"/0":
-            # The others may be served meanwhile or not; the order of the responses is what counts.
+            # The other requests may or may not be served meanwhile. Only the order of the responses matters.
             second.wait(1)
         else:
             second.set()
@@ -342,8 +344,8 @@ def test_pipeline_ends_at_connection_close(bench):
 
 @pytest.mark.parametrize("count", [8, 60], ids=["within-the-bound", "beyond-the-bound"])
 def test_pipeline_then_half_close(bench, count):
-    """All of them get a response, also those that wait for their turn when the end comes, and though the
-    first is slow."""
+    """Every request gets a response, including those still queued when the FIN arrives, even though the first
+    one is slow."""
     second = threading.Event()
 
     def script(exchange):
@@ -365,7 +367,8 @@ def test_pipeline_then_half_close(bench, count):
 
 
 def test_many_clients_at_once(bench, rng):
-    """Sixteen kept connections, each with its own sequence: no response goes to the wrong one."""
+    """Sixteen persistent connections each send their own sequence of requests. No response may reach the
+    wrong connection."""
     def script(exchange):
         body = exchange.read_body()
         exchange.reply(body=exchange.request.target + b" " + hashlib.sha256(body).hexdigest().encode(),
@@ -459,7 +462,7 @@ SWITCH = (b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection
 
 
 def tunnel(exchange, first_bytes=b""):
-    """Switches, then sends every byte back until the other side has said all it has to say."""
+    """Switches protocols, and then echoes every byte until the other side stops sending."""
     if exchange.request.target != b"/chat":
         return respond_ok(exchange)
     assert (b"upgrade" in exchange.request.tokens("connection")
@@ -504,8 +507,8 @@ def test_a_switch_before_the_request_has_ended_is_refused(bench):
 
 
 def test_upgrade_with_bytes_right_behind_the_handshake(bench):
-    """They are not a request: they wait for the 101 and pass then, or the exchange is refused; they are never
-    parsed."""
+    """These bytes must never be parsed as a request. Either they pass through after the 101, or the handshake
+    is rejected."""
     bench.upstream.script = tunnel
     smuggled = b"GET /smuggled HTTP/1.1\r\n" + HOST + b"\r\n"
     with bench.proxy.client() as client:
@@ -685,7 +688,7 @@ def test_via_and_date(bench):
 
 
 def test_http10_request_gets_a_host_upstream(bench):
-    """HTTP/1.1 upstream needs one even when the client sent none."""
+    """An HTTP/1.1 upstream needs a Host header, even if the client sent none."""
     with bench.proxy.client() as client:
         assert client.request(b"GET /case HTTP/1.0\r\n\r\n").status == 200
     assert bench.upstream.requests[-1].one("host") is not None

@@ -1,6 +1,5 @@
-"""What a client may not send: every refused framing gets its status, a close, and nothing of it served or
-forwarded.
-And what only looks odd: it passes, cleaned."""
+"""Tests malformed requests. Each one gets the expected status, its connection is closed, and it is never
+served or completely forwarded. Requests that are unusual but valid are normalized and forwarded."""
 import json
 import socket
 import threading
@@ -14,12 +13,12 @@ from harness.under_test import Bench
 from harness.upstream import respond_ok
 from harness.wire import ProtocolError, chunked
 
-# Only on shared connections could one client's bytes reach another client.
+# Share upstream connections, because only then could one client's bytes reach another client.
 PROXY_OPTIONS = {"listener": {"half_close": True}, "cluster": {"reuse": "always"}}
 
 
 def assert_refusal(response, statuses):
-    """A response outrider made itself, after which nothing else is served."""
+    """Asserts that Outrider generated this error response itself, and that it closes the connection."""
     assert response.status in statuses, f"{response.status} {response.body[:200]!r}, expected {statuses}"
     assert response.version == b"HTTP/1.1"
     assert response.closes, f"no Connection: close in {response.fields}"
@@ -54,8 +53,8 @@ SMALL = [case for case in CASES if len(case.raw) < 4096]
 
 @pytest.mark.parametrize("case", SMALL[::7], ids=case_id)
 def test_refused_after_a_good_request(bench, case, rng):
-    """Pipelined behind a good request, in pieces: the good one is served, then the refusal, then the
-    close."""
+    """The bad request is pipelined behind a good one, in pieces. The good one is served, the bad one is
+    rejected, and the connection closes."""
     with bench.proxy.client(rng=rng) as client:
         client.send_in_background(b"GET /good HTTP/1.1\r\nHost: a.example\r\n\r\n" + case.raw + SMUGGLED)
         first = client.response()
@@ -132,7 +131,7 @@ def test_silent_connection_is_closed_without_a_response(limits, first):
         assert clock.now() - started >= 0.3
 
 
-# --- odd but lawful -----------------------------------------------------------------------------------------
+# --- unusual but valid --------------------------------------------------------------------------------------
 
 def one_request(bench, fence):
     reached = bench.reached(fence)
@@ -142,7 +141,7 @@ def one_request(bench, fence):
 
 
 LOOKALIKES = [
-    # name, raw, body that must reach the upstream, whether the connection is kept
+    # Each case is (name, raw request, body that must reach the upstream, whether the connection stays open).
     ("plain", GET + b"\r\n", b"", True),
     ("lower-case-names", b"GET /case HTTP/1.1\r\nhost: a.example\r\naccept: */*\r\n\r\n", b"", True),
     ("no-space-after-colon", b"GET /case HTTP/1.1\r\nHost:a.example\r\n\r\n", b"", True),
@@ -276,12 +275,12 @@ ABSOLUTE = [
 @pytest.mark.parametrize("target, field, host, path",
                          [pytest.param(*rest, id=name) for name, *rest in ABSOLUTE])
 def test_absolute_form_decides_the_host(bench, target, field, host, path):
-    """RFC 9112 3.2.2: the Host header is replaced by the target's authority, and the target goes on in origin
-    form."""
+    """RFC 9112 3.2.2: the Host header is replaced by the target's authority, and the target is forwarded in
+    origin form."""
     with bench.proxy.client() as client:
         response = client.request(b"GET %s HTTP/1.1\r\nHost: %s\r\n\r\n" % (target, field))
         if response.status != 200 and (not field or path.startswith(b"/?")):
-            assert_refusal(response, (400,))  # rare forms that may be refused, but not half understood
+            assert_refusal(response, (400,))  # these rare forms may be rejected, but not misread
             return
         assert response.status == 200
     request = one_request(bench, bench.fence())
@@ -359,7 +358,7 @@ def test_a_name_with_an_underscore_does_not_stand_for_framing(bench):
     assert request.framing == "length" and request.body == b"hello"
 
 
-# --- row 13: headers named by Connection --------------------------------------------------------------------
+# --- headers named by Connection ----------------------------------------------------------------------------
 
 @pytest.mark.parametrize("named",
                          [b"X-Forwarded-For", b"X-Forwarded-Proto", b"X-Forwarded-Host", b"X-Request-Id",
@@ -397,10 +396,11 @@ def test_connection_strips_what_it_names(bench):
     assert request.one("x-secret") is None and request.one("x-public") == b"c"
 
 
-# --- row 12: HTTP/1.0 ---------------------------------------------------------------------------------------
+# --- HTTP/1.0
+# -----------------------------------------------------------------------------------------------
 
 def test_http10_keep_alive_is_served_consistently(bench):
-    """Kept only when the response says so; never a chunked response."""
+    """The connection stays open only if the response says so, and the response is never chunked."""
     with bench.proxy.client() as client:
         response = client.request(b"GET /case HTTP/1.0\r\nHost: a.example\r\nConnection: keep-alive\r\n\r\n")
         assert response.status == 200 and response.framing in ("length", "close")
@@ -420,7 +420,7 @@ def test_http10_chunked_response_is_unchunked(bench):
         client.assert_closed()
 
 
-# --- rows 15, 17, 21 ----------------------------------------------------------------------------------------
+# --- Expect, half-closes and resets -------------------------------------------------------------------------
 
 def test_expect_continue_is_passed_on(bench):
     def script(exchange):
@@ -439,8 +439,8 @@ def test_expect_continue_is_passed_on(bench):
 
 
 def test_expect_continue_refused_by_the_upstream_is_not_continued(bench):
-    """The final response instead of 100: delivered, and the body that never came is not waited for as a
-    request."""
+    """The upstream sends a final response instead of 100. The client gets it, and a body that it sends anyway
+    is not treated as a new request."""
     bench.upstream.script = lambda exchange: exchange.request.target == b"/case" and (
         exchange.reply(status=403, body=b"no"), exchange.connection.wait_closed())
     with bench.proxy.client() as client:
@@ -472,7 +472,7 @@ def test_client_that_half_closes_gets_its_response(bench, raw, body):
         client.half_close()
         assert bench.upstream.wait_for(lambda: bench.upstream.requests)
         assert bench.upstream.requests[0].body == body
-        bench.proxy.client().close()  # something else happens meanwhile
+        bench.proxy.client().close()  # gives the proxy something else to do meanwhile
         go.set()
         response = client.response()
         assert response.status == 200 and response.body == b"/case" * 1000
@@ -485,8 +485,8 @@ def test_client_that_half_closes_gets_its_response(bench, raw, body):
     CHUNKED + b"5\r\nhello\r\n0\r\nX: a\r\n",
 ], ids=["head", "line", "value", "counted", "chunk", "last-chunk", "last-crlf", "trailer"])
 def test_client_that_ends_inside_a_request_is_not_served(bench, raw):
-    """Never completed on its behalf: the upstream sees at most a cut request. The client gets 400 or just the
-    end."""
+    """The proxy never completes the request on the client's behalf, so the upstream sees at most a truncated
+    one. The client gets 400, or just a close."""
     with bench.proxy.client() as client:
         client.send(raw)
         client.half_close()
@@ -534,7 +534,6 @@ def test_client_that_resets_while_its_response_is_on_the_way(bench):
 
 
 def test_an_empty_connection_is_no_error(bench):
-    """A connection that only opens and closes is not an error."""
     for _ in range(20):
         socket.create_connection(("127.0.0.1", bench.proxy.port), DEADLINE).close()
     bench.fence()

@@ -13,7 +13,7 @@ from harness.under_test import Bench
 from harness.upstream import respond_ok
 from harness.wire import RawClient, Truncated
 
-# Only on shared connections could one client's bytes reach another client.
+# Share upstream connections, because only then could one client's bytes reach another client.
 PROXY_OPTIONS = {"cluster": {"reuse": "always"}}
 GET = b"GET /case HTTP/1.1\r\nHost: a.example\r\n\r\n"
 POST = b"POST /case HTTP/1.1\r\nHost: a.example\r\nContent-Length: 5\r\n\r\nhello"
@@ -22,8 +22,8 @@ POISON = b"HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\npoisoned"
 
 
 def sends(raw, then="hold", used=None):
-    """A script: /case gets these bytes, then the connection is held, closed or reset; everything else gets a
-    normal response."""
+    """Returns a script that sends `raw` for /case, and then holds, closes or resets the connection. Other
+    targets get a normal response."""
     def script(exchange):
         if exchange.request.target != b"/case":
             respond_ok(exchange)
@@ -33,7 +33,7 @@ def sends(raw, then="hold", used=None):
         exchange.read_body()
         try:
             exchange.send(raw)
-        except OSError:  # the proxy had enough before the end
+        except OSError:  # the proxy closed the connection early
             return
         if then == "close":
             exchange.connection.close()
@@ -53,7 +53,8 @@ def assert_bad_gateway(response):
 
 
 def assert_next_is_its_own(bench, client, response):
-    """On the same connection when it is kept, and on a new one."""
+    """Asserts that the next request gets its own response, both on the same connection (if it stays open) and
+    on a new one."""
     if response is not None and not response.closes:
         assert client.request(b"GET /next HTTP/1.1\r\nHost: a.example\r\n\r\n").body == b"/next"
     bench.fence()
@@ -64,7 +65,7 @@ def field(line):
 
 
 BAD_HEADS = [
-    # row 14: status line
+    # invalid status lines
     ("status-garbage", b"garbage\r\n\r\n"), ("status-empty-lines", b"\r\n\r\n\r\n" + b"x\r\n\r\n"),
     ("status-tls", b"\x15\x03\x01\x00\x02\x02\x28\r\n\r\n"), ("status-request", GET),
     ("status-http09", b"<html>hello</html>\r\n"), ("status-letters", b"HTTP/1.1 abc OK\r\n\r\n"),
@@ -86,13 +87,13 @@ BAD_HEADS = [
     ("status-reason-cr", b"HTTP/1.1 200 O\rK\r\nContent-Length: 0\r\n\r\n"),
     ("status-reason-control", b"HTTP/1.1 200 O\x01K\r\nContent-Length: 0\r\n\r\n"),
     ("status-lf", b"HTTP/1.1 200 OK\nContent-Length: 0\r\n\r\n"),
-    # row 14: framing
+    # ambiguous or invalid framing
     ("cl+te", OK + b"Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
     ("te+cl", OK + b"Transfer-Encoding: chunked\r\nContent-Length: 5\r\n\r\n0\r\n\r\n"),
     ("cl-twice-equal", OK + b"Content-Length: 2\r\nContent-Length: 2\r\n\r\nok"),
     ("cl-twice-different", OK + b"Content-Length: 2\r\nContent-Length: 8\r\n\r\nok"),
     ("cl-list", OK + b"Content-Length: 2, 2\r\n\r\nok"), ("cl-empty", OK + b"Content-Length:\r\n\r\n"),
-    # row 23
+    # invalid Content-Length values
     ("cl-minus", OK + b"Content-Length: -1\r\n\r\nok"), ("cl-plus", OK + b"Content-Length: +2\r\n\r\nok"),
     ("cl-hex", OK + b"Content-Length: 0x2\r\n\r\nok"), ("cl-words", OK + b"Content-Length: 2 2\r\n\r\nok"),
     ("cl-letters", OK + b"Content-Length: two\r\n\r\nok"),
@@ -111,7 +112,7 @@ BAD_HEADS = [
     ("te-vt", OK + b"Transfer-Encoding: \x0bchunked\r\n\r\n0\r\n\r\n"),
     ("te-http10", b"HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n"),
     ("te-cl-in-204", b"HTTP/1.1 204 No Content\r\nTransfer-Encoding: chunked\r\nContent-Length: 3\r\n\r\n"),
-    # rows 4, 5, 10: headers
+    # invalid headers
     ("space-before-colon", field(b"X : a")), ("cl-space-before-colon", OK + b"Content-Length : 2\r\n\r\nok"),
     ("obs-fold", field(b"X: a\r\n b")), ("leading-space", OK + b" X: a\r\nContent-Length: 2\r\n\r\nok"),
     ("no-colon", field(b"X")), ("empty-name", field(b": a")), ("space-in-name", field(b"X Y: a")),
@@ -123,12 +124,12 @@ BAD_HEADS = [
     ("bare-lf-everywhere", b"HTTP/1.1 200 OK\nContent-Length: 2\n\nok"),
     ("lf-ends-head", OK + b"Content-Length: 2\r\n\nok"),
     ("crcrlf", OK + b"X: a\r\r\nContent-Length: 2\r\n\r\nok"),
-    # row 8
+    # oversized headers
     ("field-1MiB", field(b"X: " + b"a" * (1 << 20))),
     ("field-1MiB-without-end", OK + b"X: " + b"a" * (1 << 20)),
     ("fields-10000", field(b"\r\n".join(b"X-%d: a" % i for i in range(10000)))),
     ("reason-1MiB", b"HTTP/1.1 200 " + b"a" * (1 << 20) + b"\r\nContent-Length: 0\r\n\r\n"),
-    # row 15
+    # invalid interim responses and upgrades
     ("unasked-101",
      b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n\x81\x02hi"),
     ("unasked-101-bare", b"HTTP/1.1 101 Switching Protocols\r\n\r\n"),
@@ -152,7 +153,7 @@ def test_malformed_response_headers(bench, raw, method):
            "a broken connection was kept"
 
 
-ENDS = [  # what came before the connection ended, where no head has gone to the client
+ENDS = [  # what the upstream sends before it closes; none of it completes the final response's headers
         ("nothing", b""), ("part-of-version", b"HTT"), ("part-of-status-line", b"HTTP/1.1 20"),
         ("status-line", OK), ("part-of-fields", OK + b"Content-Length: 2\r\nX: a"),
         ("all-but-last-crlf", OK + b"Content-Length: 2\r\n"), ("after-100", b"HTTP/1.1 100 Continue\r\n\r\n"),
@@ -172,7 +173,8 @@ def test_connection_ends_before_the_head_is_whole(bench, raw, how):
     assert len(used) == 1, "an unkeyed POST was sent again"
 
 
-# row 19 and broken chunks: the headers were already sent, so the only option is to close the connection
+# Truncated bodies and broken chunks. The response headers have already been sent, so the only option is to
+# close the connection.
 CUTS = [
     ("counted-some", OK + b"Content-Length: 10\r\n\r\nhello", b"hello"),
     ("counted-none", OK + b"Content-Length: 10\r\n\r\n", b""),
@@ -205,8 +207,8 @@ BROKEN_CHUNKS = [
 
 
 def assert_cut(client, whole):
-    """The response is a prefix of `whole` and visibly unfinished, or 502 when the fault came with the
-    headers."""
+    """Asserts that the response is a visibly truncated prefix of `whole`, or a 502 if the error arrived
+    together with the headers."""
     try:
         response = client.response()
     except Truncated as error:
@@ -231,8 +233,8 @@ def test_truncated_body_cuts_the_client(bench, raw, sent, how):
 
 @pytest.mark.parametrize("raw, sent", [pytest.param(raw, sent, id=name) for name, raw, sent in CUTS])
 def test_truncated_body_to_http10_client_is_reset_or_counted(bench, raw, sent):
-    """An HTTP/1.0 client cannot tell the end of an uncounted body from a cut, so a cut must not look like an
-    end."""
+    """Without Content-Length, an HTTP/1.0 client cannot tell a truncated body from a complete one.
+    So a truncation must not look like a normal close."""
     bench.upstream.script = sends(raw, then="close")
     with bench.proxy.client() as client:
         client.send(b"GET /case HTTP/1.0\r\nHost: a.example\r\n\r\n")
@@ -268,14 +270,14 @@ def test_reset_in_the_middle_after_the_client_has_the_head(bench, head):
     bench.upstream.script = script
     with bench.proxy.client() as client:
         client.send(GET)
-        # It is streamed: the first half arrives while the second is awaited.
+        # The body is streamed, so the first half arrives before the upstream sends the second.
         client.wire.wait_for(b"hello")
         go.set()
         assert_cut(client, b"hello")
     bench.fence()
 
 
-# --- row 16: bodies where there are none --------------------------------------------------------------------
+# --- responses that must not have a body --------------------------------------------------------------------
 
 NO_BODY = [
     ("head-with-length", b"HEAD", OK + b"Content-Length: 5\r\n\r\n", True),
@@ -311,7 +313,7 @@ def test_no_body_is_passed_and_the_next_response_is_in_step(bench, method, raw, 
                 assert client.request(b"GET %s HTTP/1.1\r\nHost: a.example\r\n\r\n" % target).body == target
 
 
-# --- rows 14, 18: more than one response --------------------------------------------------------------------
+# --- more than one response ---------------------------------------------------------------------------------
 
 SURPLUS = [
     ("second-answer", OK + b"Content-Length: 2\r\n\r\nok" + POISON),
@@ -363,9 +365,12 @@ def test_bytes_without_a_request_close_the_connection(bench, late):
 
 
 def test_response_before_the_request_is_not_used(bench):
-    """An upstream that speaks between requests, many times: no later request gets the poison. (A request sent
-    before the poison has arrived cannot tell it from a response: HTTP/1.1 has no request numbers. So the
-    close is awaited.)"""
+    """The upstream repeatedly sends an unsolicited response between requests. No later request may
+    receive it.
+
+    The test waits for the proxy to close that connection. HTTP/1.1 has no request IDs, so a request
+    sent before the extra bytes arrive could not tell them from its response.
+    """
     poisoned = []
 
     def speaks_between(exchange):
@@ -387,13 +392,14 @@ def test_response_before_the_request_is_not_used(bench):
             assert response.body == target, response.body
 
 
-# --- row 15: interim responses ------------------------------------------------------------------------------
+# --- interim responses --------------------------------------------------------------------------------------
 
 @pytest.mark.parametrize("one",
                          [b"HTTP/1.1 100 Continue\r\n\r\n", b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n",
                           b"HTTP/1.1 199 Whatever\r\n\r\n"], ids=["100", "103", "199"])
 def test_interim_flood_is_bounded(bench, one):
-    """50,000 interim responses: passed on or refused, but it ends and nothing else suffers."""
+    """The proxy may forward or reject the 50,000 interim responses, but the exchange must end without
+    affecting other requests."""
     bench.upstream.script = sends(one * 50000 + OK + b"Content-Length: 2\r\n\r\nok", then="close")
     with bench.proxy.client() as client:
         client.send(GET)
@@ -413,7 +419,7 @@ def test_interim_responses_do_not_go_to_http10(bench):
         assert response.status == 200 and response.body == b"ok" and not response.interim
 
 
-# --- row 17: a response before the request is whole ---------------------------------------------------------
+# --- a response before the request is complete --------------------------------------------------------------
 
 SMUGGLED = b"GET /smuggled HTTP/1.1\r\nHost: a.example\r\n\r\n"
 
@@ -423,7 +429,8 @@ def responds_early(status, then, used):
         if exchange.request.target != b"/case":
             return respond_ok(exchange)
         used.append(exchange.connection)
-        # After a 2xx response that keeps the connection, the upload goes on (test_uploads.py).
+        # A 200 response must close the connection here. Otherwise, the upload would continue
+        # (test_uploads.py).
         exchange.reply(status=status, body=b"early", fields=[(b"Connection", b"close")] * (status == 200))
         if then == "close":
             exchange.connection.close()
@@ -439,7 +446,8 @@ def responds_early(status, then, used):
 @pytest.mark.parametrize("then", ["hold", "close"])
 @pytest.mark.parametrize("chunks", [False, True], ids=["counted", "chunked"])
 def test_early_response_with_the_body_unsent(bench, status, then, chunks):
-    """Delivered, then close. What the client sends afterwards is body, never a request."""
+    """The response is delivered, and the connection is closed. Whatever the client sends afterward counts as
+    body, never as a request."""
     used = []
     bench.upstream.script = responds_early(status, then, used)
     with bench.proxy.client() as client:
@@ -475,7 +483,7 @@ def test_early_response_while_a_large_body_is_in_flight(bench, then):
     assert not bench.reached(bench.fence())
 
 
-# --- row 20: nothing is sent twice --------------------------------------------------------------------------
+# --- nothing is sent twice ----------------------------------------------------------------------------------
 
 @pytest.mark.parametrize("how", ["close", "reset"])
 def test_unkeyed_post_on_a_kept_connection_that_breaks_is_delivered_once(bench, how):
@@ -487,7 +495,7 @@ def test_unkeyed_post_on_a_kept_connection_that_breaks_is_delivered_once(bench, 
             exchange.reply(body=exchange.request.target)
             return
         deliveries.append(exchange.connection.number)
-        if len(exchange.connection.requests) > 1:  # kept: break it
+        if len(exchange.connection.requests) > 1:  # a reused connection, so break it
             exchange.connection.reset() if how == "reset" else exchange.connection.close()
         else:
             exchange.reply(body=b"new")
@@ -497,7 +505,7 @@ def test_unkeyed_post_on_a_kept_connection_that_breaks_is_delivered_once(bench, 
         assert client.request(b"GET /warm HTTP/1.1\r\nHost: a.example\r\n\r\n").body == b"/warm"
         response = client.request(POST)
         assert len(deliveries) == 1, f"one POST was delivered {len(deliveries)} times"
-        if response.status != 200:  # 200 only when it went out on a new connection
+        if response.status != 200:  # 200 is possible only if the request used a new connection
             assert_bad_gateway(response)
         else:
             assert response.body == b"new"
@@ -526,7 +534,7 @@ def test_connection_the_upstream_closed_while_idle_is_not_used(bench):
 
 
 def test_connection_close_of_the_upstream_is_kept_from_the_client(bench):
-    """The upstream's connection is its own affair; the client's stays."""
+    """Connection: close applies only to the upstream connection. The client's connection stays open."""
     def script(exchange):
         exchange.read_body()
         exchange.reply(body=exchange.request.target, fields=[(b"Connection", b"close")])
@@ -540,7 +548,7 @@ def test_connection_close_of_the_upstream_is_kept_from_the_client(bench):
 
 
 def test_connection_refused_is_502(bench):
-    """Its own proxy, in front of a closed port."""
+    """Uses a separate sidecar, in front of a closed port."""
     remote = cluster("app", discover=f"dns:localhost:{free_port()}", limits={"hold": "0s"})
     with Sidecar(route(cluster="app") + remote) as proxy, RawClient(proxy.port) as client:
         response = client.request(POST)
@@ -626,7 +634,8 @@ def test_valid_response_passes(bench, raw):
     b"HTTP/1.0 200 OK\r\n\r\n" + b"x" * 50000, b"HTTP/1.0 200 OK\r\n\r\n",
 ], ids=["http11", "http11-close", "http10", "http10-empty"])
 def test_a_close_delimited_body_is_reframed(bench, raw):
-    """Chunked for HTTP/1.1 clients, whose connection is kept; ended by the close for HTTP/1.0."""
+    """HTTP/1.1 clients get a chunked body, and keep their connection. For HTTP/1.0 clients, a close
+    ends the body."""
     body = raw.partition(b"\r\n\r\n")[2]
     bench.upstream.script = sends(raw, then="close")
     with bench.proxy.client() as client:

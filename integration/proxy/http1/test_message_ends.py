@@ -1,5 +1,5 @@
-"""Upstreams that err about where a message ends: what they say then must never be the response to another
-request."""
+"""Tests upstreams that misjudge where a message ends. Their extra bytes must never become the response to
+another request."""
 import socket
 import threading
 
@@ -44,14 +44,14 @@ class Upstream:
         return self
 
     def __exit__(self, *_):
-        # Otherwise the thread could go on accepting at the next socket with this descriptor.
+        # Otherwise, the thread could keep accepting on the next socket that gets this descriptor.
         self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
 
 
 def test_response_that_closes_the_connection_fails_no_post():
-    """The FIN is in the same packet as the response, which says nothing of it: the connection must not be
-    used again."""
+    """The response has no Connection: close, but the FIN arrives in the same packet. The connection must not
+    be reused."""
     def serve(sock, heads):
         data = b""
         while b"hello" not in data:
@@ -107,11 +107,11 @@ def response(target):
     ("GET", b"HTTP/1.1 204 No Content\r\nContent-Length: %d\r\n\r\n" % len(POISON)),
 ])
 def test_late_body_on_a_bodiless_response(method, head):
-    """So late that the connection would have its next request already."""
+    """The body arrives so late that a reused connection would already carry its next request."""
     def serve(sock, heads):
         for number, (_, target) in enumerate(heads_of(sock, heads)):
             if number == 1 and b" /first " in heads[0]:
-                sock.sendall(POISON)  # the first one's body
+                sock.sendall(POISON)  # the body of the first response
             sock.sendall(head if target == b"/first" else response(target))
 
     with Upstream(serve) as upstream, \
@@ -126,7 +126,7 @@ def test_late_body_on_a_bodiless_response(method, head):
 
 @pytest.mark.parametrize("method", ["GET", "HEAD", "DELETE", "OPTIONS"])
 def test_an_upstream_that_knows_no_body_of_this_method(method):
-    """It takes the body for the next request. Its response to that reaches no client."""
+    """The upstream mistakes the body for the next request. Its response to that must not reach any client."""
     def serve(sock, heads):
         for _, target in heads_of(sock, heads):
             sock.sendall(response(target) if heads[-1][:4] != b"HEAD" else b"HTTP/1.1 200 OK\r\n\r\n")

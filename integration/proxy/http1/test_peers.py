@@ -1,12 +1,13 @@
-"""The same malformed requests to outrider, haproxy and nginx: outrider accepts nothing that both of them
-refuse.
+"""Sends the same malformed requests to outrider, haproxy and nginx.
 
-Every run prints where the three differ. An outcome is what counts for the service behind, not the status
-alone:
-  refused   an error response or a close, and nothing whole reached the upstream
-  accepted  a whole request reached the upstream
+Outrider must reject every request that both of the others reject.
+
+Every run prints where the three differ. An outcome describes what reaches the service, and not just
+the status:
+  refused   an error response or a close, and no complete request reached the upstream
+  accepted  a complete request reached the upstream
   served    the request hidden behind the malformed one reached the upstream as well
-  waits     neither within the timeout (the peers end it with a timeout of their own)
+  waits     none of these within the timeout (the other proxies would time out later)
 """
 import concurrent.futures
 
@@ -21,14 +22,14 @@ from harness.wire import ProtocolError, RawClient, TimedOut
 pytestmark = pytest.mark.needs("haproxy", "nginx")
 
 TIMEOUT = 1.5
-# When it is served, the connection ends.
+# The hidden request closes the connection if it is served.
 HIDDEN = SMUGGLED.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n")
 CANDIDATES = [case for case in CASES if len(case.raw) < 100000]
 
 
 def outcome(port, upstream, raw):
-    """What becomes of the bytes; the upstream responds to whatever comes. One case at a time for each
-    proxy."""
+    """Sends the bytes, and returns the outcome. The upstream responds to every request. Each proxy must get
+    only one case at a time."""
     upstream.clear()
     status = "-"
     client = RawClient(port, timeout=TIMEOUT)
@@ -42,14 +43,14 @@ def outcome(port, upstream, raw):
             waits = status == "-"
         except ProtocolError:
             pass
-    # A request of our own shows that everything before it has passed.
+    # Once this barrier request has a response, everything before it has reached the upstream.
     with RawClient(port) as fence:
         fence.request(b"GET /fence HTTP/1.1\r\nHost: fence.example\r\nConnection: close\r\n\r\n")
     targets = [request.target for request in list(upstream.requests)]
     if b"/smuggled" in targets:
         word = "served"
     elif [target for target in targets if target != b"/fence"] or upstream.errors:
-        word = "accepted"  # errors: bytes that the strict upstream could not read were let through
+        word = "accepted"  # `errors` means that the proxy forwarded bytes that the upstream could not parse
     elif waits:
         word = "waits"
     else:
@@ -105,7 +106,8 @@ def test_outrider_refuses_the_whole_corpus(table):
 
 
 def test_the_peer_comparison_detects_accepted_requests(table):
-    """A good request is seen as accepted and the one behind it as served, by each of the peers."""
+    """For each of the other proxies, a valid request counts as "accepted", and one hidden behind it as
+    "served"."""
     for make in (Haproxy, Nginx):
         with ScriptedUpstream() as upstream, make(upstream.port) as proxy:
             assert outcome(proxy.port, upstream, GET + b"\r\n")[0] == "accepted"

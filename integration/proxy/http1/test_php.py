@@ -65,7 +65,7 @@ SetHandler application/x-httpd-php
 
 
 class PhpServer(Apache):
-    """PHP's own server passes more header names on than Apache does."""
+    """PHP's built-in server passes on more header names than Apache does."""
 
     name = "php"
 
@@ -73,7 +73,7 @@ class PhpServer(Apache):
         return ["php", "-S", f"127.0.0.1:{self.port}", "-t", str(self.directory)]
 
     def stop(self):
-        self.kill()  # it has no orderly end on SIGTERM
+        self.kill()  # it does not shut down gracefully on SIGTERM
         shutil.rmtree(self.directory)
 
 

@@ -32,7 +32,8 @@ def subject():
 
 
 def status_after_upload(client, size, pieces=30):
-    """Reads only after it has sent everything. The upload takes longer than a silent client may linger."""
+    """Sends a whole upload before reading, and returns the status or the send error. The upload takes longer
+    than the sidecar would linger for a silent client."""
     with client:
         client.send(head_of(size * pieces))
         for _ in range(pieces):
@@ -156,7 +157,7 @@ def acknowledges(code=202, framing="length", gate=None, **keys):
 
 @contextlib.contextmanager
 def acknowledging(subject, upstream):
-    """Yields the sidecar, and a function that returns the bodies which arrived whole."""
+    """Yields the sidecar, and a function that returns the bodies that arrived completely."""
     if upstream == "http2":
         with Http2Upstream(lambda s: s.ended_by is None and s.reply(status=202), early=True) as app:
             yield (subject.serve(app.port, cluster_keys=OVER_HTTP2),
@@ -293,7 +294,7 @@ def test_the_rest_of_an_acknowledged_upload_is_never_a_request(subject, then):
 
 
 def arrived(sidecar, app):
-    """Returns the targets that reached the service before a later request did."""
+    """Sends a barrier request, and returns the targets that reached the service before it."""
     assert sidecar.get("/fence").status == 200
     return [head.target for head in app.heads if head.target != b"/fence"]
 
@@ -333,7 +334,7 @@ def test_the_rest_of_a_larger_body_streams(subject, rng):
 
 
 def test_a_buffered_body_counts_in_the_budget_until_the_service_has_read_it(subject):
-    size = 16 * MIB  # more than sockets hold
+    size = 16 * MIB  # more than the socket buffers hold
     may_read = threading.Event()
 
     def reads_late(exchange):
@@ -385,7 +386,7 @@ def test_grpc_calls_and_upgrades_are_not_buffered(subject):
 
 @pytest.mark.slow
 def test_bodies_stream_when_memory_is_full():
-    """The bound is below the sum of these bodies, and no client may be refused for that."""
+    """Together, these bodies exceed the memory limit for buffering. No client may be rejected for that."""
     piece = bytes(MIB)
     with endpoints(lambda exchange: exchange.reply(body=b"%d" % len(exchange.read_body()))) as (app,):
         with Sidecar(route(cluster="app", buffer_body="64MiB") + cluster("app", app.port)) as sidecar, \

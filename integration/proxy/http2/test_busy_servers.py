@@ -110,7 +110,8 @@ def test_narrow_windows_stop_no_stream_and_widen_after_the_burst(stack, tmp_path
     server = stack.enter_context(Http2Upstream())
     sidecar = start(stack, server, prefix=memory_limit(tmp_path, 21))
     client, bystander = (stack.enter_context(f.FrameClient(sidecar.port)) for _ in range(2))
-    # The sidecar owes this stream less than half of a full window, but more than a narrow one.
+    # The sidecar owes this stream a window update of less than half a full window, but more than a narrowed
+    # window.
     early = client.request("/", "POST", end=False)
     client.upload(early, bytes(20_000), end=False)
     wait_until(lambda: server.streams and len(server.streams[0].body) == 20_000)
@@ -146,7 +147,7 @@ def test_a_server_gets_narrow_windows_while_its_responses_wait(stack, tmp_path):
     server = stack.enter_context(Http2Upstream(script))
     sidecar = start(stack, server, prefix=memory_limit(tmp_path, 170))
     client = stack.enter_context(f.FrameClient(sidecar.port, stream_window=0))
-    for _ in range(550):  # a quarter of the budget
+    for _ in range(550):  # these streams take a quarter of the budget
         stream = client.streams[client.request()]
         client.until(lambda: stream.heads)
     wait_until(lambda: server.connections[-1].peer_settings.get(f.INITIAL_WINDOW_SIZE) == NARROW)

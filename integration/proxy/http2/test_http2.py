@@ -1,6 +1,5 @@
-"""HTTP/2 from clients: messages, windows, drain, reload, and the clients that others wrote.
-docs/explanations/http2.md
-says what is guaranteed."""
+"""Tests HTTP/2 from clients: messages, windows, drain, reload, and third-party clients.
+docs/explanations/http2.md lists the guarantees."""
 import contextlib
 import os
 import random
@@ -348,7 +347,7 @@ def test_a_connection_is_drained_when_the_certificate_of_its_client_expires(upst
         assert client.response(1).body == b"/under-way" and client.end() == f.NO_ERROR
 
 
-# ---- clients that others wrote -----------------------------------------------------------------------------
+# ---- third-party clients -----------------------------------------------------------------------------------
 
 
 def output_of(*command, **options):
@@ -403,7 +402,7 @@ def body_for(target):
 
 
 def mixed_upstream(exchange):
-    """The target is /route/manner/size/name."""
+    """Responds as the target says. The target has the form /route/manner/size/name."""
     target = exchange.request.target
     manner = target.split(b"/")[2].decode()
     if manner != "early" and exchange.read_body() not in (b"", body_for(target)):
@@ -416,7 +415,7 @@ def mixed_upstream(exchange):
 
 
 def mixed_connection(port, rng):
-    """Returns how many responses came whole."""
+    """Sends random requests on one connection, and returns the number of complete responses."""
     with FrameClient(port, stream_window=rng.choice([0, 100, f.WINDOW, 1 << 24])) as client:
         wanted = {}
         for _ in range(rng.randint(1, 20)):
@@ -430,7 +429,8 @@ def mixed_connection(port, rng):
             stream = client.request(target, "GET" if kind == "shared" else "POST", more, end=not body)
             wanted[stream] = target
             if manner == "early":
-                client.send(f.window(stream, 1 << 24))  # that upstream reads when it has written
+                # that upstream reads the body only after it has written its response
+                client.send(f.window(stream, 1 << 24))
             gives_up = rng.random() < 0.15
             client.upload(stream, body[:len(body) // 2] if gives_up else body, end=not gives_up)
             if gives_up or rng.random() < 0.1:
@@ -455,7 +455,7 @@ def mixed_connection(port, rng):
 
 @pytest.mark.slow
 def test_a_random_mix_gives_each_stream_its_own_response(rng):
-    """OUTRIDER_MIX_SECONDS makes it longer."""
+    """Set OUTRIDER_MIX_SECONDS for a longer run."""
     end = clock.now() + float(os.environ.get("OUTRIDER_MIX_SECONDS", 3))
 
     def run(own):
@@ -464,7 +464,7 @@ def test_a_random_mix_gives_each_stream_its_own_response(rng):
             whole += mixed_connection(sidecar.port, own)
 
     with ScriptedUpstream(mixed_upstream) as upstream, contextlib.ExitStack() as last:
-        roomy = plain(upstream) + 'max_memory = "4GiB"\n'  # a long run fills the default store
+        roomy = plain(upstream) + 'max_memory = "4GiB"\n'  # a long run would fill the default store
         with Sidecar(roomy, workers=2, drain={"timeout": "200ms"}) as sidecar, ThreadPoolExecutor() as pool:
             clients = [pool.submit(run, random.Random(rng.random())) for _ in range(3)]
             while not all(one.done() for one in clients):

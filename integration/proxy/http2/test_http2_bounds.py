@@ -1,7 +1,8 @@
-"""One attack for each bound of docs/explanations/http2.md, and the honest traffic that looks most like it.
+"""Tests one attack for each limit in docs/explanations/http2.md, and the legitimate traffic that
+most resembles it.
 
-Meanwhile a probe asks on a connection of its own, to the same worker. It must get every response; its p99 is
-reported.
+Meanwhile, a probe sends requests to the same worker on its own connection. It must get every
+response, and its p99 latency is reported.
 """
 import contextlib
 import threading
@@ -20,7 +21,7 @@ from harness.upstream import ScriptedUpstream
 
 pytestmark = pytest.mark.slow
 
-PROBE_P99_MAX = 1.0  # seconds; wide enough for a sanitizer on a busy machine
+PROBE_P99_MAX = 1.0  # seconds; generous enough for a sanitizer on a busy machine
 PING = f.frame(f.PING, 0, bytes(8))
 
 
@@ -36,7 +37,7 @@ class Scene:
     def limit(self, **keys):
         self.sidecar.inbound = {"max_streams": 100, **keys}
         assert self.sidecar.reload()[0] == 200
-        self.sidecar.json("/clusters")  # the worker responds after the reload
+        self.sidecar.json("/clusters")  # the worker answers this only after it has applied the reload
 
     def counted(self, name, **labels):
         return scrape(self.sidecar).sum(name, **labels) - self.before.sum(name, **labels)
@@ -64,7 +65,7 @@ def pair():
 
 @pytest.fixture
 def limited_pair(tmp_path):
-    """Its budget has 126 MiB."""
+    """Yields a pair whose sidecar has a memory budget of 126 MiB."""
     with running_pair(prefix=memory_limit(tmp_path, 168)) as running:
         yield running
 
@@ -95,7 +96,7 @@ def scene(report, request):
 
 
 def again_and_again(seconds=0.3):
-    """An attacker whose connection is closed opens another."""
+    """Yields repeatedly for `seconds`, because an attacker whose connection is closed opens another."""
     end = clock.now() + seconds
     yield
     while clock.now() < end:
@@ -200,7 +201,7 @@ def test_responses_to_pings_that_are_not_read_end_the_connection(scene):
     client = scene.client(receive_buffer=4096)
     client.request()
     client.request("/wait", "POST", end=False)
-    # The DATA frames pay for the PINGs.
+    # The DATA frames keep the PINGs below the flood limit.
     wait_until(lambda: not client.send((f.data(3, b"x") + PING * 5) * 20), 20, "the close")
     assert scene.saw("unread_responses")
 
@@ -209,7 +210,8 @@ def test_responses_to_pings_that_are_not_read_end_the_connection(scene):
 
 
 def bomb(times, path="/"):
-    """One header of 4,000 bytes enters HPACK's table. Each further byte repeats it."""
+    """Returns an HPACK bomb. One header of 4,000 bytes enters the dynamic table, and each further byte
+    repeats it."""
     return f.block(f.head(path)) + b"\x40" + f.literal("a") + f.literal("b" * 4000) + b"\xbe" * (times - 1)
 
 
@@ -325,7 +327,8 @@ def test_waiting_bytes_are_bounded_and_then_slow_windows_are_reset(scene):
     clients = [scene.client() for _ in range(18)]
     for client in clients:
         for _ in range(100):
-            # After its first byte an upload waits for outrider, so it is never evicted as stalled.
+            # After its first byte, an upload is waiting for outrider instead of its client, so it is never
+            # evicted as stalled.
             client.upload(client.request("/wait", "POST", end=False), b"x", end=False)
         client.fence()
     for client in clients:

@@ -1,9 +1,9 @@
-"""The rules of RFC 9113 by which a server MUST end a stream or a connection, as raw frames with the expected
-codes.
+"""Tests the rules of RFC 9113 by which a server MUST end a stream or a connection, using raw frames and the
+expected error codes.
 
-Each name begins with its section. A stream error may be treated as a connection error (section 5.4.1), except
-for a malformed request: that must not harm the other streams. Rules for clients, for push and for TLS do not
-stand here.
+Each case's name begins with its section. A stream error may be treated as a connection error (section 5.4.1),
+except that a malformed request must not harm the other streams. The rules for clients, push and TLS are not
+covered here.
 """
 import pytest
 

@@ -1,4 +1,4 @@
-"""What takes longer than the default of body_idle_timeout."""
+"""gRPC streams may stall for longer than the timeouts that end other streams."""
 import pytest
 
 from harness import clock
@@ -45,7 +45,7 @@ def test_grpc_consumers_may_pause_while_connections_are_scarce():
              f.FrameClient(sidecar.port, stream_window=1) as witness:
             for client in closed, unread:
                 client.request("/test.Service/Feed", "POST", [("content-type", "application/grpc")])
-            for _ in range(7):  # each takes the 5 s of min_read_rate's grace
+            for _ in range(7):  # each takes the 5 s grace period of min_read_rate
                 assert witness.get("/own").reset == f.CANCEL
             closed.send(f.window(1, 1 << 30))
             for client in closed, unread:

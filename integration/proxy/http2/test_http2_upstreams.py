@@ -1,4 +1,4 @@
-"""protocol = "http2": against nginx, and against a server that breaks rules."""
+"""Tests protocol = "http2" against nginx, and against a server that violates the protocol."""
 import os
 import shutil
 
@@ -327,8 +327,8 @@ def test_health_checks_speak_http2(serve):
 
 
 class Nginx(Process):
-    """Echoes the target by HTTP/2 on `port`, and by HTTP/1.1 on `old_port`. It ends each connection after 50
-    requests."""
+    """Echoes the target over HTTP/2 on `port`, and over HTTP/1.1 on `old_port`. It ends each
+    connection after 50 requests."""
     name = "nginx"
 
     def __init__(self, action="return 200 $request_uri"):

@@ -1,6 +1,7 @@
-"""The windows of HTTP/2 streams grow over a long link (docs/explanations/http2.md).
+"""The windows of HTTP/2 streams grow over a high-latency link (docs/explanations/http2.md).
 
-A peer seems far when it acknowledges SETTINGS late. test_grpc_go.py measures the rate over a delayed link.
+The tests simulate a distant peer by acknowledging SETTINGS late. test_grpc_go.py measures the rate
+over a delayed link.
 """
 import socket
 
@@ -15,7 +16,7 @@ from harness.traffic.resilience import Subject, wait_until_idle
 
 ROUND_TRIP = 1.0
 FIRST_STEP, LARGEST = 16 * f.WINDOW, 8 << 20
-BUDGET = 1 << 30  # without a memory limit
+BUDGET = 1 << 30  # the budget when there is no memory limit
 
 
 @pytest.fixture(scope="module")
@@ -61,7 +62,8 @@ def test_only_an_upload_that_uses_its_window_gets_a_larger_one(serve):
 
 
 def test_a_grown_window_lets_a_client_send_at_most_a_24th_of_the_budget_at_once(serve):
-    """New streams can use the connection's whole window before the client learns of narrow windows."""
+    """New streams can use the connection's whole window before the client learns that the windows have been
+    narrowed."""
     with Http2Upstream() as upstream, far_client(serve(upstream.port)) as client:
         upload(client, 60_000)
         connection = client.streams[0]

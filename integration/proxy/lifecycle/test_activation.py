@@ -17,7 +17,7 @@ from harness.wire import RawClient, Wire
 
 pytestmark = pytest.mark.over_http2
 
-# A test times out if the drain waits for either.
+# Both are so long that a test times out if the drain waits for either of them.
 NEVER = {"delay": "10m", "timeout": "10m"}
 
 
@@ -156,7 +156,7 @@ def test_a_queued_request_with_a_key_waits_for_the_connection_to_redis():
                             + cluster("app", upstream.port) + toml_table("[store.keys]", store), held)
         sidecar.ready = lambda: "serves with" in sidecar.log()
         with sidecar:
-            # A reload takes the same path as the first version of a rollout.
+            # A reload runs the same code as applying a rollout's first config version.
             assert sidecar.reload()[0] == 200
             assert b"stores" in sidecar.admin("/ready").body
             assert sidecar.json("/server_info")["connections"] == 0
@@ -199,7 +199,8 @@ def test_sockets_are_matched_by_address_and_survive_reloads(tmp_path):
                                       "--admin", f"127.0.0.1:{sidecar.admin_port}"])
             sidecar.wait_for_exit()
             sidecar.start()
-            assert drain.wait(DEADLINE) == 0  # although the next process responds
+            # the drain command ends, even though the next process already responds
+            assert drain.wait(DEADLINE) == 0
             assert (sidecar.get().body, get_over_unix()) == (b"inbound", b"renamed")
         assert os.stat(path).st_ino == inode
 

@@ -1,4 +1,4 @@
-"""The commands: exit codes, outputs, and that validate opens no socket."""
+"""Tests the commands' exit codes and output, and that `validate` opens no socket."""
 import json
 import os
 import pathlib
@@ -33,7 +33,7 @@ def sidecar():
 
 @pytest.fixture
 def written():
-    """A valid file that no process runs."""
+    """Returns a sidecar that has written a valid config file, but is not running."""
     one = Sidecar(BODY)
     one.write()
     return one
@@ -147,7 +147,7 @@ def test_validate_reports_an_unreadable_file(written):
 
 @pytest.mark.needs("strace")
 def test_validate_opens_no_socket(written):
-    """Of a file that needs them all: listeners, admin, access log, DNS."""
+    """The config file uses listeners, the admin port, an access log and DNS."""
     written.body += cluster("named", "name.invalid:80") + cluster("found", discover="dns:name.invalid:80")
     written.write()
     if not shutil.which("strace"):
@@ -199,7 +199,7 @@ def test_ready_without_a_sidecar():
 
 
 def test_ready_times_out():
-    """Something that accepts and never responds, and a response that never ends."""
+    """Covers a server that accepts but never responds, and a response that never ends."""
     with socket.socket() as mute:
         mute.bind(("127.0.0.1", 0))
         mute.listen()
@@ -228,7 +228,7 @@ def test_ready_against_a_server_that_is_not_a_sidecar():
 @pytest.mark.parametrize("status", [200, 404, 503])
 @pytest.mark.parametrize("command", ["ready", "drain"])
 def test_another_web_server_is_no_outrider(command, status):
-    """Its page is not printed, and its 200 means nothing."""
+    """The other server's page is not printed, and its 200 does not count as success."""
     def respond(exchange):
         exchange.read_body()
         exchange.reply(status, body=b"<html>Welcome</html>", fields=[(b"Server", b"nginx")])
@@ -279,7 +279,7 @@ def test_drain_returns_at_once_without_wait():
         assert run("drain", "-c", sidecar.config).returncode == 0
         assert sidecar.admin("/ready").status == 503
         assert run("ready", "-c", sidecar.config).returncode == 1
-        sidecar.signal(signal.SIGTERM)  # the second demand: at once
+        sidecar.signal(signal.SIGTERM)  # a second request to stop takes effect immediately
         assert sidecar.wait() == 0
 
 
@@ -300,7 +300,8 @@ def test_drain_without_a_sidecar():
 
 
 def test_wait_execs_the_command(sidecar):
-    """exec: same process, its arguments untouched, its exit code ours."""
+    """The command replaces the process, so it keeps the PID. Its arguments are unchanged, and its exit code
+    is passed on."""
     script = "echo $$ \"$@\"; exit 7"
     child = subprocess.Popen([PROGRAM, "wait", "--admin", admin(sidecar), "--", "sh", "-c", script, "sh",
                               "--admin", "a b", "-x", "[a,b]", "[]", "--", "[::1]"],
@@ -311,7 +312,7 @@ def test_wait_execs_the_command(sidecar):
 
 
 def test_the_command_of_wait_gets_ordinary_signals(sidecar):
-    """No signal that the sidecar ignores or blocks is inherited."""
+    """The command does not inherit any ignored or blocked signal."""
     result = run("wait", "--admin", admin(sidecar), "--", "grep", "-E", "^Sig(Ign|Blk)", "/proc/self/status",
                  restore_signals=True)
     assert result.returncode == 0
@@ -326,7 +327,7 @@ def test_wait_blocks_until_ready(written):
                              stdout=subprocess.PIPE, text=True)
     try:
         connections = 0
-        with socket.socket() as not_yet:  # it asks before there is a sidecar
+        with socket.socket() as not_yet:  # `wait` starts polling before the sidecar exists
             not_yet.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             not_yet.bind(("127.0.0.1", written.admin_port))
             not_yet.listen()

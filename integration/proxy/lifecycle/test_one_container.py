@@ -24,7 +24,8 @@ from harness.recipe_text import Section
 from harness.sidecar import (Load, Sidecar, cluster, listener, namespace_or_skip, request_bytes, route, run,
                              wait_until)
 
-# The test steers this server with files. It notes each signal, and /slow responds once `respond` exists.
+# The test controls this server with files. The server records each signal, and /slow responds once the file
+# `respond` exists.
 APPLICATION = """
 import os, signal, socket, time
 
@@ -72,7 +73,7 @@ PAYMENT = {"method": "POST", "body": b"", "fields": [("Idempotency-Key", "a")]}
 
 
 class Container(Sidecar):
-    """Entering waits only for the service's start. `files` exist from the beginning."""
+    """Entering the context waits only until the service has started. `files` are created beforehand."""
 
     def __init__(self, *options, program=PYTHON, files=("listen", "exit"), **keys):
         super().__init__("", **keys)
@@ -244,7 +245,7 @@ def test_the_documented_lines_keep_a_key_beyond_their_container(place):
 
     with Postgres() as postgres:
         assert status_in_new_container() == (200, None)
-        # The file has `fence`, and this service does not mark.
+        # The config file has an exactly-once route, and this service does not write marks.
         assert status_in_new_container() == ((409, None) if place == "file" else (200, b"true"))
 
 
@@ -381,7 +382,7 @@ def test_process_1_reaps_orphans_and_passes_the_platforms_headers():
         assert box.wait() == 7
 
 
-# Each server notes its pid, and responds with the request's body, or else with its path.
+# Each server records its pid, and responds with the request's body, or else with its path.
 SOURCES = {
     "app.py": """import os, pathlib
 pathlib.Path("events").write_text(str(os.getpid()))

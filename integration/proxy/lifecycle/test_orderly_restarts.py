@@ -16,7 +16,7 @@ from harness.traffic.resilience import (Turns, Waiting, closes, cluster_of, echo
 from harness.upstream import ScriptedUpstream
 
 PATIENT = {"hold": "60s"}
-# Each entry has an upstream and the keys of its cluster.
+# Each entry has an upstream and the settings of its cluster.
 PROTOCOLS = {
     "http1": (ScriptedUpstream, {}),
     "pipelined": (ScriptedUpstream, {"channel": {"mode": "pipelined"}}),
@@ -31,7 +31,8 @@ def sidecar_for(endpoint, workers=1, **keys):
 
 
 class Node(Process):
-    """Stops as Node's manual says. /term and /usr2 get their response after these signals."""
+    """A server that shuts down as Node's manual recommends. It responds to /term after SIGTERM, and to /usr2
+    after SIGUSR2."""
 
     name = "node"
     SOURCE = """
@@ -89,7 +90,7 @@ class Forwarder(Process):
 def test_node_exits_after_server_close(noticed_by):
     """Node keeps the connections that were busy at server.close(), and exits only when they have closed."""
     port = free_port()
-    # The endpoint never fails enough checks to become unhealthy by them.
+    # With this threshold, failed checks alone never make the endpoint unhealthy.
     checks = {"health": {"kind": "tcp", "interval": "1s", "timeout": "900ms", "unhealthy_after": 100}}
     keys = checks if noticed_by == "check" else {}
     with Node(port) as old, sidecar_for(port, workers=2, idle_timeout="1h", **keys) as sidecar, \
@@ -122,7 +123,7 @@ def test_shared_connections_close_after_a_refusal_too(protocol):
             sidecar_for(port_of_app.port, health=health, **keys) as sidecar:
         assert sidecar.get().status == 200
         assert endpoint_of(sidecar, port_of_app.port)["connections"] == 1
-        # socat's children keep their connections, and end with them.
+        # socat's children keep their connections open, and exit when those close.
         port_of_app.signal(signal.SIGTERM)
         wait_until(lambda: endpoint_of(sidecar, port_of_app.port)["connections"] == 0)
 
@@ -140,7 +141,7 @@ def test_requests_wait_behind_a_forwarder(protocol):
         clients = [waiting.send("/first")]
         wait_for_state(sidecar, forwarder.port, "unhealthy")
         clients += [waiting.send("/later", "POST") for _ in range(2)]
-        # The forwarder accepts every check, which must not release the requests.
+        # The forwarder accepts every health check's connection. That must not release the held requests.
         accepted = forwarder.log(None).count("accepting connection")
         wait_until(lambda: forwarder.log(None).count("accepting connection") >= accepted + 3)
         wait_until(lambda: cluster_of(sidecar)["pending"] == 3)
@@ -174,7 +175,7 @@ def test_a_service_that_keeps_the_probe_open_is_not_refusing():
 @pytest.mark.parametrize("method, sent", [("GET", 3), ("PUT", 2), ("POST", 1)])
 def test_a_request_that_ends_its_service_is_repeated_at_most_twice(method, sent):
     class Fragile(ScriptedUpstream):
-        """Closes the connection of each request, and the next connection too."""
+        """Closes the connection on each request, and also closes the next connection."""
 
         def _serve(self, connection):
             if connection.number > 0 and self.connections[connection.number - 1].requests:

@@ -63,7 +63,7 @@ class Application(ScriptedUpstream):
 
 @pytest.fixture
 def keep():
-    """Enters a context that lasts until the end of the test."""
+    """Yields a function that enters a context manager for the rest of the test."""
     with contextlib.ExitStack() as stack:
         yield stack.enter_context
 
@@ -75,7 +75,7 @@ def app(keep):
 
 @pytest.fixture
 def send(keep):
-    """Sends a request on a new connection, and returns the client."""
+    """Returns a function that sends a request on a new connection, and returns the client."""
     def send(sidecar, *arguments, **options):
         client = keep(sidecar.client())
         client.send(request_bytes(*arguments, **options))
@@ -98,7 +98,8 @@ def paused(keep, sidecar, *options):
 
 
 def wait_until_holding(sidecar, times=1):
-    """The log's line comes before the workers know of the pause. Their next report comes after that."""
+    """Waits until all workers are holding requests. The log line appears before the workers know of the
+    pause, but they answer /clusters only afterward."""
     wait_for_log(sidecar, "pause: holding", times)
     sidecar.json("/clusters")
 
@@ -305,7 +306,7 @@ def test_at_the_timeout_held_requests_get_503_and_their_keys_are_released(keep, 
     pause = paused(keep, sidecar, "--timeout", "3s")
     held = [keep(posted(sidecar, "k")), keep(posted(sidecar, "a", "/item", b"1")), send(sidecar, "/plain")]
     wait_until_held(sidecar, 3)
-    # This request waits behind a held call, outside the cluster's queue.
+    # This request waits behind a held batched call, so it is not in the cluster's queue.
     held.append(keep(posted(sidecar, "b", "/item", b"2")))
     for client in held:
         assert_refused(client.response())
@@ -319,7 +320,8 @@ def test_at_the_timeout_held_requests_get_503_and_their_keys_are_released(keep, 
 
 @pytest.mark.parametrize("management_port", [False, True])
 def test_listening_port_alone_does_not_end_the_pause(keep, management_port):
-    """gunicorn listens before it has loaded the application, and resets its queue if that fails."""
+    """gunicorn listens before it has loaded the application, and resets the connections in its accept queue
+    if that fails."""
     listener = keep(socket.create_server(("127.0.0.1", free_port())))
     port = listener.getsockname()[1]
     keys = {"health": {"path": "/healthz", "port": keep(Application()).port}} if management_port else {}
@@ -394,7 +396,7 @@ def test_health_checks_are_suspended_and_then_decide_when_to_resume(keep, app, s
     sidecar = keep(Sidecar(plain(app.port, health={**health, "interval": "5s", "timeout": "5s"})
                            + cluster("other", other.port, health=health)))
     pause = paused(keep, sidecar)
-    # The pause outlasts a reload, which also makes checks frequent.
+    # The pause must survive a reload. This reload also makes the health checks frequent.
     frequent = plain(app.port, health=health) + cluster("other", other.port, health=health)
     assert sidecar.reload(frequent)[0] == 200
     app.clear(lambda exchange: exchange.reply(503))
@@ -495,7 +497,7 @@ def test_other_clusters_serve_and_a_reload_may_move_the_service(keep, app, send)
     sidecar = keep(Sidecar(outbound + plain(app.port), workers=2))
     pause = paused(keep, sidecar, "--cluster", "app")
     assert sidecar.get("/out").status == 200
-    # A cluster that leaves and returns is still paused.
+    # A cluster that is removed and added again is still paused.
     for body in (outbound, outbound, outbound + plain(app.port)):
         assert sidecar.reload(body)[0] == 200
     held = send(sidecar, "/held")

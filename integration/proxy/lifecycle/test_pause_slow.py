@@ -45,7 +45,8 @@ class Gunicorn(Process):
 
 
 def test_gunicorn_restarts_and_none_of_1000_payments_fails(tmp_path):
-    """After SIGTERM, gunicorn keeps its port open while the report runs, and then resets its queue."""
+    """After SIGTERM, gunicorn keeps its port open while the slow report request runs, and then resets the
+    connections in its accept queue."""
     pytest.importorskip("gunicorn")
     store = toml_table("[store.keys]", {"kind": "log", "path": str(tmp_path)})
     with (Gunicorn() as gunicorn, Sidecar(keyed_body(gunicorn.port) + store, workers=2) as sidecar,
@@ -79,7 +80,7 @@ def test_gunicorn_restarts_and_none_of_1000_payments_fails(tmp_path):
 
 
 def test_port_forwarder_alone_does_not_end_the_pause():
-    """It accepts and closes while its service is away."""
+    """A port forwarder accepts and closes connections while its service is down."""
     with socket.create_server(("127.0.0.1", 0)) as forwarder:
         forwarder.settimeout(DEADLINE)
         with Sidecar(route(cluster="app") + cluster("app", forwarder.getsockname()[1])) as sidecar:
@@ -115,7 +116,7 @@ def test_a_leader_stays_the_leader_and_holds_forwarded_writes():
             leader.ledger.healthy = False
             held.send(request_bytes("/append", method="POST", body=b"held"))
             wait_until_held(leader, 1)
-            clock.sleep(6)  # outlasts the lease and `hold`
+            clock.sleep(6)  # longer than the lease and `hold`
             leader.ledger.healthy = True
             pause.finish()
             assert held.response().status == 200

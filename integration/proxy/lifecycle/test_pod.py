@@ -1,4 +1,5 @@
-"""What a pod needs of its sidecar: the admin socket, the port, both families, the drain, and warnings."""
+"""Tests what a pod needs from its sidecar: the admin socket, the port, IPv4 and IPv6, the drain, and
+warnings."""
 import contextlib
 import os
 import pathlib
@@ -31,7 +32,8 @@ def admin_socket():
 
 @pytest.fixture
 def network():
-    """Keeps listeners on all addresses away from the machine's own network."""
+    """Yields a network namespace, so that listeners on all addresses are not exposed on the machine's
+    network."""
     namespace = namespace_or_skip()
     with namespace.entered():
         yield namespace
@@ -271,7 +273,8 @@ def test_admin_ui_says_when_the_file_differs():
     differs = f"The file {sidecar.config} differs from the configuration in use"
 
     def publish(version, text):
-        """kubelet swaps the link `..data`, and leaves the link to the file as it is."""
+        """Updates the file as kubelet does: it swaps the symlink `..data`, and leaves the symlink to the file
+        unchanged."""
         (sidecar.directory / version).mkdir()
         (sidecar.directory / version / "file").write_text(text)
         (sidecar.directory / "..next").symlink_to(version)

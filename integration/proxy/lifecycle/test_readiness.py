@@ -1,4 +1,5 @@
-"""Ready means "can serve": the service, a cold standby's wrapper, and the other members."""
+"""A sidecar is ready only when it can serve. That depends on its service, a cold standby's wrapper, and the
+other members."""
 import contextlib
 import signal
 import socket
@@ -40,7 +41,7 @@ def three_members():
 
 @contextlib.contextmanager
 def cold_member(body, **keys):
-    """Yields a cold standby, beside a second one that has no wrapper and completes the majority."""
+    """Yields a cold standby. A second member without a wrapper completes the majority."""
     members = three_members()
     sidecar, voter = (member(name, members, body, standby="cold", **keys) for name in ("app-0", "app-1"))
     voter.ready = lambda: "serves with" in voter.log()
@@ -92,7 +93,7 @@ def test_probes_start_with_the_first_readiness_query_and_stop_while_connections_
         with sidecar.client() as client:
             assert client.request(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").status == 200
             before = len(upstream.connections)
-            clock.sleep(3.2)  # what is tested: three rounds
+            clock.sleep(3.2)  # long enough for three rounds of probes
             assert reason(sidecar) == "" and len(upstream.connections) <= before + 1
 
 
@@ -112,7 +113,8 @@ def test_a_restart_within_hold_keeps_the_sidecar_ready():
 
 def test_other_clusters_and_added_ones_do_not_count():
     with app() as upstream:
-        # The name makes a cluster foreign, although it leads to a closed port of this machine.
+        # A cluster with a DNS name does not count as the sidecar's own service, even though this one leads to
+        # a closed local port.
         body = (route("other", match={"path": "/other"}, cluster="other")
                 + route(clusters=[{"name": "app", "weight": 1}, {"name": "idle", "weight": 0}])
                 + cluster("app", upstream.port) + cluster("idle", free_port())
@@ -143,7 +145,8 @@ def test_an_unreachable_cluster_changes_neither_readiness_nor_a_pause(way):
 
 
 def test_a_reload_probes_a_cluster_that_becomes_reachable_again():
-    """A new dependency counts only once it has responded, and a stale probe is no response."""
+    """A new dependency affects readiness only once it has responded, and an old probe result does not count
+    as a response."""
     port = free_port()
     with app() as green:
         clusters = cluster("green", green.port) + cluster("blue", port, limits={"hold": "0s"})
@@ -153,7 +156,7 @@ def test_a_reload_probes_a_cluster_that_becomes_reachable_again():
                 assert sidecar.reload(route(cluster="green") + clusters)[0] == 200
                 assert reason(sidecar) == ""
             assert sidecar.reload(route(cluster="blue") + clusters)[0] == 200
-            # Unlike /ready, this call observes readiness without a probe of its own.
+            # Unlike /ready, this call reports readiness without triggering a probe.
             assert sidecar.json("/health/ok", "POST") == {"ready": True}
             assert reason(sidecar) == ""
 

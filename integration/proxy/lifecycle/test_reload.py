@@ -1,5 +1,4 @@
-"""What a request keeps when the configuration changes under it: everything that it began with, until its
-end."""
+"""A request keeps the configuration that it began with until it ends, even across a reload."""
 import contextlib
 
 import pytest
@@ -23,7 +22,8 @@ def subject():
 
 @contextlib.contextmanager
 def waiting(sidecar, gate, target="/first", count=1, besides=0):
-    """Clients whose requests wait at the service. `besides` counts the requests that wait there already."""
+    """Yields clients whose requests wait at the service. `besides` is the number of requests already waiting
+    there."""
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(RawClient(sidecar.port)) for _ in range(count)]
         for client in clients:
@@ -33,8 +33,8 @@ def waiting(sidecar, gate, target="/first", count=1, besides=0):
 
 
 def is_left_alone(app):
-    """Closed connections alone do not show that the checks have ended: there is none between two checks,
-    either."""
+    """Returns whether the health checks have stopped. Closed connections alone do not show that, because no
+    connection is open between two checks either."""
     asked = len(app.heads)
     clock.sleep(1)  # four intervals
     return app.settled() and len(app.heads) == asked and all(c.closed_by_proxy.is_set()
@@ -53,8 +53,8 @@ POLICIES = {
 @pytest.mark.parametrize("after", POLICIES)
 @pytest.mark.parametrize("before", POLICIES)
 def test_policies_change_while_a_request_waits(subject, before, after):
-    """In each pair the request ends as its own configuration says, and what follows on its connection as the
-    new one does."""
+    """The waiting request ends according to its original configuration. Later requests on its connection use
+    the new one."""
     gate = Gate(status(503))
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port, **POLICIES[before])
@@ -63,7 +63,8 @@ def test_policies_change_while_a_request_waits(subject, before, after):
             gate.open()
             assert client.response().status == 503
             assert gate.waiting == (3 if before == "retry" else 1), "attempts as they were configured"
-            # The exchange goes back to its pool: the next ones must not have anything of it.
+            # The exchange object is reused from a pool, so the next requests must not inherit any of its
+            # state.
             subject.serve(app.port)
             for _ in range(3):
                 assert client.request(request_bytes("/next")).status == 503
@@ -71,7 +72,7 @@ def test_policies_change_while_a_request_waits(subject, before, after):
 
 
 def test_a_request_keeps_the_settings_of_its_cluster(subject):
-    """read_timeout is the cluster's, and yet the request's own."""
+    """read_timeout is a cluster setting, but a request keeps the value that it began with."""
     gate = Gate()
     with endpoints(gate) as (app,):
         sidecar = subject.serve(app.port, cluster_keys={"read_timeout": "20s"},
@@ -85,7 +86,7 @@ def test_a_request_keeps_the_settings_of_its_cluster(subject):
 
 
 class Sick:
-    """Well or not, as its health page says."""
+    """A script whose health check passes only while `healthy` is set."""
 
     def __init__(self):
         self.healthy = False
@@ -104,7 +105,7 @@ QUICK = {"path": "/healthz", "interval": "250ms", "timeout": "250ms", "unhealthy
 
 @pytest.mark.parametrize("after", ["renamed", "removed", "back again"])
 def test_requests_that_wait_for_a_cluster_that_is_gone(subject, after):
-    """They hear of its endpoints as before."""
+    """The waiting requests still learn of changes in the removed cluster's endpoints."""
     script = Sick()
     with endpoints(script) as (app,), Waiting(subject.sidecar.port) as waiting:
         keys = {"health": QUICK, "limits": {"hold": "300s"}}
@@ -127,7 +128,7 @@ def test_requests_that_wait_for_a_cluster_that_is_gone(subject, after):
 
 @pytest.mark.parametrize("way", ["idle", "within a request"])
 def test_a_removed_listener_releases_its_clusters(way):
-    """Its routes are kept for the connections that it still has, and no longer."""
+    """A removed listener's routes are kept only while it still has connections."""
     script = Sick()
     script.healthy = True
     gate = Gate()

@@ -1,4 +1,5 @@
-"""A sidecar passes on the signals by which callers fail over (docs/recipes/replicas.md).
+"""A sidecar passes on the signals that make callers fail over, such as closed connections and
+GOAWAY (docs/recipes/replicas.md).
 
 A test with the fixture `front` runs twice: with sidecars, and without.
 """
@@ -88,7 +89,8 @@ def code_of(through, timeout=DEADLINE, **options):
 
 
 def got_goaway(client):
-    # An acknowledgement of a PING overtakes a GOAWAY that is queued in the same turn.
+    # Use two PINGs, because a PING's acknowledgement can overtake a GOAWAY that is queued in the same event
+    # loop iteration.
     client.fence()
     client.fence()
     return bool(client.goaways)

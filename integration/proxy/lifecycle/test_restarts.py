@@ -1,5 +1,5 @@
-"""A restart of the service loses no request, with the smallest configuration: a listener, a route, a
-cluster."""
+"""A restart of the service loses no request, even with a minimal configuration of one listener, one route and
+one cluster."""
 import concurrent.futures
 import signal
 import socket
@@ -32,8 +32,8 @@ def test_service_is_killed_and_restarts_two_seconds_later(threads, keep_alive):
 
 
 def test_a_process_that_dies_closes_its_listener_last():
-    """The kernel ends its connections first. A client that reconnects at once lands in a queue that is never
-    accepted."""
+    """The kernel closes a dying process's connections first. A client that reconnects immediately lands in an
+    accept queue that is never served."""
     dying = socket.create_server(("127.0.0.1", free_port()))
     port = dying.getsockname()[1]
 
@@ -58,7 +58,7 @@ def test_a_process_that_dies_closes_its_listener_last():
 
 
 def test_a_reload_while_the_service_is_away():
-    """An endpoint that refused a connection is probed until it is back, also across reloads."""
+    """An endpoint that refused a connection is probed until it is back, even across reloads."""
     with Application() as application:
         with Sidecar(route(cluster="app") + cluster("app", application.port), workers=2) as sidecar:
             events = [(0.2, application.kill), (0.8, sidecar.reload), (1.0, application.start),
@@ -69,7 +69,7 @@ def test_a_reload_while_the_service_is_away():
 
 
 def test_a_reload_names_a_service_before_it_listens():
-    """What waits is for the new address, which is not used before a check has passed there."""
+    """Requests wait for the new address, which is not used until it has passed a health check."""
     old, new = free_port(), free_port()
 
     def body(port):
@@ -116,8 +116,8 @@ def test_a_sidecar_that_starts_before_its_service():
 
 
 def test_the_last_endpoint_is_never_ejected():
-    """One of two closes every connection and is ejected; then the other one is gone: a doubtful endpoint
-    beats none."""
+    """One of two endpoints resets its connections and is ejected. Then the other one goes down. A doubtful
+    endpoint is better than none."""
     def hangs_up(exchange):
         if exchange.request.target == b"/good":
             exchange.read_body()
@@ -154,7 +154,7 @@ def test_without_hold_the_refusal_is_sent_at_once():
     with Sidecar(body) as sidecar:
         response = sidecar.get()
         assert response.status == 502 and b"connection_refused" in response.one("proxy-status")
-        assert sidecar.get().status == 503  # the next one still finds an endpoint
+        assert sidecar.get().status == 503  # the next request still finds an endpoint
 
 
 def test_a_name_with_two_addresses_of_which_one_refuses():

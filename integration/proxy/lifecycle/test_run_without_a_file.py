@@ -117,7 +117,7 @@ def test_a_usage_error_names_the_real_mistake(arguments, expected):
 
 def test_https_is_served_although_the_admin_port_is_taken():
     with TlsUpstream(asks=False) as api, socket.socket() as holder:
-        with contextlib.suppress(OSError):  # another process holds it
+        with contextlib.suppress(OSError):  # another process may already hold this port
             holder.bind(("127.0.0.1", 9901))
         with WithoutFile("--to", f"https://localhost:{api.port}", admin=False,
                          environment={"SSL_CERT_FILE": str(ROOT.ca)}) as sidecar:

@@ -1,4 +1,5 @@
-"""Signals, drain, reload and how a start fails: what an orchestrator and an operator rely on."""
+"""Tests the behavior that orchestrators and operators rely on: signals, drain, reload and startup
+failures."""
 import json
 import os
 import re
@@ -57,7 +58,7 @@ def test_sigterm_under_load_loses_no_request(upstream):
         with Load(sidecar.port, clients=12, until_refused=True) as load:
             load.wait_for_responses(300)
             sidecar.signal(signal.SIGTERM)
-            load.join(DEADLINE)  # every client goes on until its connection is refused
+            load.join(DEADLINE)  # each client continues until its connection is refused
         load.assert_no_failures()
         assert load.closes >= 12, "connections that were in use were told to close"
         ended_cleanly(sidecar)
@@ -66,8 +67,7 @@ def test_sigterm_under_load_loses_no_request(upstream):
 
 
 def test_sigterm_without_delay_loses_no_request(upstream):
-    """New connections come in all the time, so that some wait in the accept queue when the listeners
-    close."""
+    """New connections arrive continuously, so that some are in the accept queue when the listeners close."""
     for _ in range(3):
         with Sidecar(plain(upstream), workers=WORKERS, drain={"delay": "0s", "timeout": "10s"}) as sidecar:
             with Load(sidecar.port, clients=8, until_refused=True, requests_per_connection=3) as load:
@@ -131,7 +131,7 @@ def test_responses_of_a_draining_sidecar_close_their_connections(upstream):
             response = busy.response()
             assert (response.status, response.body, response.closes) == (200, b"late", True)
             busy.assert_closed()
-            idle.assert_closed()       # idle connections end by themselves, soon
+            idle.assert_closed()  # the sidecar soon closes idle connections
             untouched.assert_closed()
         ended_cleanly(sidecar)
 
@@ -140,7 +140,7 @@ def test_a_pipeline_in_flight_is_served_whole(upstream):
     gate = Gate()
     with Sidecar(plain(upstream), drain={"delay": "0s", "timeout": "10s"}) as sidecar, \
          sidecar.client() as client:
-        for _ in range(4):  # as many responses that it has read allow as many requests at a time
+        for _ in range(4):  # each response that a client reads allows one more concurrent request
             assert ask(client).status == 200
         upstream.script = gate
         client.send(b"".join(request_bytes(f"/{number}") for number in range(4)))
@@ -218,7 +218,7 @@ def test_sigint_exits_immediately(upstream):
 
 
 def test_sigint_under_load_exits_immediately(upstream):
-    """Connections that are being handed from loop to loop must not keep a loop alive."""
+    """Connections that are being passed between event loops must not keep a loop alive."""
     for _ in range(4):
         with Sidecar(plain(upstream), workers=4) as sidecar:
             with Load(sidecar.port, clients=12, until_refused=True, requests_per_connection=1) as load:
@@ -382,7 +382,7 @@ def test_sigpipe_is_ignored(upstream):
 
 def test_sidecar_survives_the_exit_of_its_log_reader(upstream):
     with Sidecar(plain(upstream), log={"access": "stdout"}) as sidecar:
-        # Its own process with a pipe as stdout without a reader.
+        # Start a separate process whose stdout is a pipe without a reader.
         second = Sidecar(plain(upstream), log={"access": "stdout"})
         second.write()
         reading, writing = os.pipe()
@@ -432,7 +432,7 @@ def test_a_taken_port_fails_the_start(upstream, whose):
 
 
 def test_a_port_of_another_sidecar_is_taken_too(upstream):
-    """SO_REUSEPORT would let two processes share it without a word."""
+    """SO_REUSEPORT would let two processes share the port silently."""
     with Sidecar(plain(upstream), workers=2) as first:
         second = Sidecar(plain(upstream), workers=2)
         second.port = first.port
@@ -505,7 +505,7 @@ def test_usage_errors_exit_with_2():
 
 
 def test_repeated_start_and_stop(upstream):
-    """No port lingers, no start races its own workers."""
+    """The port is free again after each stop, and a start does not race with its own workers."""
     sidecar = Sidecar(plain(upstream), workers=4)
     sidecar.write()
     for _ in range(8):

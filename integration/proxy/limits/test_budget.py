@@ -1,5 +1,6 @@
-"""One budget bounds the memory and the sockets of requests, however few connections carry them
-(docs/explanations/limits.md, "Memory budget"). Slow clients lose first, then new streams are refused."""
+"""One budget limits the memory and the sockets of requests, however few connections carry them
+(docs/explanations/limits.md, "Memory budget"). Slow clients are evicted first, and then new streams
+are refused."""
 import contextlib
 import os
 import signal
@@ -30,7 +31,8 @@ def stack():
 
 @pytest.fixture
 def start(stack):
-    """Returns a function that starts a sidecar. /silent never responds, and /wait never leaves."""
+    """Returns a function that starts a sidecar. /silent never responds, and requests for /wait are never
+    forwarded."""
     silent = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=4096))
     upstream = stack.enter_context(app(script=echo))
     body = (route("silent", match={"path": "/silent"}, cluster="silent", upstream_deduplicates=True)
@@ -165,7 +167,8 @@ def shop(exchange):
 
 @pytest.fixture
 def limited(stack, tmp_path):
-    """Returns a sidecar with keys on all paths. Its budget has 6 MiB, and so reserves one body of 1 MiB."""
+    """Returns a sidecar with idempotency keys on all paths. Its budget is 6 MiB, so it can reserve memory for
+    only one 1 MiB body."""
     upstream = stack.enter_context(app(script=shop))
     body = (route("all", cluster="app", timeout="10m", idempotency={"store": "keys"})
             + cluster("app", upstream.port) + '[store.keys]\nkind = "memory"\n')
@@ -214,7 +217,8 @@ def test_unread_replays_end_but_their_connection_still_carries_payments(limited,
 
 
 def begin_large_bodies(sidecar, stack, count):
-    """Returns clients that have sent only their request headers. The first has the reservation."""
+    """Returns clients that have sent only their request headers. The first one holds the memory
+    reservation."""
     clients = [stack.enter_context(sidecar.client()) for _ in range(count)]
     for number, client in enumerate(clients):
         client.send(post_bytes(f"large-{number}", body=None, fields=[("Content-Length", MIB)]))
@@ -310,7 +314,8 @@ def test_a_stalled_batch_refuses_further_writers_and_leaves_capacity_for_other_r
 
 @pytest.mark.needs("namespaces")
 def test_idle_connections_and_held_requests_together_leave_capacity_for_a_payment(start, stack, tmp_path):
-    """A stalled batch may hold half of the budget. Idle connections were once spared in the other half."""
+    """A stalled batch may hold half of the budget. Idle connections must not be allowed to fill the other
+    half, as they once were."""
     sidecar = start(prefix=memory_limit(tmp_path, 8))
     front_proxy = stack.enter_context(FrameClient(sidecar.port))
     held = []
@@ -330,7 +335,7 @@ def test_idle_connections_and_silent_streams_let_the_windows_of_others_grow(limi
         for idle in [stack.enter_context(limited.client()) for _ in range(20)]:
             idle.send(request_bytes(target))
             assert idle.wire.response_head().status == 200
-    # A peer seems far when it acknowledges SETTINGS late.
+    # Acknowledge SETTINGS late, so that the client seems distant.
     client = stack.enter_context(FrameClient(limited.port, acknowledge=False))
     clock.advance(1)
     client.send(f.frame(f.SETTINGS, flags=f.ACK))
@@ -350,7 +355,8 @@ def test_a_filling_store_shrinks_the_budget_and_its_alert_names_the_path(limited
 
 @pytest.mark.realtime
 def test_a_response_counts_in_a_turn_with_thousands_of_events(start, stack):
-    """libuv then polls several times in one turn. So a response may arrive in the turn of its request."""
+    """With that many events, libuv polls several times in one loop iteration. A response may then arrive in
+    the same iteration as its request."""
     raise_open_files()
     sidecar = start(inbound={"header_timeout": "10m"})
     payer, *crowd = (stack.enter_context(sidecar.client()) for _ in range(3000))
@@ -378,7 +384,8 @@ def test_streams_cannot_exhaust_file_descriptors(start, stack):
 
 
 def pipeline(sidecar, stack, count, target):
-    """Returns a client that has earned the right to pipeline `count` requests, and has sent them."""
+    """Returns a client that has pipelined `count` requests. It first reads `count` responses, which the
+    sidecar requires for that depth."""
     client = stack.enter_context(sidecar.client())
     for _ in range(count):
         assert client.request(request_bytes()).status == 200
@@ -457,7 +464,7 @@ def test_an_upload_that_waits_for_a_slow_service_is_not_stalled(start, stack):
         with sidecar.client() as client:
             return client.request(request_bytes()).status == 200
 
-    # The older upload would be the first to end.
+    # If the held upload could be evicted, it would go first, because it is older.
     wait_until(admitted, 20)
     assert not is_closed(held)
     stalled.assert_closed()

@@ -1,5 +1,5 @@
-"""Clients that go away, do not read, or say nothing: what they leave behind, and what the others notice of
-it."""
+"""Tests clients that disconnect, do not read, or send nothing: which resources they hold, and how they affect
+other clients."""
 import contextlib
 import threading
 
@@ -36,12 +36,12 @@ class SlowApplication:
         exchange.read_body()
         with self.turn:
             self.awake.wait(DEADLINE)
-            clock.sleep(0.04)  # the work
+            clock.sleep(0.04)  # simulates the work
         exchange.reply()
 
 
 def impatient(port, stopping, responded):
-    """Asks, waits for a second at most, and asks again on a new connection."""
+    """Sends requests with a timeout of one second, and reconnects after each timeout."""
     while not stopping.is_set():
         try:
             with RawClient(port, timeout=1) as client:
@@ -64,10 +64,10 @@ def test_a_service_recovers_from_a_pause_under_impatient_clients():
                 client.start()
             wait_until(lambda: len(responded) >= 10, 10, "answers before the pause")
             application.awake.clear()
-            clock.sleep(3)  # the pause
+            clock.sleep(3)  # the length of the pause
             application.awake.set()
             began = clock.now()
-            clock.sleep(5)  # the measured time
+            clock.sleep(5)  # the measurement period
             late = [at for at in responded if at > began + 2]
             stopping.set()
             for client in clients:
@@ -93,7 +93,7 @@ def test_a_hanging_endpoint_does_not_starve_a_healthy_one():
                     with RawClient(sidecar.port, timeout=0.5) as client:
                         responses += ask(client).status == 200
                 except (ProtocolError, OSError):
-                    # This client gave up. Its request counts as wanted for one more second.
+                    # This client gave up, but its request is still served for one more second.
                     wait_until(lambda: sidecar.json("/server_info")["in_flight"] == 0, 10, "its end")
             assert responses == 8, "every other one"
 
@@ -174,7 +174,7 @@ def test_pipelined_requests_of_clients_that_do_not_read_start_one_at_a_time():
             attackers.append(stack.enter_context(RawClient(sidecar.port, receive_buffer=4096)))
             attackers[-1].send(request_bytes("/big") * 16)
         wait_until(lambda: upstream_connections(sidecar) >= 200, 20, "the first request of each")
-        clock.sleep(1)  # others would have started by now
+        clock.sleep(1)  # any further requests would have started by now
         assert upstream_connections(sidecar) == 200
         for client in attackers:
             client.reset()
@@ -210,7 +210,7 @@ def test_the_longest_idle_connection_is_evicted_for_a_new_one(workers):
         idle = [stack.enter_context(sidecar.client()) for _ in range(20)]
         for client in idle:
             assert ask(client).status == 200
-        clock.sleep(0.2)  # who was served just now is not closed
+        clock.sleep(0.2)  # let the connections age, because one that was just served is not closed
         for number in range(10):
             with sidecar.client() as client:
                 assert ask(client, f"/new/{number}").status == 200
@@ -221,7 +221,7 @@ def test_the_longest_idle_connection_is_evicted_for_a_new_one(workers):
 
 
 def test_memory_is_released_after_a_burst():
-    """The allocator would keep it."""
+    """By default, the allocator would keep the freed memory."""
     if is_sanitized():
         pytest.skip(not_applicable("resident memory says nothing under a sanitizer"))
     with Sidecar(route(respond={"body": "b" * 500_000}), inbound={"min_read_rate": "0"}) as big, \
@@ -229,7 +229,8 @@ def test_memory_is_released_after_a_burst():
         sidecar = stack.enter_context(Sidecar(route(cluster="app") + cluster("app", big.port), workers=2))
         memory = lambda: scrape(sidecar).value("process_resident_memory_bytes")  # noqa: E731
         before = memory()
-        # Each connection keeps what the kernel did not take of its last read: 34 KB or more on average.
+        # Each connection holds the part of its last read that the kernel did not accept, which is 34 KB or
+        # more on average.
         clients = [stack.enter_context(RawClient(sidecar.port, receive_buffer=4096)) for _ in range(800)]
         for client in clients:
             client.send(request_bytes())
@@ -263,7 +264,7 @@ def test_a_slow_upload_is_cut_only_while_connections_are_scarce(scarce):
 def test_a_tunnel_ends_when_its_client_is_gone_though_the_server_keeps_its_half():
     def switch(exchange):
         exchange.send(b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: echo\r\nConnection: Upgrade\r\n\r\n")
-        exchange.connection.wait_closed(30)  # the client's half; this one stays open
+        exchange.connection.wait_closed(30)  # the client closes its direction, and this one stays open
         clock.sleep(5)  # longer than the test waits
 
     with app(script=switch) as upstream:

@@ -1,4 +1,4 @@
-"""For each layer that buffers, the budget counts what the allocator has handed out."""
+"""For each layer that buffers, the memory budget counts what the allocator has actually allocated."""
 import contextlib
 import gzip
 import json
@@ -14,7 +14,7 @@ from harness.monitoring.exposition import scrape
 from harness.protocols import frames as f
 from harness.sidecar import Sidecar, app, cluster, request_bytes, route
 
-# A sanitizer has its own allocator.
+# These tests do not run under a sanitizer, which has its own allocator.
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 COUNT = 30
@@ -29,7 +29,8 @@ PIPELINE = post_bytes(body=b"proof\n") + request_bytes()
 
 
 def application(exchange):
-    """Completes only the response to "proof", which a batch or a pipeline needs first."""
+    """Completes only the response to "proof". The sidecar needs one successful request before it batches or
+    pipelines."""
     body, target = exchange.read_body(), exchange.request.target
     if body == b"proof\n":
         exchange.reply(body=b"")
@@ -40,7 +41,8 @@ def application(exchange):
 
 
 def measure(settings, request, leaves=False):
-    """Returns the allocated and counted bytes of each request. `request` makes one from a unique text."""
+    """Returns the allocated and the counted bytes per request. `request` builds a request from a unique
+    string."""
     with contextlib.ExitStack() as stack:
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         listener.settimeout(DEADLINE)
@@ -57,7 +59,8 @@ def measure(settings, request, leaves=False):
             clients = [stack.enter_context(sidecar.client()) for _ in numbers]
             for number, client in zip(numbers, clients):
                 client.send(request(str(number)))
-            # A timer sends a keyed request, and another finds that the kernel has freed the sent bytes.
+            # The first step fires the timer that sends a request with a key. The second fires the timer that
+            # notices that the kernel has freed the sent bytes.
             for _ in range(2):
                 clock.advance(0.06)
             if leaves:

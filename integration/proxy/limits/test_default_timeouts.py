@@ -1,4 +1,4 @@
-"""The default time limits end silence and waiting, but no transfer that makes progress.
+"""The default timeouts end silent and waiting connections, but never a transfer that makes progress.
 
 The sidecar's clock runs 100 times too fast, so its five minutes take 3 s. Its sleeps are not shortened: a
 timer fires only when traffic wakes the worker.
@@ -18,8 +18,8 @@ from harness.upstream import ScriptedUpstream
 pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 SPEED = 100
-PIECES = 80  # 400 s on the sidecar's clock
-SIP = 200000  # together more than sockets hold
+PIECES = 80  # takes 400 s on the sidecar's clock
+SIP = 200000  # bytes per piece; together, more than the socket buffers hold
 PATIENT = {"header_timeout": "24h", "idle_timeout": "24h", "body_idle_timeout": "24h"}
 
 

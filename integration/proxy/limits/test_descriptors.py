@@ -1,5 +1,7 @@
-"""A process that is out of descriptors. Not under sanitizers: UBSan asks by way of a pipe whether an object
-can be read, and without descriptors takes every one for broken.
+"""Tests a process that has run out of file descriptors.
+
+These tests do not run under sanitizers. UBSan uses a pipe to check whether an object is readable, and without
+descriptors it reports every object as invalid.
 """
 import contextlib
 import os
@@ -17,11 +19,11 @@ pytestmark = [pytest.mark.unsanitized, pytest.mark.slow]
 
 
 def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():
-    """Each takes two descriptors; those held back are for the admin ports."""
+    """Each client takes two descriptors. The reserved descriptors are for the admin ports."""
     limit = 256
     with socket.socket() as silent, contextlib.ExitStack() as stack:
         silent.bind(("127.0.0.1", 0))
-        silent.listen(1024)  # takes connections and never responds
+        silent.listen(1024)  # accepts connections and never responds
         body = (route("held", match={"path_prefix": "/held"}, cluster="silent")
                 + route("rest", respond={"body": "hello"}) + cluster("silent", silent.getsockname()[1]))
         sidecar = Sidecar(body, workers=2, prefix=open_files(limit))
@@ -39,7 +41,8 @@ def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():
                 flood.append(stack.enter_context(socket.socket()))
                 flood[-1].setblocking(False)
                 flood[-1].connect_ex(("127.0.0.1", sidecar.port))
-            # Idle ones, more than are held back: these go round.
+            # Open more idle admin connections than there are reserved descriptors, so that those descriptors
+            # must be reused.
             for port in (sidecar.admin_port, sidecar.status_port):
                 stack.enter_context(RawClient(port))
                 stack.enter_context(RawClient(port))
@@ -49,8 +52,8 @@ def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():
         lines = sidecar.log(limit=None).splitlines()
         assert sum("out of file descriptors" in line for line in lines) == 1, lines
         assert len(lines) - before < 10, lines[before:]
-        # How many: that depends on whether a worker met the end of its descriptors while accepting, or
-        # rested.
+        # The exact count depends on whether a worker ran out of descriptors while accepting, or had paused
+        # accepting.
         wait_until(lambda: scrape(sidecar).value("outrider_connections_shed_total") >= 1, 10, "the count")
         for client in clients:
             client.reset()
@@ -59,7 +62,7 @@ def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():
         wait_until(lambda: descriptors() < limit - 100, 10, "their return")
         wait_until(lambda: sidecar.json("/server_info")["connections"] == 0, 10,
                    "the end of those that were still taken")
-        # What is left of the flood in the accept queue goes first, and fills the table once more.
+        # The rest of the flood is still ahead in the accept queue, and uses up the descriptors once more.
 
         def served():
             try:
@@ -71,10 +74,10 @@ def test_busy_clients_use_up_the_descriptors_and_admin_still_responds():
 
 
 def test_without_descriptors_the_workers_rest_and_no_endpoint_is_blamed():
-    """400 connections that stay, under a limit of 300 files."""
+    """Opens 400 persistent connections under a limit of 300 open files."""
     with socket.socket() as silent, app() as upstream, app() as other, contextlib.ExitStack() as stack:
         silent.bind(("127.0.0.1", 0))
-        silent.listen(1024)  # takes connections and never responds
+        silent.listen(1024)  # accepts connections and never responds
         body = (route("held", match={"path_prefix": "/held"}, cluster="silent")
                 + route("rest", cluster="good") + cluster("silent", silent.getsockname()[1]) + cluster(
                     "good", upstream.port, other.port,
@@ -88,7 +91,7 @@ def test_without_descriptors_the_workers_rest_and_no_endpoint_is_blamed():
             flood.connect_ex(("127.0.0.1", sidecar.port))
             with contextlib.suppress(OSError):
                 flood.sendall(request_bytes("/held"))
-        # Each held request needs a second descriptor, so that none is left.
+        # Each held request needs a second descriptor, which uses up the rest.
         wait_until(lambda: scrape(sidecar).value("process_open_fds") >= 230, 10, "the end of the descriptors")
         # Each request waits 5 s for a descriptor, so all are sent at once.
         for client in others:
@@ -99,7 +102,7 @@ def test_without_descriptors_the_workers_rest_and_no_endpoint_is_blamed():
                 responses.append(client.response())
         assert {response.status for response in responses} <= {200, 503}
         before = scrape(sidecar).value("process_cpu_seconds_total")
-        clock.sleep(2)  # the measured time
+        clock.sleep(2)  # the measurement period
         metrics = scrape(sidecar)
         assert metrics.value("process_cpu_seconds_total") - before < 0.5, "nobody spins"
         assert metrics.value("outrider_outlier_ejections_total", cluster="good") == 0

@@ -1,4 +1,5 @@
-"""Idle client connections outlast a load balancer's timeout, and give way to active requests."""
+"""Idle client connections stay open longer than a load balancer's idle timeout, but are closed to make room
+for active requests."""
 import contextlib
 
 import pytest

@@ -1,4 +1,5 @@
-"""Limits: what waits, in which order it is released, what is refused and how; rate limits and faults."""
+"""Tests limits (which requests wait, in what order they are released, and how they are rejected), rate limits
+and fault injection."""
 import collections
 import signal
 import socket
@@ -89,7 +90,7 @@ def test_max_requests_holds_for_the_process():
                      workers=2) as sidecar:
             with Waiting(sidecar.port) as waiting:
                 clients = []
-                for number in range(12):  # one after the other: each is counted before the next
+                for number in range(12):  # one at a time, so that each is counted before the next
                     clients.append(waiting.send(f"/{number}"))
                     wait_until(lambda: scrape(sidecar).sum("outrider_upstream_in_flight")
                                == min(number + 1, 4))
@@ -121,7 +122,7 @@ def test_max_connections_makes_requests_wait_in_order(serve, subject):
 
 
 def test_one_connection_serves_in_order(serve, subject):
-    """Also when the upstream closes it after each response."""
+    """This holds even if the upstream closes the connection after each response."""
     gate = Gate(lambda exchange: exchange.reply(body=exchange.request.target, framing="close"))
     with endpoints(gate) as (a,), Waiting(subject.sidecar.port) as waiting:
         sidecar = serve(a.port, limits={"max_connections": 1})
@@ -135,7 +136,8 @@ def test_one_connection_serves_in_order(serve, subject):
 
 
 def test_an_idle_connection_to_another_endpoint_is_evicted(serve):
-    """The limit is on all endpoints together: an idle connection to one is closed for the other."""
+    """The limit applies to all endpoints together, so an idle connection to one is closed to make room for
+    another."""
     with endpoints(echo, echo, echo) as group:
         sidecar = serve(*ports(group), limits={"max_connections": 1})
         with sidecar.client() as client:
@@ -178,7 +180,8 @@ def test_a_client_disconnects_while_queued(serve, subject):
 
 
 def test_a_body_that_waits(serve, subject):
-    """The client is paused, and the body is whole when its turn has come."""
+    """The sidecar stops reading from the client while the request waits, and later forwards the complete
+    body."""
     gate = Gate()
     body = bytes(range(256)) * 8000
     with endpoints(gate) as (a,), Waiting(subject.sidecar.port) as waiting:
@@ -207,8 +210,8 @@ def test_the_route_timeout_holds_while_waiting(serve, subject):
 
 
 def test_endpoints_are_removed_while_a_request_waits_for_a_connection(serve, subject):
-    """It was waiting for a connection; now there is no endpoint to have one to: 503 without hold, not the
-    route's timeout."""
+    """The request waits for a connection, and then no endpoint is left. Without `hold`, it gets 503 instead
+    of waiting for the route's timeout."""
     gate = Gate()
     health = {"now": status(200)}
 
@@ -236,7 +239,7 @@ def test_endpoints_are_removed_while_a_request_waits_for_a_connection(serve, sub
 
 
 class Ward:
-    """A service with its own health."""
+    """A script whose health check passes only while `healthy` is set."""
 
     def __init__(self, well=True):
         self.healthy = well
@@ -296,7 +299,7 @@ def test_hold_ends(serve, subject, ward):
 
 
 def test_hold_ends_while_a_body_waits(serve, ward):
-    """The client that still sends hears of it, and nothing is left over."""
+    """The client gets the 503 although it is still sending, and no resources leak."""
     sidecar = hold(serve, ward.port, time="150ms")
     with sidecar.client() as client:
         client.send_in_background(request_bytes("/body", method="PUT", body=b"x" * 3_000_000))
@@ -328,7 +331,7 @@ def test_hold_overflows(serve, subject, ward):
 
 
 def pipelining_client(sidecar, requests):
-    """So many responses that it has read allow as many requests at a time."""
+    """Returns a client that may have this many concurrent requests, because it has read as many responses."""
     client = RawClient(sidecar.port)
     for _ in range(requests):
         assert ask(client).status == 200
@@ -370,7 +373,7 @@ def test_reload_that_adds_an_endpoint_releases_held_requests(serve, subject, war
 
 
 def test_a_reload_that_takes_the_cluster_away(serve, subject, ward):
-    """The requests belong to the old configuration: they end with its hold."""
+    """The requests belong to the old configuration, so they end when its `hold` expires."""
     with Waiting(subject.sidecar.port) as waiting:
         sidecar = hold(serve, ward.port, time="400ms")
         clients = [waiting.send(f"/{number}") for number in range(4)]
@@ -433,7 +436,7 @@ def test_drain_timeout_takes_precedence_over_hold(ward):
 
 
 def allowed(sidecar, count, **options):
-    """How many of them pass; the others are refused as they should be."""
+    """Sends `count` requests, and returns how many pass. Asserts that the others get a proper 429."""
     passed = 0
     with sidecar.client() as client:
         for number in range(count):
@@ -507,9 +510,9 @@ def test_keys_above_max_keys_share_a_bucket(subject):
 
 def test_the_rate_holds_for_the_process():
     with Sidecar(limited("shared", {"rate": 0.01, "burst": 20}), workers=2) as sidecar:
-        codes = collections.Counter(sidecar.get(f"/{number}").status for number in range(60))  # any worker
+        codes = collections.Counter(sidecar.get(f"/{number}").status for number in range(60))  # on any worker
         assert codes == {200: 20, 429: 40}
-        # An unrelated reload keeps the buckets, another limit does not.
+        # An unrelated reload keeps the token buckets, but changing the limit resets them.
         assert sidecar.reload(limited("shared", {"rate": 0.01, "burst": 20},
                                       route("x", respond={"body": "y"})))[0] == 200
         assert {sidecar.get().status for _ in range(10)} == {429}
@@ -613,7 +616,7 @@ def test_a_client_that_leaves_during_a_delay(subject):
 
 
 def test_a_delay_longer_than_the_route_timeout(subject):
-    """The time that a fault takes is the exchange's."""
+    """An injected delay counts toward the route's timeout."""
     with endpoints(silent) as (a,):
         sidecar = subject.serve(a.port, fault={"delay": "150ms"}, timeout="50ms")
         assert sidecar.get("/too-long").status == 504

@@ -1,4 +1,5 @@
-"""A worker that finds much input at once stays within its memory, and ends the right connections."""
+"""A worker that receives a lot of input at once stays within its memory budget, and closes the right
+connections."""
 import contextlib
 import os
 import signal
@@ -27,7 +28,8 @@ def stack():
 
 @pytest.fixture
 def pages(stack):
-    """The upstream of /page only listens, so that a test can send its responses at one moment."""
+    """Returns a listening socket as the upstream for /page, so that a test can send all its responses at the
+    same moment."""
     listener = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=4096))
     listener.settimeout(DEADLINE)
     return listener
@@ -35,7 +37,8 @@ def pages(stack):
 
 @pytest.fixture
 def start(stack, pages):
-    """Returns a function that starts a sidecar with keys. A request for /wait never leaves."""
+    """Returns a function that starts a sidecar with idempotency keys. A request for /wait is never
+    forwarded."""
     raise_open_files()
     body = (route("wait", match={"path": "/wait"}, cluster="app", timeout="5m", fault={"delay": "1m"})
             + route("page", match={"path": "/page"}, cluster="pages", timeout="5m")
@@ -49,7 +52,8 @@ def start(stack, pages):
 
 @contextlib.contextmanager
 def in_one_turn(sidecar):
-    """The worker finds all input of the block at once, in the order in which it was sent."""
+    """Freezes the sidecar during the block, so that its worker then sees all the input at once, in the order
+    in which it was sent."""
     sidecar.signal(signal.SIGSTOP)
     os.waitid(os.P_PID, sidecar.child.pid, os.WSTOPPED | os.WNOWAIT)
     try:
@@ -107,7 +111,8 @@ def test_without_memory_an_idle_connection_stays_if_its_request_has_arrived(star
 @pytest.mark.needs("namespaces")
 @pytest.mark.realtime
 def test_unread_input_ends_its_connections_but_no_small_request(start, stack, tmp_path):
-    """A pipelined request that has been read gets 503, so only unread input causes a reset."""
+    """The test looks for resets. A pipelined request that has been read gets 503 instead, so a reset shows
+    that input was left unread."""
     sidecar = start(prefix=memory_limit(tmp_path, 16))
     *crowd, payer = connect(stack, sidecar, 500)
     for client in crowd:
@@ -125,7 +130,8 @@ def test_unread_input_ends_its_connections_but_no_small_request(start, stack, tm
 @pytest.mark.realtime
 @pytest.mark.parametrize("window", [0, 1])
 def test_responses_that_their_client_cannot_take_end_unread(start, stack, pages, tmp_path, window):
-    """A front proxy carries both kinds of streams. Only a close with unread input resets the upstream."""
+    """One front proxy carries both slow and fast streams. An upstream sees a reset only if the sidecar closed
+    its connection with unread input."""
     sidecar = start(prefix=memory_limit(tmp_path, 8))
     front_proxy = stack.enter_context(FrameClient(sidecar.port, stream_window=window))
     slow, upstreams = request_pages(stack, pages, front_proxy, 300)
@@ -163,7 +169,8 @@ def test_while_unread_responses_fill_the_budget_a_flood_starts_no_more_requests(
 
 @pytest.mark.needs("namespaces")
 def test_an_evicted_stream_does_not_wait_for_a_closed_window(start, stack, tmp_path):
-    """Such streams once counted again at the turn's end, and so filled the budget for everyone."""
+    """Evicted streams were once counted again at the end of the loop iteration, which filled the budget for
+    all clients."""
     sidecar = start(prefix=memory_limit(tmp_path, 5))
     client = stack.enter_context(FrameClient(sidecar.port))
     client.send(f.setting(f.INITIAL_WINDOW_SIZE, 0))

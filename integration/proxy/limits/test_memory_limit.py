@@ -1,4 +1,5 @@
-"""Default bounds follow the cgroup's memory limit. The limit is a file that the sidecar alone sees."""
+"""Default limits are derived from the cgroup's memory limit. The tests fake that limit with a file that only
+the sidecar sees."""
 import pytest
 
 from harness import not_applicable, toml_table
@@ -28,7 +29,7 @@ def post_numbered(client, key):
 
 
 def fill(sidecar):
-    """Returns how many responses the store has taken when it gives up the first one."""
+    """Returns how many responses the store has accepted when it drops the first one or rejects a new one."""
     with sidecar.client() as client:
         for key in range(1000):
             if post_numbered(client, key).status != 200 or post_numbered(client, 0).status != 200:

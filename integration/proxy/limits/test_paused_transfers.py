@@ -1,4 +1,5 @@
-"""A client may rest in a transfer for five minutes, unless a limit needs its place."""
+"""A client may pause a transfer for five minutes, unless the sidecar needs its resources because a limit was
+reached."""
 import contextlib
 import socket
 
@@ -12,7 +13,7 @@ from harness.traffic.resources import open_files
 from harness.upstream import ScriptedUpstream
 from harness.wire import RawClient
 
-SIZE = 16_000_000  # more than sockets hold
+SIZE = 16_000_000  # more than the socket buffers hold
 KINDS = ["download", "upload", "tunnel", "http2 window", "http2 socket", "http2 upload"]
 
 
@@ -43,14 +44,15 @@ def begin_and_rest(port, kind):
 
 
 def rest(seconds):
-    """The sidecar notices a client's last progress only at its next look."""
+    """Advances the clock in steps, because the sidecar notices a client's last progress only at its next
+    periodic check."""
     for step in 5, 5, seconds - 10:
         clock.advance(step)
 
 
 @contextlib.contextmanager
 def resting(kinds, workers=1, prefix=(), **limits):
-    """Yields the sidecar, and a function that counts the transfers that go on."""
+    """Yields the sidecar, and a function that counts the transfers still in flight."""
     with ScriptedUpstream(application) as app, contextlib.ExitStack() as stack:
         sidecar = stack.enter_context(Sidecar(route(cluster="app") + cluster("app", app.port, limits=limits),
                                               workers=workers, prefix=prefix))
@@ -64,7 +66,7 @@ def test_client_may_pause_for_five_minutes():
     with resting(KINDS) as (_, transfers):
         rest(280)
         assert transfers() == len(KINDS)
-        # The kernel's buffers may take a few more bytes late, which counts as progress.
+        # The kernel's buffers may accept a few more bytes later, which counts as progress.
         rest(310)
         wait_until(lambda: transfers() == 0)
 

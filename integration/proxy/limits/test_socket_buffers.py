@@ -1,4 +1,5 @@
-"""Near peers get fixed receive buffers, so a sidecar holds as many transfers as limits.md says."""
+"""Connections to nearby peers get fixed receive buffers, so a sidecar can hold as many transfers as
+limits.md says."""
 import contextlib
 import http.client
 import re
@@ -23,7 +24,8 @@ from harness.upstream import ScriptedUpstream
 
 pytestmark = [pytest.mark.needs("ss"), pytest.mark.realtime]
 
-CLIENT_BUFFER, UPSTREAM_BUFFER, SMALL_BUFFER = 256 * 1024, 192 * 1024, 32 * 1024  # twice SO_RCVBUF
+# the kernel reports twice the SO_RCVBUF value
+CLIENT_BUFFER, UPSTREAM_BUFFER, SMALL_BUFFER = 256 * 1024, 192 * 1024, 32 * 1024
 
 
 def buffers_of(sockets):

@@ -1,4 +1,5 @@
-"""Several workers: even shares, the limit of connections, and reloads beneath connections that live on."""
+"""Tests several workers: even distribution of connections, the connection limit, and reloads while
+connections stay open."""
 import concurrent.futures
 import contextlib
 import os
@@ -82,7 +83,8 @@ def test_counts_come_back_to_zero_after_churn(upstream):
 
 
 def test_above_max_connections_503_and_close(upstream):
-    """While all of them are busy: an idle one would be evicted (test_clients.py)."""
+    """All connections must be busy, because an idle one would be evicted instead
+    (test_clients.py)."""
     gate = Gate()
     upstream.script = lambda exchange: gate(exchange) if exchange.request.target == b"/busy" else respond_ok(
         exchange)
@@ -109,7 +111,7 @@ def test_above_max_connections_503_and_close(upstream):
         wait_until(lambda: sidecar.json("/server_info")["connections"] < 10, 20, "a free place")
         with sidecar.client() as again:
             assert ask(again).status == 200
-        # A reload moves the limit.
+        # A reload changes the limit.
         sidecar.runtime["max_connections"] = 12
         assert sidecar.reload()[0] == 200
         wait_until(lambda: sidecar.json("/server_info")["connections"] == 9, 20, "the end of the last one")
@@ -135,7 +137,7 @@ def test_max_connections_beyond_the_open_files_is_clamped_with_a_warning(upstrea
             kept = [stack.enter_context(sidecar.client()) for _ in range(fits)]
             for client in kept:
                 assert ask(client).status == 200
-            clock.sleep(0.2)  # who was served just now is not closed
+            clock.sleep(0.2)  # let the connections age, because one that was just served is not closed
             assert ask(stack.enter_context(sidecar.client())).status == 200
             wait_until(lambda: sum(is_closed(client.sock) for client in kept) == 1, 5,
                        "the end of one for it")
@@ -193,7 +195,7 @@ def test_a_listener_is_added_and_removed():
         extra = free_port()
         first = listener(sidecar.port)
         both = first + listener(extra, "extra")
-        # The cluster of the second route has an index that the file without it does not have.
+        # The second route's cluster has an index that does not exist in the configuration without that route.
         with_extra = route("all",
                            cluster="app") + route("extra", listener="extra", cluster="second") + cluster(
                                "app", one.port) + cluster("second", two.port)
@@ -210,8 +212,8 @@ def test_a_listener_is_added_and_removed():
                     assert (response.one("x-app"), response.closes) == (b"two", False), f"turn {turn}"
             sidecar.listeners = first
             assert sidecar.reload(plain(one))[0] == 200
-            # At once: a connection that is idle for a second is closed. The worker may hear of the reload
-            # before or after the request.
+            # Send immediately, because a connection that is idle for a second is closed. The worker may learn
+            # of the reload before or after the request.
             for client in kept[:4]:
                 response = ask(client, "/last")
                 assert (response.status, response.one("x-app")) == (200, b"two")
@@ -224,7 +226,8 @@ def test_a_listener_is_added_and_removed():
 
 
 def stays_open(sidecar):
-    """A handshake that a worker's leaving listener had in its queue is still served, and then closed."""
+    """Returns whether a new connection stays open. One that was in the accept queue of a worker's closing
+    listener is still served, but then closed."""
     with sidecar.client() as client:
         return not ask(client).closes and [ask(client).closes for _ in range(3)] == [False] * 3
 
@@ -271,7 +274,7 @@ def test_the_upstream_pool_is_kept_over_a_reload(upstream):
             for client in clients:
                 assert ask(client).status == 200
         assert len(upstream.connections) == before, "no connection was opened anew"
-        # Another address: the old pool is closed.
+        # With a different address, the old connection pool is closed.
         with app(b"other") as other:
             assert sidecar.reload(route(cluster="app") + cluster("app", other.port))[0] == 200
             assert ask(clients[0]).one("x-app") == b"other"
@@ -298,7 +301,7 @@ def test_reloads_do_not_leak_descriptors(upstream):
 
 
 def test_half_open_clients_do_not_hold_a_connection_slot(upstream):
-    """A client that resets before it is handed over."""
+    """Clients reset their connections before they are handed to a worker."""
     with Sidecar(plain(upstream), workers=WORKERS) as sidecar:
         for _ in range(200):
             client = RawClient(sidecar.port)

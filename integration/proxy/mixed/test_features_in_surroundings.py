@@ -1,9 +1,11 @@
-"""Each feature meets each surrounding. docs/explanations/promises.md explains the results to users.
+"""Tests each feature in each surrounding condition, such as a proxy in front or a client that retries.
 
-A cell plays its feature's scenario twice in its surrounding: without the feature, and with it. TABLE counts
-the orders whose fate differs, according to the service's own record:
+docs/explanations/promises.md explains the results to users.
 
-  merged   The order was executed less often, but as often as its person wanted.
+Each cell of TABLE runs its feature's scenario twice in its surrounding: without the feature, and with it.
+The cell counts the orders whose outcome differs, according to the service's own record:
+
+  merged   The order was executed less often, but as often as its customer wanted.
   refused  The order was not executed, and got 429 or 503.
   masked   The order was executed, its response was lost, and its retry got 429.
   dropped  The order was not executed, and its client had left without a response.
@@ -68,8 +70,8 @@ def feature(**settings):
 
 
 def send_copies(shop, prove, finished, slow, new):
-    """Sends duplicates of a finished order, an order in flight, and an order that began in the
-    surrounding."""
+    """Sends duplicates of a finished order, an order in flight, and an order that was first sent under the
+    surrounding condition."""
     shop.send(finished)
     with shop.delaying(slow.item):
         shop.send(slow)
@@ -101,7 +103,8 @@ def content(shop, prove):
 
 
 def send_crowd(shop, method):
-    """Sends orders of two people behind slow ones, so that a shifted response would reach a wrong client."""
+    """Sends two people's orders behind slow ones, so that a misaligned response would reach the wrong
+    client."""
     shop.send(Order("ann", "slow", method))
     shop.expose(Order("ann", "slow-too", method))
     shop.expose(Order("ann", "tea", method))
@@ -111,7 +114,7 @@ def send_crowd(shop, method):
     shop.send(Order("ann", "oil", method))
 
 
-# With one call at a time, the crowd collects behind the slow call.
+# With one call at a time, the other orders queue up behind the slow call.
 @feature(route={"batch": {"format": "json-array", "path": "/bulk", "atomic": True, "max_in_flight": 1}})
 def batching(shop, prove):
     # The service refuses the shared call late, so its good items must be sent again.
@@ -177,7 +180,7 @@ def deliver(order, port, path="/orders"):
 
 class Surrounding:
     """Sends a scenario's orders. `send` and `expose` return a Reply, or None if the client has left."""
-    # Both plays get these keys of the route, except for those that the feature sets.
+    # Both runs get these route settings, except for those that the feature sets.
     route = {}
 
     def prepare(self, shop):
@@ -193,12 +196,13 @@ class Surrounding:
         """Runs just before the service sends a delayed response."""
 
     def occurred(self):
-        """Returns whether the surrounding has left its trace."""
+        """Returns whether there is evidence that the surrounding condition actually occurred."""
         raise NotImplementedError
 
 
 class ProxyInFront(Surrounding):
-    """nginx carries all people on shared connections, from one address, and marks each attempt."""
+    """nginx sends all people's requests over shared connections from one address, and adds headers that
+    differ for each attempt."""
 
     def prepare(self, shop):
         super().prepare(shop)
@@ -260,7 +264,7 @@ class RetryingSdk(Surrounding):
 
 
 class OtherSpelling(Surrounding):
-    """The sidecar normalises the escape, and passes the other two spellings on."""
+    """The sidecar normalizes the percent-encoded path, and forwards the other two spellings unchanged."""
 
     def __init__(self):
         self.paths = itertools.cycle(["/%6Frders", "/Orders", "/orders/"])
@@ -282,7 +286,8 @@ class LeavingClient(Surrounding):
         clock.settle()
 
     def during_delay(self):
-        # A sidecar gives such a client one second, and then gives the service one second.
+        # After such a client closes, the sidecar waits one second for the client, and then one second for the
+        # service.
         clock.advance(1.1)
         clock.advance(1.1)
 
@@ -327,7 +332,8 @@ Fate = collections.namedtuple("Fate", "wanted executed statuses")
 
 
 def fates_in(shop):
-    """Returns the Fate for each person and item. Fails if an order or a response was misdelivered."""
+    """Returns the outcome (Fate) for each person and item. Fails if an order or a response was
+    misdelivered."""
     orders, statuses = collections.defaultdict(set), collections.defaultdict(set)
     for order, future in shop.sent:
         name = order.person, order.item
@@ -362,7 +368,7 @@ def play(row, column, quorum, *, with_feature):
 
 
 def difference(plain, featured):
-    """Names the difference between two unequal fates."""
+    """Classifies the difference between two unequal outcomes."""
     if featured.executed > plain.executed:
         return "DOUBLED"
     if featured.executed == 0 and featured.statuses <= {429, 503}:

@@ -1,4 +1,4 @@
-"""Places where TLS, HTTP/2 and gRPC meet an older feature, two at a time."""
+"""Tests TLS, HTTP/2 and gRPC in pairwise combination with other features."""
 import json
 import signal
 

@@ -1,4 +1,5 @@
-"""No request gets around a route by an upgrade or a spelling, and loopback alone makes no operator."""
+"""A request cannot bypass a route through an upgrade or a different spelling of its path. Connecting from
+loopback does not by itself grant admin rights."""
 import contextlib
 import re
 
@@ -35,7 +36,7 @@ def test_an_upgrade_with_a_body_is_an_ordinary_request(method):
 
 
 def test_an_upgrade_whose_request_has_a_body():
-    """`docker exec` does so."""
+    """`docker exec` sends such requests."""
     def script(exchange):
         assert exchange.read_body() == b"{}" and exchange.request.one("upgrade") == b"tcp"
         exchange.send(SWITCH + b"$ ")
@@ -136,7 +137,7 @@ def test_a_redirect_between_the_forms_releases_the_key(named, other, matched, st
     routes = route("pay", match={"path": matched}, cluster="app", idempotency=keys) + route(cluster="app")
     with app(script=script) as upstream, Sidecar(routes + cluster("app", upstream.port) + STORE) as sidecar:
         seen = [post_same_key(sidecar, path).status for path in (other, named, named)], len(upstream.heads)
-        # A 301 or a 302 may follow an effect.
+        # A request that gets 301 or 302 may have taken effect.
         assert seen == (([status] * 3, 1) if status < 307 else ([status, 201, 201], 2))
 
 

@@ -1,5 +1,5 @@
-"""[route.ranges]: the cluster for a request's key, a range that is split under load, and what requests for
-two clusters never share."""
+"""Tests [route.ranges]: choosing the cluster by a request's shard key, splitting a range under load, and what
+requests for two clusters never share."""
 import json
 import threading
 
@@ -24,7 +24,8 @@ def account(name):
 
 @pytest.fixture
 def two(request):
-    """Two services, their clusters, and a sidecar to reload. The parameter is its number of workers."""
+    """Yields a sidecar, the clusters of two services, and those services. The parameter is the sidecar's
+    number of workers."""
     with apps("a", "m") as (low, high):
         clusters = cluster("accounts-a", low.port) + cluster("accounts-m", high.port) + STORE
         with Sidecar(ranges({"": "accounts-a", "m": "accounts-m"}) + clusters,
@@ -78,8 +79,8 @@ def more_responses(responses):
 
 @pytest.mark.parametrize("two", [2], indirect=True)
 def test_a_range_is_split_under_load(two):
-    """During a reload a request goes by the old ranges or by the new ones, before and after it by those in
-    use alone."""
+    """During a reload, a request may follow the old ranges or the new ones. At any other time, it must follow
+    the ranges in effect."""
     sidecar, clusters, _, _ = two
     whole, split = {"": "accounts-a"}, {"": "accounts-a", "m": "accounts-m", "x": "accounts-a"}
     assert sidecar.reload(ranges(whole) + clusters)[0] == 200
@@ -105,7 +106,7 @@ def test_a_range_is_split_under_load(two):
         for starts in [split, whole] * 10:
             phase += 1
             assert sidecar.reload(ranges(starts) + clusters)[0] == 200
-            more_responses(responses)  # each worker takes the new ranges a moment later
+            more_responses(responses)  # each worker applies the new ranges a moment later
             phase += 1
             more_responses(responses)
     finally:
@@ -170,7 +171,7 @@ def test_requests_for_two_clusters_share_no_call(two):
 
 
 def test_a_range_may_have_a_leader_of_its_own(two):
-    """Its cluster's endpoints are the sidecars of a group, each of which finds the leader."""
+    """The range's cluster consists of the sidecars of a group, each of which forwards to the leader."""
     sidecar, clusters, _, _ = two
     with Group() as group:
         leader = group.leader()

@@ -1,5 +1,5 @@
-"""Where a request goes and what it looks like there: matches, weights, rewrites, header rules,
-balancers, DNS."""
+"""Tests where a request is sent and how it is modified: matches, weights, rewrites, header rules, load
+balancing and DNS."""
 import collections
 import contextlib
 import socket
@@ -26,7 +26,7 @@ def upstream():
 
 @pytest.fixture(scope="module")
 def shared(upstream):
-    """One process for tests that only need other routes: each reloads it."""
+    """Yields one sidecar for all tests that only need different routes. Each of them reloads it."""
     with Sidecar(route("none", respond={"body": "x"})) as sidecar:
         yield sidecar
 
@@ -154,7 +154,7 @@ def test_no_route_is_a_404_with_a_reason(serve):
     assert response.one("content-type") == b"application/problem+json"
 
 
-# ---- responses of its own ----------------------------------------------------------------------------------
+# ---- local responses ---------------------------------------------------------------------------------------
 
 
 def test_direct_responses(serve):
@@ -194,8 +194,8 @@ def test_redirects(serve):
 
 
 def test_a_redirect_stays_on_its_host(serve):
-    """What follows the prefix is the client's: it must not turn a relative Location into one that names a
-    host."""
+    """The client controls the path after the prefix. It must not be able to turn a relative Location into one
+    that names a host."""
     sidecar = serve(route("a", match={"path_prefix": "/old"}, redirect={"prefix": "/"}),
                     route("b", match={"path_prefix": "/deep/"}, redirect={"prefix": "/"}),
                     route("c", match={"path_prefix": "/new"}, redirect={"prefix": "/other"}),
@@ -313,7 +313,7 @@ def test_weighted_clusters():
         with Sidecar(body) as sidecar:
             seen = spread(sidecar, 1000)
             assert seen["never"] == 0
-            assert 50 <= seen["b"] <= 160, seen  # 100 +- 5 standard deviations, and some
+            assert 50 <= seen["b"] <= 160, seen  # 100 +- 5 standard deviations, plus a margin
             metrics = scrape(sidecar)
             assert metrics.value("outrider_http_requests_total", listener="inbound", route="all", cluster="b",
                                  code="200") == seen["b"]
@@ -347,15 +347,15 @@ def test_least_request_avoids_a_slow_endpoint():
 
     with apps("b", "c") as (b, c), app(script=slow) as one:
         with Sidecar(route(cluster="app") + cluster("app", one.port, b.port, c.port)) as sidecar:
-            # Enough clients that exploration (one pick in 64 is not compared) cannot hang them all within
-            # these responses.
+            # One pick in 64 explores without comparing loads. There are enough clients that those picks
+            # cannot leave all of them hanging within these responses.
             with Load(sidecar.port, clients=24, check=lambda response, *_: response.status == 200) as load:
                 load.wait_for_responses(300)
                 held = len(one.heads)
                 gate.set()
             load.assert_no_failures()
-            # A third of the clients at first; whatever hangs there counts as load: two choices find the other
-            # two ever after.
+            # About a third of the clients reach the hanging endpoint at first. Their requests count as its
+            # load, so from then on the balancer prefers the other two.
             assert held <= 18, held
 
 
@@ -422,7 +422,8 @@ def test_few_keys_move_when_an_endpoint_goes(four):
 
 
 def test_dead_endpoints():
-    """A dead endpoint loses no request: one request finds out, and goes to the other one."""
+    """No request fails because of a dead endpoint. One request discovers it, and is sent to the other
+    endpoint."""
     with apps("alive") as (alive,):
         dead = free_port()
         with Sidecar(route(cluster="app")
@@ -441,13 +442,13 @@ def test_dead_endpoints():
 def test_an_endpoint_by_name(upstream):
     with Sidecar(route(cluster="app")
                  + cluster("app", f"localhost:{upstream.port}", connect_timeout="2s")) as sidecar:
-        assert sidecar.get().status == 200  # [::1] is an address of localhost, too, and nothing listens there
+        assert sidecar.get().status == 200  # localhost also resolves to [::1], where nothing listens
         names = [e["endpoint"] for e in sidecar.json("/clusters")["clusters"][0]["endpoints"]]
         assert f"127.0.0.1:{upstream.port}" in names
 
 
 class Somewhere(ScriptedUpstream):
-    """A service at an address of its own."""
+    """A service that listens on a given address."""
 
     def __init__(self, address, port, label):
         def respond(exchange):
@@ -508,7 +509,7 @@ def test_a_records_change_the_endpoints_after_their_ttl(namespace):
                            for c in one.connections) or one.wait_for(
                                lambda: all(c.closed_by_proxy.is_set() for c in one.connections)), \
                    "pooled connections to it are closed"
-            # NXDOMAIN, SERVFAIL and silence keep the last good addresses.
+            # After NXDOMAIN, SERVFAIL or no response, the sidecar keeps the last good addresses.
             asked = dns.count(name)
             del dns.zone[name, "A"]
             wait_until(lambda: failure_of(sidecar), 10, "the failure's report")
@@ -559,7 +560,7 @@ def test_a_changed_resolv_conf_is_reloaded(namespace, old_server):
 
 @pytest.mark.needs("namespaces")
 def test_requests_follow_a_name_within_five_seconds_whatever_its_ttl(namespace):
-    """The old address still serves, as when Docker has given it to another container."""
+    """The old address still responds, as it would if Docker had given it to another container."""
     body = route(cluster="app") + cluster("app", "a.ledger:18080", reuse="always")
     with DnsServer({("a.ledger", "A"): (600, ["127.0.0.1"])}) as dns, \
             Somewhere("127.0.0.1", 18080, "one") as one, Somewhere("127.0.0.2", 18080, "two"), \
@@ -581,11 +582,11 @@ def test_requests_follow_a_name_within_five_seconds_whatever_its_ttl(namespace):
 @pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("protocol", ["http1", "http2"])
 def test_a_name_that_is_gone_keeps_only_the_connections_from_before_its_last_answer(namespace, protocol):
-    # A client with a login has its own connection in both protocols.
+    # A client that uses NTLM gets its own upstream connection with both protocols.
     def pay(client):
         client.send(request_bytes(method="POST", body=b"", fields=[("Authorization", "NTLM TlRMTVNTUAAB")]))
         clock.settle()
-        clock.advance(0.005)  # such a request waits for a timer
+        clock.advance(0.005)  # such a request waits for a timer before it is sent
         return client.response().status
 
     zone = {("a.ledger", "A"): (600, ["127.0.0.1"])}
@@ -627,7 +628,7 @@ def test_early_lookups_are_bounded_and_go_on_while_the_name_is_gone(namespace):
 def test_a_name_that_never_resolves(namespace):
     with DnsServer({}) as dns:
         body = route(cluster="app") + cluster("app", discover="dns:absent.default:80")
-        with Sidecar(body, prefix=namespace.prefix) as sidecar:  # ready once the response is known
+        with Sidecar(body, prefix=namespace.prefix) as sidecar:  # ready once DNS has responded
             response = sidecar.get()
             assert response.status == 503
             assert (b"error=destination_unavailable" in response.one("proxy-status")
@@ -664,7 +665,8 @@ def live(sidecar):
 
 @pytest.mark.needs("namespaces")
 def test_a_reload_to_a_name_keeps_the_old_endpoints_until_it_resolves(namespace):
-    """From literal endpoints to a name whose server is slow: no gap."""
+    """The reload switches from literal endpoints to a name whose DNS server is slow. No request may fail in
+    between."""
     with DnsServer({("slow.default", "A"): (60, ["127.0.0.2"])}) as dns, \
          Somewhere("127.0.0.1", 18080, "one"), Somewhere("127.0.0.2", 18080, "two"):
         dns.silent = True

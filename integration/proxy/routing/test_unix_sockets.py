@@ -1,4 +1,4 @@
-"""Unix sockets where an address may stand: endpoints, listeners, the admin interface."""
+"""Tests Unix sockets wherever an address is allowed: endpoints, listeners and the admin interface."""
 import http.client
 import http.server
 import os
@@ -39,7 +39,7 @@ class Application(socketserver.ThreadingUnixStreamServer):
 
     def __init__(self, path, keeps=True):
         path.unlink(missing_ok=True)
-        self.keeps = keeps  # connections; their threads outlive the server
+        self.keeps = keeps  # whether to keep connections open; their threads outlive the server
         self.is_sick = False
         super().__init__(str(path), self.Handler)
         threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
@@ -92,7 +92,8 @@ def test_a_request_goes_through_two_sockets(tmp_path, workers):
 
 
 def test_many_at_once_lose_nothing(tmp_path):
-    """More than the service's queue holds: a full queue is no refusal."""
+    """Sends more requests than the service's accept queue holds. A full queue must not count as a refused
+    connection."""
     application, door = tmp_path / "app.sock", tmp_path / "door.sock"
     with Application(application), Sidecar(body(application), listeners=inbound(door)):
         responses = []
@@ -108,7 +109,7 @@ def test_a_request_waits_while_the_service_is_away(tmp_path):
     application = tmp_path / "app.sock"
     with Sidecar(body(application)) as sidecar:
         responses = []
-        for there in (False, True):  # no file yet; a file on which nothing listens any more
+        for there in (False, True):  # first no socket file, and then a file on which nothing listens anymore
             assert application.exists() == there
             client = threading.Thread(target=lambda: responses.append(sidecar.get("/").status))
             client.start()
@@ -119,7 +120,8 @@ def test_a_request_waits_while_the_service_is_away(tmp_path):
 
 
 def test_health_checks(tmp_path):
-    """They go through the socket, and their outcome counts: sick, well again, gone."""
+    """Health checks use the socket, and the endpoint's state follows them: unhealthy, healthy again, and
+    gone."""
     path = tmp_path / "app.sock"
     checked = body(path,
                    health={"path": "/healthz", "interval": "100ms", "timeout": "50ms", "healthy_after": 1})
@@ -138,7 +140,7 @@ def test_health_checks(tmp_path):
 
 
 def test_the_complete_example(tmp_path):
-    """examples/unix-sockets.toml in a directory of the test, with the ledger as its service."""
+    """Runs examples/unix-sockets.toml in a temporary directory, with the ledger as its service."""
     example = pathlib.Path(__file__).parents[3] / "examples/unix-sockets.toml"
     config, folder, port = tmp_path / "sidecar.toml", f"unix:{tmp_path}", free_port()
     config.write_text(example.read_text().replace("unix:/run/outrider",
@@ -168,7 +170,7 @@ def test_a_socket_that_a_killed_process_left_is_used_again(tmp_path):
         assert door.exists()
         sidecar.start()
         assert ask(door)[0] == 200
-        # Another process does not take it away, and a listener that gets another name keeps it.
+        # Another process cannot take over the socket, and a renamed listener keeps it.
         with pytest.raises(RuntimeError, match="in use"):
             Sidecar(body(application), listeners=inbound(door)).start()
         sidecar.listeners = inbound(door, "renamed")

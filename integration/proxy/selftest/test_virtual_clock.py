@@ -1,4 +1,5 @@
-"""The clock that all tests of the first tier rely on (integration/virtual_clock/clock.h)."""
+"""Tests the virtual clock, on which all first-tier tests rely
+(integration/virtual_clock/clock.h)."""
 import os
 import subprocess
 

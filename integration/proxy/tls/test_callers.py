@@ -62,7 +62,7 @@ def test_only_listed_callers_pass_also_on_an_open_connection():
 
 def remove_web(sidecar):
     assert sidecar.reload(sidecar.body.replace(WEB.name, LEDGER.name))[0] == 200
-    sidecar.json("/clusters")  # follows the workers' reload
+    sidecar.json("/clusters")  # the workers answer this only after they have applied the reload
 
 
 def test_a_reload_ends_the_grpc_streams_of_a_removed_caller_only():
@@ -242,7 +242,7 @@ def test_the_caller_survives_forwarding_and_cannot_be_forged():
         for sidecar in sidecars:
             sidecar.inbound["tls"] = mode
             assert sidecar.reload()[0] == 200
-            sidecar.admin("/clusters")  # every worker has the new settings
+            sidecar.admin("/clusters")  # the workers answer this only after they have applied the reload
 
     numbers = iter(range(100))
     with with_tls(Group(hold="10s"), "off") as group:
@@ -263,7 +263,8 @@ def test_the_caller_survives_forwarding_and_cannot_be_forged():
             sidecar.body = sidecar.body.replace("leader_guard", f'callers = ["{WEB.name}"]\nleader_guard')
         move(group.sidecars, "mutual")
         assert [get_as(own, follower, **post()).status for own in (WEB, ADMIN)] == [200, 403]
-        # A follower gives neither password nor request to another service at the leader's address.
+        # If another service has the leader's address, a follower sends it neither the password nor the
+        # request.
         leader.body = leader.body.replace(tls_section(LEDGER.directory), tls_section(ADMIN.directory))
         move([leader], "mutual")
         assert b"tls_certificate_error" in get_as(WEB, other, **post()).one("proxy-status")

@@ -26,7 +26,7 @@ def to(*ports, **keys):
 
 
 def outbound(*ports, own=WEB, tls="mutual", environment=None, **keys):
-    """A sidecar that takes plain text and speaks TLS to its cluster."""
+    """Returns a sidecar that accepts plaintext and uses TLS to its cluster."""
     return TlsSidecar(to(*ports, tls=tls, **keys), own, "off", environment=environment)
 
 
@@ -154,7 +154,7 @@ def test_client_above_the_limit_gets_503_over_tls(server):
 
 
 def test_server_name_is_verified():
-    """Each reload must also drop the connection that the name before it allowed."""
+    """Each reload must also close the connection that was verified against the previous name."""
     with TlsUpstream() as upstream, outbound(upstream.port) as sidecar:
         for host, name, status, sni in [
                 ("127.0.0.1", None, 200, None), ("127.0.0.1", "other.internal", 502, "other.internal"),
@@ -180,7 +180,7 @@ def test_public_mode_uses_system_roots_and_sends_no_certificate():
 
 
 def foreigner():
-    """Trusts ROOT, which does not trust it."""
+    """Returns a certificate whose owner trusts ROOT, but which ROOT did not issue."""
     own = STRANGER.issue(WEB.name)
     own.ca.write_bytes(ROOT.root)
     return own
@@ -246,7 +246,7 @@ def test_a_fin_without_close_notify_cuts_only_a_body_that_ends_with_it(length, n
         exchange.send(b"HTTP/1.1 200 OK\r\n" + (b"Content-Length: %d\r\n" % len(body) if length else b"")
                       + b"\r\n" + body)
         if notify:
-            exchange.connection.sock.unwrap()  # sends no FIN until it gets a response
+            exchange.connection.sock.unwrap()  # sends close_notify, but no FIN until the peer replies
         exchange.connection.close()
 
     with TlsUpstream(script=respond) as upstream, outbound(upstream.port) as sidecar, \
@@ -318,7 +318,7 @@ def test_new_files_are_used_together_or_not_at_all(server):
         for words, keys, damage in damages:
             damage(new := ROOT.issue(LEDGER.name, **keys))
             sidecar.mount(new)
-            assert sidecar.reload()[0] == 200  # reads the files at once
+            assert sidecar.reload()[0] == 200  # makes the sidecar read the files immediately
             problem = sidecar.json("/certificates")["problem"]
             assert (words in problem
                     and scrape(sidecar).value("outrider_tls_files_refused", reason=problem) == 1)
@@ -342,7 +342,7 @@ def test_new_files_are_used_together_or_not_at_all(server):
 @pytest.mark.realtime
 def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server):
     def respond(exchange):
-        if exchange.request.target == b"/across":  # its head promises to keep the connection
+        if exchange.request.target == b"/across":  # its headers imply that the connection stays open
             exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n")
             wait_until(lambda: time.time() > brief.expires + 0.2)
             return exchange.send(b"x")
@@ -381,7 +381,7 @@ def test_when_a_peer_expires_its_connections_finish_and_take_nothing_new(server)
 @pytest.mark.realtime
 @pytest.mark.parametrize("protocol", ["http1", "http2"])
 def test_a_mix_of_renewals_expiries_reloads_and_vanishing_clients_loses_nothing(server, rng, protocol):
-    """OUTRIDER_TLS_SECONDS makes it longer."""
+    """Set OUTRIDER_TLS_SECONDS for a longer run."""
     def client(chance):
         while clock.now() < end:
             with TlsClient(outer.port, version=chance.choice(VERSIONS), timeout=DEADLINE) as connection:
@@ -394,7 +394,7 @@ def test_a_mix_of_renewals_expiries_reloads_and_vanishing_clients_loses_nothing(
                         break
                     response = connection.request(sent)
                     assert (response.status, response.body == body) == (200, True), response.body[:300]
-                    clock.sleep(chance.random() / 50)  # spares the machine
+                    clock.sleep(chance.random() / 50)  # limits the load on the machine
 
     def settings(name):
         return to(inner.port, tls="mutual", protocol=protocol, server_name=name, connect_timeout="10s")

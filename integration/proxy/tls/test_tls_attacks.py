@@ -1,4 +1,5 @@
-"""Each bound of docs/recipes/tls.md, met by a hostile client while an honest one is measured."""
+"""A hostile client attacks each limit in docs/recipes/tls.md, while the latency of a legitimate
+client is measured."""
 import contextlib
 import ctypes
 import re
@@ -30,7 +31,8 @@ def served():
 
 @pytest.fixture
 def sidecar(served, report, request):
-    """A probe asks on an open connection during the test, and loses no request."""
+    """Yields the sidecar. During the test, a probe sends requests on an open connection, and all of them must
+    succeed."""
     times, stopping = [], threading.Event()
 
     def probe():
@@ -52,9 +54,9 @@ def sidecar(served, report, request):
 
 
 class Bytes:
-    """A TLS client whose ciphertext the test carries."""
+    """A TLS client that works in memory, so that the test sends and receives its ciphertext."""
     context = client_context()
-    context.set_ecdh_curve("prime256v1")  # a system may prefer a costly group
+    context.set_ecdh_curve("prime256v1")  # the system's default group may be more expensive
 
     def __init__(self):
         self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -68,7 +70,8 @@ class Bytes:
             return True
 
     def finish(self, sock, plain=b""):
-        """The client's last flight, and `plain` behind it."""
+        """Completes the handshake, and returns the ciphertext of the client's last flight, followed by that
+        of `plain`."""
         while not self.step():
             assert self.incoming.write(sock.recv(65536)), "closed in the handshake"
         self.tls.write(plain)
@@ -105,13 +108,14 @@ def test_parts_of_hellos_take_no_slot_from_a_distant_client(sidecar):
 
 
 def test_request_does_not_wait_behind_many_handshakes(served):
-    """The process stands still while all arrive, so one turn finds them, with the request last."""
+    """The sidecar is frozen while all input arrives, so one loop iteration sees all of it, with the request
+    last."""
     hello = Bytes().hello
     with contextlib.ExitStack() as stack:
         crowd = [stack.enter_context(RawClient(served.port)) for _ in range(200)]
         honest = stack.enter_context(TlsClient(served.port))
         assert ask(honest).status == 200
-        # Lists sockets in the order in which they became readable.
+        # epoll lists sockets in the order in which they became readable.
         arrivals = stack.enter_context(select.epoll())
         for client in [*crowd, honest]:
             arrivals.register(client.sock, select.EPOLLIN)
@@ -185,8 +189,8 @@ def test_plain_text_gets_a_400_that_says_so(sidecar, sent):
 
 @contextlib.contextmanager
 def libssl(port, version):
-    """Python's ssl can neither renegotiate nor update keys. Yields call(name, arguments…) on a connected SSL,
-    and its socket."""
+    """Yields a function call(name, arguments…) that calls libssl on a connected SSL object, and its socket.
+    Python's ssl module can neither renegotiate nor update keys."""
     set_max_version = 124
     library = ctypes.CDLL("libssl.so.3")
 

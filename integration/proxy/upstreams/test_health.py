@@ -1,4 +1,5 @@
-"""Health: what the checks make of endpoints that misbehave, and passive ejection by what requests meet."""
+"""Tests active health checks against misbehaving endpoints, and passive ejection based on the results of real
+requests."""
 import socket
 import threading
 import time
@@ -19,8 +20,8 @@ QUICK = {"path": "/healthz", "interval": "50ms", "timeout": "50ms", "unhealthy_a
 
 
 class HealthScript:
-    """A script whose responses to checks can be changed; other requests are echoed. `asked`: when each check
-    came."""
+    """A script whose responses to checks can be changed; other requests are echoed. `asked` lists the arrival
+    times of the checks."""
 
     def __init__(self, health=status(200)):
         self.health = health
@@ -92,7 +93,8 @@ def test_down_and_up_again(serve):
 
 
 def test_thresholds(serve, subject):
-    """Out after exactly unhealthy_after failures in a row, back after exactly healthy_after successes."""
+    """An endpoint becomes unhealthy after exactly unhealthy_after consecutive failures, and healthy after
+    exactly healthy_after successes."""
     outcomes = [True] * 3 + [False] * 2 + [True] + [False] * 3 + [True] * 3 + [False] + [True] * 4
     lock = threading.Lock()
     states = []
@@ -110,7 +112,7 @@ def test_thresholds(serve, subject):
         wait_until(lambda: len(states) > len(outcomes), 10)
         # states[n] is the state before the n-th response.
         seen = "".join("h" if state == "healthy" else "u" for state in states[:len(outcomes)])
-        assert seen == "u" + "h" * 8 + "u" * (len(outcomes) - 9), seen  # new until the first response
+        assert seen == "u" + "h" * 8 + "u" * (len(outcomes) - 9), seen  # not healthy until the first response
         wait_for_state(sidecar, a.port, "healthy")
 
 
@@ -125,7 +127,7 @@ def stream_for_ever(exchange):
     try:
         while True:
             exchange.send(b"1\r\nx\r\n")
-            clock.sleep(0.005)  # slower than the bound on bytes
+            clock.sleep(0.005)  # slow enough to time out before the size limit is reached
     except OSError:
         exchange.connection.closed_here = True
         exchange.connection.sock.close()
@@ -135,7 +137,7 @@ def slow_head(exchange):
     try:
         for byte in b"HTTP/1.1 200 OK\r\nX-Long: " + b"x" * 10000:
             exchange.send(bytes([byte]))
-            clock.sleep(0.005)  # never done within the check's time
+            clock.sleep(0.005)  # too slow to finish within the check's timeout
     except OSError:
         exchange.connection.closed_here = True
         exchange.connection.sock.close()
@@ -255,7 +257,7 @@ def test_a_refused_connection(serve):
 
 
 def test_tcp_checks(serve):
-    """They only connect: an endpoint that hangs passes, one that is gone does not."""
+    """TCP checks only connect, so a hanging endpoint passes and a stopped one fails."""
     port = free_port()
     with ScriptedUpstream(silent, port) as one:
         sidecar = serve_tcp(serve, port)
@@ -332,7 +334,7 @@ def test_every_worker_follows_the_health_check():
             wait_until(lambda: sick.asked)
             sick.health = status(503)
             wait_for_state(sidecar, a.port, "unhealthy")
-            for number in range(40):  # on connections of their own: any worker
+            for number in range(40):  # each on a new connection, so that any worker may get it
                 assert sidecar.get(f"/{number}").status == 200
             assert not [r for r in a.heads if r.target != b"/healthz"]
             sick.health = status(200)
@@ -340,7 +342,7 @@ def test_every_worker_follows_the_health_check():
             wait_until_idle(sidecar)
 
 
-# ---- none left ---------------------------------------------------------------------------------------------
+# ---- no healthy endpoint -----------------------------------------------------------------------------------
 
 
 def test_no_endpoint_left(serve):
@@ -435,7 +437,7 @@ def test_a_removed_cluster_is_no_longer_asked(serve, subject):
     with endpoints(health_script) as (a,):
         sidecar = serve(a.port)
         wait_until(lambda: len(health_script.asked) >= 2)
-        health_script.health = silent  # also with a check in flight
+        health_script.health = silent  # so that a check is in flight during the reload
         wait_until(lambda: any(c.state == "script" for c in a.connections))
         assert sidecar.reload(route(respond={"body": "x"}))[0] == 200
         assert a.wait_for(lambda: all(c.closed_by_proxy.is_set() for c in a.connections)), \
@@ -467,14 +469,14 @@ def ejecting(subject, *ports, ejection="30s", failures=3, **keys):
 
 @pytest.fixture(scope="module")
 def pair():
-    """Two workers."""
+    """Yields a sidecar with two workers."""
     one = Subject(workers=2)
     with one.sidecar:
         yield one
 
 
 def failures_seen(sidecar, count, bad=lambda status: status >= 500):
-    """Of requests that are sent once: a GET would get a second chance elsewhere."""
+    """Sends POST requests, and counts the failures. A failed GET would be retried at another endpoint."""
     return sum(bad(sidecar.get(f"/{number}", method="POST", body=b"x").status) for number in range(count))
 
 
@@ -517,7 +519,7 @@ def test_one_refused_connection_and_three_timeouts(pair):
 
 
 def test_truncated_responses_count_as_failures(pair):
-    """Their response headers look healthy."""
+    """The headers of a truncated response look healthy."""
     def breaks_off(exchange):
         exchange.read_body()
         exchange.send(b"HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhalf")
@@ -540,7 +542,7 @@ def test_truncated_responses_count_as_failures(pair):
 def test_the_clients_errors_are_no_failures(pair, script):
     with endpoints(script, echo) as (a, b):
         sidecar = ejecting(pair, a.port, b.port)
-        # Each worker takes turns on its own.
+        # Each worker does its own round-robin.
         assert 14 <= failures_seen(sidecar, 30, lambda code: code >= 400) <= 16
         assert endpoint_of(sidecar, a.port)["state"] == "healthy"
 
@@ -558,8 +560,8 @@ def test_a_success_resets_consecutive_failures(pair):
 
 
 def test_return_probation_and_doubling(subject):
-    """Back after `ejection`; then one failure is enough, and it lasts twice as long; a success ends the
-    probation."""
+    """An endpoint returns after `ejection`, on probation. One more failure then ejects it for twice as long,
+    while a success ends the probation."""
     script = {"now": status(500)}
     with endpoints(lambda exchange: script["now"](exchange), echo) as (bad, good):
         sidecar = ejecting(subject, bad.port, good.port, ejection="200ms")
@@ -611,7 +613,7 @@ def test_reloads_and_ejection(pair):
         assert 9 <= failures_seen(sidecar, 20) <= 11, "without the table nothing is out"
         ejecting(pair, bad.port, good.port)
         assert failures_seen(sidecar, 20) in (1, 3)
-        # The last of the others goes: it is the only one, and must come back.
+        # Remove the last other endpoint. The ejected one is now the only endpoint, so it must return.
         ejecting(pair, bad.port)
         wait_for_state(sidecar, bad.port, "healthy")
         assert sidecar.get().status == 500

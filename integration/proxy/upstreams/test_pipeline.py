@@ -1,7 +1,7 @@
-"""Pipelined connections to an upstream ([cluster.channel]): which requests are pipelined, in which order, and
-what an end of the socket costs.
+"""Tests pipelined connections to an upstream ([cluster.channel]): which requests are pipelined, in which
+order, and what happens when a connection breaks.
 
-The upstreams respond in order, some milliseconds after each request came, so that requests queue up.
+The upstreams respond in order, a few milliseconds after each request arrives, so that requests queue up.
 """
 import asyncio
 import contextlib
@@ -22,8 +22,8 @@ CLIENTS = 16
 
 
 class Clients:
-    """Many clients that ask one thing after the other, until they are stopped; whatever is not their own
-    response is wrong."""
+    """Many clients that each send one request after another until they are stopped. `wrong` lists the
+    responses that do not match their request."""
 
     def __init__(self, port, count=CLIENTS, method="GET"):
         self.port, self.method = port, method
@@ -69,8 +69,8 @@ def pipelined_count(sidecar):
 
 @contextlib.contextmanager
 def pipelining(upstream, at_least=200, count=CLIENTS, **keys):
-    """Yields a sidecar in front of the upstream, and its clients, once that many requests were pipelined.
-    The clock stands, so that no comparison of speeds ends, and the endpoint stays pipelined."""
+    """Yields a sidecar in front of the upstream, and its clients, once that many requests were pipelined. The
+    clock is stopped, so that the sidecar never finishes comparing speeds and the endpoint stays pipelined."""
     with upstream, Sidecar(pipelined(upstream.port, **keys)) as sidecar, clock.stopped(), \
          Clients(sidecar.port, count) as clients:
         wait_until(lambda: pipelined_count(sidecar) >= at_least, 60, f"{at_least} pipelined requests")
@@ -110,7 +110,7 @@ def test_pipelining_comes_back_when_the_endpoint_has_changed():
         upstream.in_turn = False
 
         def came_back():
-            # The clock advances only when all threads are idle.
+            # advance() waits until all threads are idle, so no clients may be running here.
             clock.advance(30)
             with Clients(sidecar.port) as more:
                 wait_until(lambda: more.responses > 200, DEADLINE, "responses")
@@ -217,7 +217,7 @@ def test_with_one_connection_requests_arrive_in_the_order_in_which_they_were_sen
     upstream = PipeliningUpstream()
     with pipelining(upstream, 200, connections=1) as (sidecar, clients):
         assert sidecar.json("/clusters")["clusters"][0]["endpoints"][0]["channels"] == 1
-        # One client, many requests at once: they come to the upstream in its order.
+        # One client sends many requests at once. They must reach the upstream in the same order.
         with RawClient(sidecar.port) as client:
             client.send(b"".join(request_bytes(f"/ordered/{i}") for i in range(8)))
             for i in range(8):
@@ -234,7 +234,7 @@ def test_a_reset_costs_no_client_its_response():
     responded, broken = {}, []
 
     def hook(connection, _):
-        # The first sockets on which others wait break off in the middle of their line.
+        # Reset the first three connections that have further requests waiting.
         responded[connection] = responded.get(connection, 0) + 1
         if upstream.waiting[connection] >= 1 and responded[connection] > 20 and len(broken) < 3:
             broken.append(connection)
@@ -250,7 +250,8 @@ def test_a_reset_costs_no_client_its_response():
 
 
 def test_a_reset_after_each_number_of_responses_repeats_each_request_once_at_most():
-    """On sockets on which others wait: reset before the first of them is served, after one, after two, …"""
+    """Resets connections that have requests waiting: before the first of those is served, after one, after
+    two, and so on."""
     left, responded, done = {}, {}, []
     wanted = list(range(4))
 
@@ -289,7 +290,8 @@ def test_a_write_is_never_pipelined(method, body):
 
 
 def test_head_is_never_pipelined():
-    """This upstream responds to HEAD with a body: all responses behind it would be another client's."""
+    """This upstream responds to HEAD with a body, so all later responses in a pipeline would go to the wrong
+    clients."""
     with pipelining(PipeliningUpstream(), 200) as (sidecar, clients):
         for number in range(50):
             assert sidecar.get(f"/head/{number}", method="HEAD").status == 200
@@ -383,7 +385,8 @@ def test_a_disconnect_does_not_affect_other_pipelined_requests():
 def test_reloads_and_the_end_lose_nothing():
     upstream, other = PipeliningUpstream(), PipeliningUpstream()
     with other, pipelining(upstream, 100) as (sidecar, clients):
-        status, _ = sidecar.reload(route(cluster="app") + cluster("app", upstream.port))  # pooled
+        # switch to pooled connections
+        status, _ = sidecar.reload(route(cluster="app") + cluster("app", upstream.port))
         assert status == 200
         wait_until(lambda: "channels" not in sidecar.json("/clusters")["clusters"][0]["endpoints"][0], 20,
                    "pooled")
@@ -394,6 +397,6 @@ def test_reloads_and_the_end_lose_nothing():
         assert status == 200
         pipeline_counts = pipelined_count(sidecar)
         wait_until(lambda: pipelined_count(sidecar) > pipeline_counts + 100, 30, "pipelining again")
-        sidecar.reload(pipelined(other.port))  # the endpoint goes, another comes
+        sidecar.reload(pipelined(other.port))  # replace the endpoint
         wait_until(lambda: other.deepest() > 20, 20, "requests at the other")
     assert set(clients.statuses) == {200}, clients.statuses

@@ -1,5 +1,5 @@
-"""Pipelining before stand-ins for servers that discard requests, or respond out of order.
-apps/test_pipelining.py has the real ones."""
+"""Tests pipelining in front of simulated servers that discard requests or respond out of order.
+apps/test_pipelining.py uses real ones."""
 import contextlib
 import threading
 
@@ -16,7 +16,7 @@ STALL_SECONDS = 3
 
 @contextlib.contextmanager
 def in_front_of(upstream, **options):
-    """Yields a sidecar with one pipelined connection, while the clock stands."""
+    """Yields a sidecar with one pipelined connection, with the clock stopped."""
     with upstream:
         text = pipelined(upstream.port, connections=1, stall_timeout=f"{STALL_SECONDS}s")
         with Sidecar(text, **options) as sidecar:

@@ -1,5 +1,5 @@
-"""A body that is shorter than its Content-Length continues with the next responses of its pipeline. So only
-the requests of one user share a pipelined connection."""
+"""If a body is shorter than its Content-Length, the next responses in its pipeline are read as the rest of
+it. That is why only the requests of one user share a pipelined connection."""
 import contextlib
 import threading
 
@@ -39,7 +39,7 @@ def share(upstream, first, second, meanwhile=lambda: None):
     """Sends the second request while the first one is in flight. Each is (client, target, headers)."""
     with first[0], second[0]:
         assert ask(first[0], "/warm", fields=first[2]).status == 200
-        # These two requests let the connection pass its proof.
+        # These two requests show the sidecar that pipelining works on this connection.
         first[0].send(2 * request_bytes("/proof", fields=first[2]))
         assert [first[0].response().status for _ in range(2)] == [200, 200]
         upstream.shared.clear()

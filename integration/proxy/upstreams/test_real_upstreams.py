@@ -1,4 +1,5 @@
-"""What real upstreams demand: health checks that ask for a role, and a public server's name and roots."""
+"""Tests what real upstreams require: health checks that ask for a role, and a public server's name and root
+certificates."""
 import pytest
 
 from harness import free_port
@@ -17,7 +18,7 @@ def to(endpoint, route_keys=None, **keys):
 
 @pytest.fixture(scope="module")
 def sidecar():
-    """The system's roots are those of STRANGER."""
+    """Yields a sidecar whose system root certificates are those of the STRANGER CA."""
     with Sidecar(route(respond={}), environment={"SSL_CERT_FILE": str(STRANGER.ca)}) as one:
         yield one
 

@@ -1,4 +1,4 @@
-"""Retries: what is sent again, how often, where to and when; and what never is."""
+"""Tests retries: which requests are retried, how often, where and when, and which never are."""
 import threading
 
 import pytest
@@ -38,8 +38,8 @@ def early_close(exchange):
     exchange.connection.close()
 
 
-# Connecting counts, too: a shorter time may pass before a busy machine has connected, and then the endpoint
-# is out.
+# per_try_timeout includes connecting. A shorter one could expire before a busy machine has connected, which
+# would take the endpoint out of rotation.
 DEFAULT_KINDS = {"reset": (resets, {}), "closed": (closes, {}), "closed at the head": (early_close, {}),
                  "timeout": (silent, {"per_try_timeout": "300ms"}), "502": (status(502), {}),
                  "503": (status(503), {}), "504": (status(504), {})}
@@ -59,10 +59,11 @@ def test_default_retry_conditions(serve, kind):
 
 
 def test_a_refused_connection_is_tried_elsewhere_at_once(serve, subject):
-    """Once: the endpoint is out from then on. It is no retry, of which the budget would have to know."""
+    """This happens only once, because the endpoint is then out of rotation. It does not count against the
+    retry budget."""
     dead = free_port()
     with endpoints(echo) as (good,):
-        # Any backoff would hang.
+        # With this backoff, the test would hang if the sidecar waited before it tried the other endpoint.
         sidecar = serve(good.port, dead, retry={"backoff": {"base": "300s", "max": "300s"}})
         with sidecar.client() as client:
             for number in range(8):
@@ -164,7 +165,8 @@ def test_head_request_is_retried(serve):
         assert heads(a, b) == 3
 
 
-# No body is kept for such a request, so only one without a body tests the rule itself.
+# The sidecar does not keep the body of such a request, so only the case without a body tests the rule about
+# methods itself.
 @pytest.mark.parametrize("method, body", [("POST", None), ("POST", b"10"), ("PATCH", b"10"),
                                           ("SEARCH", b"10")])
 @pytest.mark.parametrize("script, expected", [(status(503), 503), (resets, 502), (silent, 504)],
@@ -229,7 +231,7 @@ def test_max_body(serve, size, again):
 
 @pytest.mark.parametrize("size", [1024, 1025])
 def test_max_body_in_pieces(serve, size):
-    """The same bound when the body comes after the upstream's connection stands."""
+    """The same limit applies if the body arrives after the upstream connection is established."""
     turns = Turns(status(503), echo)
     with endpoints(turns, turns) as (a, b):
         sidecar = serve(*ports([a, b]), retry={"max_body": "1KiB"})
@@ -322,7 +324,8 @@ def test_the_budget_bounds_the_load_of_an_outage(script, workers):
 
 
 def test_the_very_first_request_has_a_budget(subject):
-    """The floor is there from the start: a quiet route's only request may be repeated."""
+    """The budget's minimum is available from the start, so even the only request on a quiet route may be
+    retried."""
     turns = Turns(status(503), echo)
     with endpoints(turns, turns) as (a, b):
         with Sidecar(route(cluster="app", retry={}) + cluster("app", *ports([a, b]))) as sidecar:
@@ -333,8 +336,7 @@ def test_the_very_first_request_has_a_budget(subject):
 
 
 def test_the_retry_budget_has_a_floor(serve):
-    """What was used under another configuration counts: a reload grants nothing twice. So this route is a new
-    one."""
+    """Uses a new route name, because a reload does not refill a route's budget."""
     with endpoints(Turns(status(503))) as (a,):
         sidecar = serve(a.port, retry={"budget": {"ratio": 0.0, "min_per_second": 3}}, route_name="floor")
         began = clock.now()
@@ -349,7 +351,8 @@ def test_the_retry_budget_has_a_floor(serve):
 
 
 def test_backoff_is_bounded(serve):
-    """Full jitter: at most base, then 2 base; the exchange cannot last longer than both."""
+    """With full jitter, the first wait is at most `base` and the second at most twice that. The exchange
+    cannot wait longer than their sum."""
     turns = Turns(status(503), status(503), echo)
     with endpoints(turns) as (a,):
         sidecar = serve(a.port, retry={"backoff": {"base": "60ms", "max": "5s"}})
@@ -373,8 +376,8 @@ def test_retry_after_is_respected(serve):
 
 
 def test_retry_after_applies_only_to_its_endpoint(serve):
-    """Two sidecars in a row: the first one's 503 asks for a longer wait than the second one allows, and
-    another replica is healthy."""
+    """When two sidecars are chained, the upstream one's 503 may ask for a longer wait than the caller allows,
+    while another replica is healthy."""
     turns = Turns(status(503, fields=[(b"Retry-After", b"30")]), echo)
     with endpoints(turns, turns) as (a, b):
         assert serve(*ports([a, b])).get().status == 200
@@ -412,7 +415,7 @@ def test_the_route_timeout_bounds_all_attempts(serve):
 
 
 def responds_early(exchange):
-    """Before the body; then reads on as a server should."""
+    """Responds before reading the body, and then reads it, as a server should."""
     exchange.reply(status=503, body=b"early")
     exchange.read_body()
 
@@ -461,7 +464,7 @@ def test_the_rest_of_the_body_comes_during_the_backoff(serve):
 
 
 def test_a_body_that_outgrows_max_body_during_the_backoff(serve):
-    """What has come meanwhile is sent once more, or refused honestly: never cut."""
+    """The body must either be resent completely or rejected with an error, but never truncated."""
     turns = Turns(responds_early, echo)
     with endpoints(turns, turns) as (a, b):
         sidecar = serve(*ports([a, b]),
@@ -603,7 +606,7 @@ def test_a_client_that_leaves_during_the_backoff(serve):
         client = RawClient(sidecar.port)
         client.send(request_bytes("/leaves"))
         assert a.wait_for(lambda: turns.count() == 1)
-        client.reset()  # after a mere FIN it might still want the response
+        client.reset()  # a reset, because after only a FIN the client might still want the response
         line = line_of(sidecar, "/leaves", 2)
         assert (line["flags"], line["status"], line["attempts"]) == ("DC", 0, 1)
         wait_until_idle(sidecar)
@@ -624,7 +627,7 @@ def test_a_client_that_leaves_during_the_second_attempt(serve):
 
 
 def test_the_pool_is_not_left_with_bad_connections(serve):
-    """After failures of every kind the next requests each get their own response."""
+    """After failures of every kind, each later request still gets its own response."""
     scripts = Turns(status(503), resets, responds_early, closes, status(503, b"x" * 100000),
                     status(502), echo)
     with endpoints(scripts, scripts) as group:
@@ -664,7 +667,7 @@ def test_the_deadline_shrinks_with_each_attempt(trusting):
 
 
 def test_per_try_timeout_does_not_shorten_the_deadline(trusting):
-    """The next sidecar would cut a stream at that time."""
+    """Otherwise, the next sidecar would cut off a streaming response at per_try_timeout."""
     with endpoints(echo) as group:
         sidecar = trusting.serve(*ports(group), timeout="20s",
                                  retry={**GENEROUS_RETRY, "per_try_timeout": "700ms"})
@@ -716,7 +719,7 @@ def test_a_malformed_deadline_is_ignored(trusting, value):
 
 
 def test_two_deadlines(trusting):
-    """Whichever counts, the upstream receives one."""
+    """Whichever of the two deadlines is used, the upstream receives only one."""
     with endpoints(echo) as group:
         sidecar = trusting.serve(*ports(group), timeout="30s")
         assert sidecar.get(fields=[("Outrider-Deadline-Ms", "4000"),
@@ -753,7 +756,7 @@ def test_a_reload_during_the_backoff(serve, subject):
         with sidecar.client() as client:
             client.send(request_bytes("/reloaded"))
             assert a.wait_for(lambda: turns.count() == 1)
-            # The endpoint goes, then the cluster and the route.
+            # Remove the endpoint, and then the cluster and the route.
             assert sidecar.reload(route(cluster="app") + cluster("app", other.port))[0] == 200
             assert sidecar.reload(route("x", cluster="else") + cluster("else", other.port))[0] == 200
             assert client.response().status in (200, 502, 503)
@@ -763,7 +766,7 @@ def test_a_reload_during_the_backoff(serve, subject):
 
 
 def decisions(sidecar, response, last):
-    """Returns the debug lines of the response's request, once the line with `last` is written."""
+    """Returns the debug lines of the response's request, once a line containing `last` has been written."""
     prefix = f" debug request {response.one('x-request-id').decode()}: "
 
     def lines():

@@ -1,5 +1,5 @@
-"""Which client connections use an upstream connection (docs/explanations/http.md, "Upstream connection
-reuse")."""
+"""Tests which client connections may use an upstream connection (docs/explanations/http.md,
+"Upstream connection reuse")."""
 import contextlib
 import json
 import socket
@@ -155,7 +155,8 @@ def test_a_waiting_request_does_not_inherit_the_connection_that_becomes_free(ser
 
 
 def let_connections_age(sidecar):
-    """Returns when the sidecar's own clock has passed the age limit for keys, which is one second."""
+    """Waits until the sidecar's connections are too old for requests with idempotency keys. The age limit is
+    one second."""
     assert sidecar.get("/later").status == 200
 
 
@@ -284,8 +285,8 @@ def test_idle_connections_of_other_clients_do_not_evict_a_login():
             assert ask(stack.enter_context(sidecar.client())).status == 401
         assert app.wait_for(lambda: 1 not in open_connections(app))
         assert ask(alice).body == b"alice"
-        # When logins alone fill the bound, an unauthenticated client's connection closes as soon as it is
-        # idle.
+        # If authenticated connections alone reach the limit, an unauthenticated client's connection closes as
+        # soon as it is idle.
         for _ in range(50):
             log_in(stack.enter_context(sidecar.client()), "bob")
         assert ask(alice).status == ask(stack.enter_context(sidecar.client())).status == 401
@@ -349,7 +350,7 @@ def test_requests_that_a_follower_forwards_share_no_connection_to_the_service():
 def test_only_a_request_that_can_be_resent_takes_a_long_idle_connection(serve, method, size, fields,
                                                                         connections):
     with ScriptedUpstream() as app, serve(app.port).client() as client, contextlib.ExitStack() as stack:
-        if not fields:  # a request with a login waits for a timer
+        if not fields:  # a request with a login waits for a timer, so it needs a running clock
             stack.enter_context(clock.stopped())
         for idle, expected in (0, 1), (0.9, 1), (1.1, connections):
             clock.advance(idle)

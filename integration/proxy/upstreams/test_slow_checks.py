@@ -1,4 +1,5 @@
-"""Health checks overlap (docs/explanations/resilience.md), and a changed one runs at once."""
+"""Health checks can overlap (docs/explanations/resilience.md), and a check whose settings change
+runs immediately."""
 import contextlib
 
 import pytest

@@ -1,4 +1,4 @@
-"""A request to a machine that has vanished ends, and a slow server is never cut
+"""A request to a machine that has vanished eventually fails, but a slow server is never cut off
 (docs/explanations/resilience.md, "Default failure handling").
 
 The kernel's timers are real, so all scenarios share one wait.
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.realtime]
 GONE, SLOW = "10.9.0.2", "10.9.1.2"
 KINDS = {"pooled": {}, "pipelined": {"channel": {"mode": "pipelined"}}, "http2": {"protocol": "http2"}}
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
-# This is more than a server's receive buffer takes.
+# This is more than a server's receive buffer holds.
 LARGE = bytes(50_000) + b"the end"
 
 
@@ -37,7 +37,7 @@ def read_until(sock, text):
 
 
 class Scene:
-    """The sidecar and the clients are on one machine. The test plays the servers on another."""
+    """The sidecar and the clients are on one machine. The test acts as the servers on another machine."""
 
     def __init__(self, stack):
         self.stack = stack
@@ -122,7 +122,7 @@ def test_requests_to_a_vanished_machine_end_and_those_to_a_slow_server_do_not(sc
     orphans = subprocess.check_output(["ss", "-Htn", "state", "fin-wait-1", "dst", GONE])
     assert not orphans, "the kernel would deliver a failed request if the machine came back"
 
-    clock.sleep(4)  # one more sample
+    clock.sleep(4)  # wait for one more sample
     for server in unread_server, late_server, unread_directly_server:
         read_until(server, b"the end")
         server.sendall(OK)
